@@ -1,11 +1,10 @@
 //! The suites that take a product and a database. They are compiled here: once, and not again for each product.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::outbox::{Broken, BrokenFixture, BrokenOutbox, OutboxFixture};
-use aftercommit_conformance::trial::{self, Trial};
+use aftercommit_conformance::trial::Trial;
 use aftercommit_conformance::{inbox, relay};
 use aftercommit_sql::{PgOutbox, SqliteOutbox};
 
@@ -14,9 +13,9 @@ use crate::books::{PostgresBooks, SqliteBooks};
 #[path = "../../crates/aftercommit-sql/tests/stage/mod.rs"]
 mod database;
 
-/// Runs the inbox suite and the relay suite on a product with PostgreSQL, and on a product with SQLite: on another form of it, or
-/// on the same.
-pub fn main(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn BrokerFixture>) -> ExitCode {
+/// The inbox and relay suites with PostgreSQL and with SQLite. The two broker fixtures may be the same.
+#[must_use]
+pub fn trials(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
     let postgres: Arc<dyn OutboxFixture<PgOutbox>> = Arc::new(database::postgres::outbox::Fixture);
     let folder = std::env::temp_dir();
     let sqlite: Arc<dyn OutboxFixture<SqliteOutbox>> = Arc::new(database::sqlite::outbox::Fixture(folder));
@@ -25,7 +24,7 @@ pub fn main(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn Broker
     trials.extend(under("postgres::relay", relay::trials(with_postgres, &postgres)));
     trials.extend(under("sqlite::inbox", inbox::trials(with_sqlite, &Arc::new(SqliteBooks))));
     trials.extend(under("sqlite::relay", relay::trials(with_sqlite, &sqlite)));
-    trial::main(trials, trial::runtime)
+    trials
 }
 
 /// The relay suite on SQLite, if asked for with an outbox that breaks a promise.
@@ -41,6 +40,7 @@ pub fn relay_on_sqlite(broker: &Arc<dyn BrokerFixture>, broken: Option<Broken>) 
     relay::trials(broker, &sqlite)
 }
 
-fn under(pair: &str, trials: Vec<Trial>) -> impl Iterator<Item = Trial> {
-    trials.into_iter().map(move |trial| trial.under(pair))
+/// Prefixes the name of each test.
+pub fn under(prefix: &str, trials: Vec<Trial>) -> impl Iterator<Item = Trial> {
+    trials.into_iter().map(move |trial| trial.under(prefix))
 }

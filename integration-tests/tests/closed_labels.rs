@@ -1,5 +1,7 @@
 //! H28: what is counted has labels from closed sets. Metrics are the core's alone, so one product stands for all; the fields of its
 //! log lines have fixed names by their nature.
+//!
+//! This is a separate binary because it compares every metric series of the process.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::sync::Arc;

@@ -62,14 +62,12 @@ fn find_out() -> Result<Found> {
         found.brokers.insert(product, suite(&format!("aftercommit-{product}"), "conformance", "")?);
     }
     for &database in DATABASES {
-        let mut results = suite("aftercommit-sql", &format!("store_{database}"), "")?;
-        results.join(suite("aftercommit-sql", &format!("outbox_{database}"), "")?);
-        found.stores.insert(database, results);
+        found.stores.insert(database, suite("aftercommit-sql", "conformance", &format!("{database}::"))?);
     }
     for &product in PRODUCTS {
         for &database in DATABASES {
-            let (test, only) = (format!("on_{product}"), format!("{database}::"));
-            found.pairs.insert((product, database), suite("aftercommit-integration-tests", &test, &only)?);
+            let only = format!("on_{product}::{database}::");
+            found.pairs.insert((product, database), suite("aftercommit-integration-tests", "suites", &only)?);
             if IN_THE_LAB.contains(&product) {
                 found.crashes.insert((product, database), crash(product, database));
             }
@@ -80,7 +78,7 @@ fn find_out() -> Result<Found> {
 
 /// Runs the trials of a suite whose names contain `only`.
 fn suite(package: &str, test: &str, only: &str) -> Result<Results> {
-    println!("matrix: {package}, {test}");
+    println!("matrix: {package}, {test} {only}");
     let mut command = cargo(&["test", "--quiet", "--all-features", "--package", package, "--test", test]);
     command.args(["--", only]);
     servers::provide(&mut command)?;

@@ -10,7 +10,7 @@ use aftercommit_kafka::Config;
 use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
-use crate::server::{Server, Way};
+use super::server::{Server, Way};
 
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(40);

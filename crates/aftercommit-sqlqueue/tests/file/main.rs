@@ -7,3 +7,4 @@ mod dropped;
 mod faults;
 mod leases;
 mod support;
+mod trouble;

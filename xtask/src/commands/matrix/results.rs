@@ -29,11 +29,6 @@ impl Results {
         results
     }
 
-    /// Adds another suite's, none of whose trials has a name of this one's.
-    pub(super) fn join(&mut self, other: Self) {
-        self.0.extend(other.0);
-    }
-
     pub(super) fn get(&self, trial: &str) -> Option<&Outcome> {
         self.0.get(trial)
     }

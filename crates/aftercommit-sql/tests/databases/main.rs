@@ -1,0 +1,9 @@
+//! Behaviour specific to each database, and the mutation switches of the store and outbox suites.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod postgres;
+mod sqlite;
+mod sqlite_files;
+#[path = "../stage/mod.rs"]
+mod stage;
+mod switches;

@@ -1,0 +1,87 @@
+//! Every switch of a broken store or outbox turns exactly its trials red, and every trial is turned red by some switch: all on
+//! SQLite, and on PostgreSQL those that SQLite lacks.
+//!
+//! `store.txt` and `outbox.txt` say which. A change there says that a trial began or ceased to see a fault.
+
+mod table;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use aftercommit_conformance::outbox::{self, OutboxFixture};
+use aftercommit_conformance::store::{self, StoreFixture};
+use aftercommit_conformance::trial::Trial;
+use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
+
+use crate::stage;
+use table::{Table, names, red};
+
+/// Nothing here asks what a crash leaves, so no disk need be waited for.
+fn folder() -> PathBuf {
+    let memory = PathBuf::from("/dev/shm");
+    if memory.exists() { memory } else { std::env::temp_dir() }
+}
+
+fn present(trials: Vec<Trial>) -> Vec<Trial> {
+    trials.into_iter().filter(|trial| trial.absent().is_none()).collect()
+}
+
+fn store_on_sqlite(broken: store::Broken) -> Vec<Trial> {
+    let fixture = store::BrokenFixture::new(stage::sqlite::Fixture(folder()), broken);
+    let fixture: Arc<dyn StoreFixture<store::BrokenStore<SqliteInbox>>> = Arc::new(fixture);
+    present(store::trials(&fixture))
+}
+
+fn store_on_postgres_alone(broken: store::Broken) -> Vec<Trial> {
+    let sqlite = names(&store_on_sqlite(broken));
+    let fixture = store::BrokenFixture::new(stage::postgres::Fixture, broken);
+    let fixture: Arc<dyn StoreFixture<store::BrokenStore<PgInbox>>> = Arc::new(fixture);
+    let trials = present(store::trials(&fixture)).into_iter();
+    trials.filter(|trial| !sqlite.contains(trial.name())).collect()
+}
+
+fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
+    let fixture = outbox::BrokenFixture::new(stage::sqlite::outbox::Fixture(folder()), broken);
+    let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<SqliteOutbox>>> = Arc::new(fixture);
+    let mut trials = present(outbox::trials(&fixture));
+    if broken != outbox::Broken::ClaimsFew {
+        // It takes longer than all others together, and that switch is for it.
+        trials.retain(|trial| !trial.name().ends_with("any_number_of_events_is_appended_at_once"));
+    }
+    trials
+}
+
+fn of_the_store() -> Table<store::Broken> {
+    let any = store::Broken::FoldsCase;
+    let known = [store_on_sqlite(any), store_on_postgres_alone(any)].concat();
+    Table::read(include_str!("switches/store.txt"), store::Broken::ALL, &names(&known))
+}
+
+#[test]
+fn each_switch_of_the_store_turns_exactly_its_trials_red_on_sqlite() {
+    of_the_store().compare(store_on_sqlite);
+}
+
+#[test]
+fn each_switch_of_the_store_turns_exactly_its_trials_red_on_postgres() {
+    of_the_store().compare(store_on_postgres_alone);
+}
+
+#[test]
+fn each_switch_of_the_outbox_turns_exactly_its_trials_red() {
+    let known = names(&outbox_on_sqlite(outbox::Broken::ClaimsFew));
+    Table::read(include_str!("switches/outbox.txt"), outbox::Broken::ALL, &known).compare(outbox_on_sqlite);
+}
+
+/// It needs transactions that run side by side.
+#[test]
+fn an_outbox_that_passes_over_latecomers_is_found_on_postgres() {
+    let fixture =
+        outbox::BrokenFixture::new(stage::postgres::outbox::Fixture, outbox::Broken::PassesOverLatecomers);
+    let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<PgOutbox>>> = Arc::new(fixture);
+    let trials = outbox::trials(&fixture).into_iter();
+    let late: Vec<_> =
+        trials.filter(|trial| trial.name().ends_with("h13_what_commits_later_is_claimed")).collect();
+    assert_eq!(late.len(), 1);
+    assert_eq!(red(late).len(), 1, "it is green");
+}

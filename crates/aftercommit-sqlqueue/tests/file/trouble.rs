@@ -1,0 +1,238 @@
+//! A consumer from a queue file into an inbox file that gets into trouble while it runs: it pauses and says why, no attempt
+//! is spent, nothing is given up on, and everything is applied once when the trouble is over.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
+use aftercommit_inbox::{Consumer, Handled, Handler, Running};
+use aftercommit_sql::SqliteInbox;
+use aftercommit_sqlqueue::{Config, SqlQueue};
+use async_trait::async_trait;
+use sqlx::sqlite::{
+    SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous,
+};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const MESSAGES: usize = 20;
+
+/// No unique key of effects: it would hide an inbox that does not work. An attempt is forgotten when its message is applied
+/// after all, so the triggers keep it. A start that is counted is none.
+const TABLES: &str =
+    "CREATE TABLE effects (id TEXT NOT NULL, body BLOB); CREATE TABLE spent (id TEXT NOT NULL); \
+    CREATE TABLE filler AS SELECT zeroblob(4000000) AS filler; \
+    CREATE TRIGGER attempt AFTER INSERT ON inbox_attempts WHEN new.failures > 0
+        BEGIN INSERT INTO spent VALUES (new.message_id); END; \
+    CREATE TRIGGER another AFTER UPDATE ON inbox_attempts WHEN new.failures > old.failures
+        BEGIN INSERT INTO spent VALUES (new.message_id); END";
+
+/// So large that a disk which has room for the inbox's rows has none for the handler's.
+#[derive(Clone, Default)]
+struct Business {
+    /// How often the first message was handled.
+    calls: Arc<AtomicUsize>,
+}
+
+#[async_trait]
+impl Handler<SqliteInbox> for Business {
+    async fn handle(&self, db: &mut SqliteConnection, message: &Message) -> Result<Handled, Failure> {
+        let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
+        if id == "0" {
+            self.calls.fetch_add(1, Ordering::SeqCst);
+        }
+        let insert = sqlx::query("INSERT INTO effects (id, body) VALUES (?1, zeroblob(50000))").bind(id);
+        insert.execute(db).await?;
+        Ok(Handled::Applied)
+    }
+}
+
+struct World {
+    folder: TempDir,
+    queue: Arc<SqlQueue>,
+    subscription: Subscription,
+}
+
+impl World {
+    async fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
+        let subscription = Subscription::new("billing", "orders").unwrap();
+        queue.declare(&subscription).await.unwrap();
+        let world = Self { folder, queue: Arc::new(queue), subscription };
+        world.store(1 << 30).migrate().await.unwrap();
+        world.run(TABLES).await;
+        world
+    }
+
+    fn inbox(&self) -> PathBuf {
+        self.folder.path().join("inbox.db")
+    }
+
+    /// On a disk with so many pages.
+    fn store(&self, pages: u64) -> SqliteInbox {
+        let file = SqliteConnectOptions::new()
+            .filename(self.inbox())
+            .create_if_missing(true)
+            .busy_timeout(Duration::from_millis(50))
+            .journal_mode(SqliteJournalMode::Wal)
+            .synchronous(SqliteSynchronous::Full)
+            .pragma("max_page_count", pages.to_string());
+        SqliteInbox::new(SqlitePoolOptions::new().connect_lazy_with(file))
+    }
+
+    async fn other(&self) -> SqliteConnection {
+        let other = SqliteConnectOptions::new().filename(self.inbox()).busy_timeout(PATIENCE);
+        other.connect().await.unwrap()
+    }
+
+    async fn run(&self, sql: &str) {
+        let mut other = self.other().await;
+        sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut other).await.unwrap();
+        other.close().await.unwrap();
+    }
+
+    async fn number(&self, sql: &'static str) -> usize {
+        let found: i64 = sqlx::query_scalar(sql).fetch_one(&mut self.other().await).await.unwrap();
+        usize::try_from(found).unwrap()
+    }
+
+    async fn start(&self, store: SqliteInbox) -> Running {
+        self.start_with(store, Business::default()).await
+    }
+
+    async fn start_with(&self, store: SqliteInbox, business: Business) -> Running {
+        let broker = Arc::clone(&self.queue);
+        Consumer::new(store, business).start(broker, self.subscription.clone()).await.unwrap()
+    }
+
+    async fn publish(&self) {
+        let publisher = self.queue.publisher().await.unwrap();
+        let to = Destination::new("").with_routing_key("orders");
+        for number in 0..MESSAGES {
+            let message = Message::new("x").with_id(number.to_string());
+            publisher.publish(Outgoing::new(to.clone(), message)).await.unwrap();
+        }
+    }
+
+    async fn left(&self) -> u64 {
+        self.queue.depth("orders").await.unwrap().total()
+    }
+
+    /// Waits until all is applied, and looks at what that cost.
+    async fn ends_well(&self, running: Running) {
+        until("an empty queue", async || self.left().await == 0).await;
+        running.shut_down();
+        running.ended().await.unwrap();
+        assert_eq!(self.number("SELECT count(*) FROM effects").await, MESSAGES);
+        assert_eq!(self.number("SELECT count(DISTINCT id) FROM effects").await, MESSAGES);
+        assert_eq!(self.number("SELECT count(*) FROM spent").await, 0, "attempts were spent");
+        assert_eq!(self.queue.depth("orders.billing.dead").await.unwrap().total(), 0, "dead letters");
+    }
+}
+
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let end = Instant::now() + PATIENCE;
+    while !holds().await {
+        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Waits until consumption has paused and says these words.
+async fn says(running: &Running, words: &[&str]) {
+    let health = running.health();
+    until(&format!("it says {words:?}"), async || {
+        let complaints = health.not_ready();
+        let of_database = complaints.iter().filter(|complaint| complaint.part == "database");
+        of_database
+            .map(|complaint| &complaint.reason)
+            .any(|reason| words.iter().all(|word| reason.contains(word)))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_full_disk() {
+    let world = World::new().await;
+    let pages = world.number("PRAGMA page_count").await;
+    let business = Business::default();
+    let store = world.store(u64::try_from(pages).unwrap() + 8);
+    let running = world.start_with(store, business.clone()).await;
+    world.publish().await;
+    says(&running, &["disk is full"]).await;
+    // More often than a handler is believed that ends its connection each time.
+    until("it is tried often", async || business.calls.load(Ordering::SeqCst) >= 9).await;
+    says(&running, &["disk is full"]).await;
+    assert_eq!(world.number("SELECT count(*) FROM effects").await, 0);
+    world.run("DELETE FROM filler").await;
+    world.ends_well(running).await;
+}
+
+#[tokio::test]
+async fn a_table_that_is_not_there() {
+    let world = World::new().await;
+    let running = world.start(world.store(1 << 30)).await;
+    world.run("ALTER TABLE inbox_messages RENAME TO gone").await;
+    world.publish().await;
+    says(&running, &["inbox.db", "tables"]).await;
+    world.run("ALTER TABLE gone RENAME TO inbox_messages").await;
+    world.ends_well(running).await;
+}
+
+#[tokio::test]
+async fn a_file_that_is_moved_away() {
+    let world = World::new().await;
+    let running = world.start(world.store(1 << 30)).await;
+    let away = world.folder.path().join("away.db");
+    fs::rename(world.inbox(), &away).unwrap();
+    world.publish().await;
+    says(&running, &["inbox.db", "moved, deleted or replaced"]).await;
+    fs::rename(&away, world.inbox()).unwrap();
+    world.ends_well(running).await;
+}
+
+/// Longer than the busy timeout: what waits is run again, in the end given back for a second.
+#[tokio::test]
+async fn a_lock_that_is_held_for_long() {
+    let world = World::new().await;
+    let running = world.start(world.store(1 << 30)).await;
+    let mut holder = world.other().await;
+    sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut holder).await.unwrap();
+    world.publish().await;
+    until("something is given back", async || world.queue.depth("orders").await.unwrap().waiting > 0).await;
+    holder.close().await.unwrap();
+    world.ends_well(running).await;
+}
+
+/// Pages of the inbox's table; the schema can be read, so that a start does not find it out.
+#[tokio::test]
+async fn a_damaged_file_and_a_restored_one() {
+    let world = World::new().await;
+    let mut other = world.other().await;
+    sqlx::raw_sql("PRAGMA wal_checkpoint(TRUNCATE)").execute(&mut other).await.unwrap();
+    let page: i64 = sqlx::query_scalar("SELECT rootpage FROM sqlite_schema WHERE name = 'inbox_messages'")
+        .fetch_one(&mut other)
+        .await
+        .unwrap();
+    other.close().await.unwrap();
+    let whole = fs::read(world.inbox()).unwrap();
+    let mut damaged = whole.clone();
+    let start = usize::try_from(page - 1).unwrap() * 4096;
+    damaged[start..start + 4096].fill(0xa5);
+    fs::write(world.inbox(), damaged).unwrap();
+    let running = world.start(world.store(1 << 30)).await;
+    world.publish().await;
+    says(&running, &["inbox.db", "damaged", "restore a copy"]).await;
+    running.shut_down();
+    running.ended().await.unwrap();
+    assert_eq!(world.left().await, u64::try_from(MESSAGES).unwrap());
+    fs::write(world.inbox(), whole).unwrap();
+    let running = world.start(world.store(1 << 30)).await;
+    world.ends_well(running).await;
+}

@@ -1,0 +1,111 @@
+//! A consumer's process, RabbitMQ into PostgreSQL, killed at five seams and started again: one effect per id, nothing
+//! lost, seen from outside.
+
+mod server;
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::queue::Queue;
+use aftercommit_integration_tests::until::PATIENCE;
+use tokio::process::{Child, Command};
+
+use server::Server;
+
+const MESSAGES: usize = 20;
+
+/// What is in the database while nobody runs: messages per transaction are two at most, and the kill is at the
+/// second claim, handler call, commit or settlement.
+struct Found {
+    effects: i64,
+    left: i64,
+}
+
+#[tokio::test]
+async fn after_the_claim() {
+    let found = killed("after-claim").await;
+    assert!(found.effects <= 2, "{} effects of the first transaction", found.effects);
+}
+
+#[tokio::test]
+async fn after_the_handler() {
+    let found = killed("after-handle").await;
+    assert!(found.effects <= 2, "{} effects", found.effects);
+}
+
+#[tokio::test]
+async fn after_the_commit_before_the_settlement() {
+    let found = killed("after-commit").await;
+    assert!(found.effects >= 2, "{} effects of two transactions", found.effects);
+    let settled = i64::try_from(MESSAGES).unwrap() - found.left;
+    assert!(settled < found.effects, "{settled} settled of {} applied", found.effects);
+}
+
+#[tokio::test]
+async fn after_the_settlement() {
+    let found = killed("after-ack").await;
+    // One of the two settlements may be that of the poison, whose letter was confirmed: it has no effect.
+    assert!(found.effects >= 1, "{} effects", found.effects);
+}
+
+#[tokio::test]
+async fn after_the_publish_of_a_dead_letter_before_the_settlement() {
+    let found = killed("after-publish").await;
+    assert!(found.left >= 1, "the original is gone before its letter was confirmed");
+}
+
+/// One story: a queue of messages, a consumer that is killed, what is there then, and a second consumer.
+async fn killed(seam: &str) -> Found {
+    let name = format!("killed-{seam}");
+    let server = Server::get().await;
+    let amqp = server.amqp_url();
+    let queue = Queue::on(&amqp, &name, &name).await;
+    let postgres = xtask::services::postgres::url().unwrap();
+    let database = Database::create(&postgres, "killed").await;
+    let ids: Vec<String> = (0..MESSAGES).map(|number| format!("evt-{number:02}")).collect();
+    // Here each settlement must be that of an effect, and the poison has none: it comes for the second life.
+    let is_pure = seam == "after-commit";
+    if !is_pure {
+        queue.publish(["bad"]).await;
+    }
+    queue.publish(&ids).await;
+
+    let arguments = [&amqp, &name, &postgres, database.schema(), seam].map(str::to_owned);
+    let mut first = start(&arguments);
+    let status = tokio::time::timeout(PATIENCE, first.wait()).await.expect("it is killed in time").unwrap();
+    assert_eq!(status.signal(), Some(9), "it was to be killed and ended with {status}");
+    let left = server.until_back(&name).await;
+    let effects = database.number("SELECT count(*) FROM effects").await;
+    assert_eq!(
+        effects,
+        database.number("SELECT count(*) FROM inbox_messages").await,
+        "effects and inbox differ"
+    );
+
+    if is_pure {
+        queue.publish(["bad"]).await;
+    }
+    let mut second = start(&[&amqp, &name, &postgres, database.schema(), "none"].map(str::to_owned));
+    database.has_one_effect_each(&ids, PATIENCE).await;
+    server.until_settled(&name).await;
+    if seam == "after-publish" {
+        queue.has_dead_letters(2).await;
+    } else {
+        // The letter may have been on its way when the process died for something else.
+        queue.has_a_dead_letter_or_two().await;
+    }
+    second.kill().await.unwrap();
+    let left_at_end = server.until_back(&name).await;
+    assert_eq!(left_at_end, 0, "messages came back that were settled");
+    database.has_one_effect_each(&ids, Duration::ZERO).await;
+
+    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
+    Found { effects, left }
+}
+
+fn start(arguments: &[String]) -> Child {
+    let mut victim = Command::new(env!("CARGO_BIN_EXE_victim"));
+    victim.args(arguments).stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+}

@@ -1,0 +1,16 @@
+//! Fault scenarios across crates, on the standard test harness.
+//!
+//! `cargo xtask test` runs each module in a process of its own.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod crashes;
+mod foreign_orders;
+mod killed;
+mod postgres_faults;
+mod relay_cases;
+mod soak_kafka;
+mod soak_pulsar;
+mod soak_rabbitmq;
+mod soak_services_kafka;
+mod soak_services_rabbitmq;
+mod switches;

@@ -1,0 +1,51 @@
+//! A consumer that is told to stop while it waits for the database.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
+use aftercommit_inbox::Consumer;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::node;
+use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_memory::MemoryBroker;
+use aftercommit_sql::PgInbox;
+
+use super::stage::writes_a_row;
+
+/// The first message waits for a claim that somebody else holds, and goes back to the broker with the end. The next one of its
+/// key is free, but may not be applied before it.
+#[tokio::test]
+async fn nothing_overtakes_what_is_given_back_at_the_end() {
+    let db = Database::create(&node::common_postgres().await.url(), "stopped").await;
+    let (broker, subscription) = (MemoryBroker::new(), Subscription::new("stopped", "orders").unwrap());
+    broker.declare(&subscription).await.unwrap();
+    let publisher = broker.publisher().await.unwrap();
+    for id in ["first", "second"] {
+        let message = Message::new("").with_id(id).with_key("key");
+        let to = Destination::new("").with_routing_key("orders");
+        publisher.publish(Outgoing::new(to, message)).await.unwrap();
+    }
+    // Both come for the second time then, so each has a transaction of its own.
+    let mut source = broker.source(&subscription).await.unwrap();
+    drop(source.recv(2).await.unwrap());
+    source.close().await.unwrap();
+
+    let mut somebody = db.connect().await;
+    let claim = "BEGIN; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('stopped', 'first')";
+    sqlx::raw_sql(claim).execute(&mut somebody).await.unwrap();
+    let options = db.options().lock_timeout(Duration::from_secs(2)).unwrap();
+    let consumer = Consumer::new(PgInbox::with_options(db.pool(3), options), writes_a_row()).lanes(1);
+    let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();
+    let waiting = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
+        db.schema()
+    );
+    until("it waits for the claim", PATIENCE, || async {
+        if db.number(&waiting).await == 1 { Ok(()) } else { Err("nobody waits".to_owned()) }
+    })
+    .await;
+    running.shut_down();
+    running.ended().await.unwrap();
+    assert_eq!(db.effects().await, BTreeMap::new());
+}

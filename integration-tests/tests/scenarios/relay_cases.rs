@@ -1,0 +1,11 @@
+//! What happens to a relay with one product or one database alone.
+//!
+//! Needs PostgreSQL, RabbitMQ and Pulsar (`cargo xtask setup`, `cargo xtask services up`).
+
+mod alarm;
+mod conflicts;
+mod full;
+mod lost;
+mod schema;
+mod stage;
+mod unsendable;

@@ -1,0 +1,95 @@
+use std::collections::BTreeSet;
+
+use aftercommit_core::Destination;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::until::{PATIENCE, until};
+use lapin::options::{BasicGetOptions, QueueDeclareOptions, QueueDeleteOptions};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{Channel, Connection, ConnectionProperties};
+use tokio::time::timeout;
+
+use super::stage::{config, database, end, events, quick};
+
+const EVENTS: usize = 1000;
+const ROOM: usize = 10;
+
+/// A thousand at once for a queue that has room for ten, and a consumer that takes ten now and then: whenever somebody looks,
+/// what is marked as published is what has come to the queue.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn h17_what_a_full_queue_rejects_is_not_published() {
+    let db = database("full").await;
+    let url = xtask::services::rabbitmq::url().unwrap();
+    let mut queue = Full::new(&url, db.schema()).await;
+    db.append(&events(&Destination::new("").with_routing_key(db.schema()), EVENTS)).await;
+    let broker = aftercommit_rabbitmq::connect(config(&url)).await.unwrap();
+    let relay = quick(db.inbox().outbox()).lanes(1).batch(EVENTS).attempts(u32::MAX);
+    let relay = relay.start(broker).await.unwrap();
+    for round in 1..=5 {
+        until("it is full again, and all that came to it is marked", PATIENCE, || async {
+            let (published, came) = queue.look(&db).await;
+            if published == came && came >= round * ROOM {
+                Ok(())
+            } else {
+                Err(format!("{published} of {came}"))
+            }
+        })
+        .await;
+        queue.take(ROOM).await;
+    }
+    let taking = async {
+        while queue.taken.len() < EVENTS {
+            queue.take(EVENTS).await;
+            queue.look(&db).await;
+        }
+    };
+    timeout(PATIENCE, taking).await.expect("all of them come");
+    db.has_events(EVENTS, "status = 'published'").await;
+    assert_eq!(queue.look(&db).await, (EVENTS, EVENTS), "some left twice");
+    assert_eq!(queue.taken.iter().collect::<BTreeSet<_>>().len(), EVENTS);
+    end([relay], &db).await;
+    queue.channel.queue_delete(queue.name.as_str().into(), QueueDeleteOptions::default()).await.unwrap();
+}
+
+struct Full {
+    name: String,
+    channel: Channel,
+    _connection: Connection,
+    taken: Vec<String>,
+}
+
+impl Full {
+    async fn new(url: &str, name: &str) -> Self {
+        let connection = Connection::connect(url, ConnectionProperties::default()).await.unwrap();
+        let channel = connection.create_channel().await.unwrap();
+        let mut arguments = FieldTable::default();
+        arguments.insert("x-max-length".into(), AMQPValue::LongInt(i32::try_from(ROOM).unwrap()));
+        arguments.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
+        // A classic queue answers for itself how much is in it.
+        arguments.insert("x-queue-type".into(), AMQPValue::LongString("classic".into()));
+        let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
+        channel.queue_declare(name.into(), options, arguments).await.unwrap();
+        Self { name: name.to_owned(), channel, _connection: connection, taken: Vec::new() }
+    }
+
+    /// How many events are published, and how many messages have come to the queue.
+    async fn look(&self, db: &Database) -> (usize, usize) {
+        let published = db.number("SELECT count(*) FROM outbox_events WHERE status = 'published'").await;
+        let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+        let queue = self.channel.queue_declare(self.name.as_str().into(), passive, FieldTable::default());
+        let came = self.taken.len() + usize::try_from(queue.await.unwrap().message_count()).unwrap();
+        let published = usize::try_from(published).unwrap();
+        assert!(published <= came, "{published} are published, {came} have come to the queue");
+        (published, came)
+    }
+
+    /// Takes up to so many.
+    async fn take(&mut self, most: usize) {
+        let at_once = BasicGetOptions { no_ack: true };
+        for _ in 0..most {
+            let found = self.channel.basic_get(self.name.as_str().into(), at_once).await.unwrap();
+            let Some(message) = found else { break };
+            let id = message.properties.message_id().as_ref().expect("an id").to_string();
+            self.taken.push(id);
+        }
+    }
+}

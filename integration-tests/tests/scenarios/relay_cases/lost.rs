@@ -1,0 +1,28 @@
+use std::collections::BTreeSet;
+
+use aftercommit_conformance::proxy::{Direction, Pattern};
+use aftercommit_integration_tests::products::rabbitmq_by_proxy;
+use aftercommit_integration_tests::queue::Queue;
+
+use super::stage::{config, database, end, events, quick, received};
+
+/// `basic.ack`.
+const CONFIRM: &[u8] = b"\0\x3c\0\x50";
+
+/// The connection ends when the broker has stored a message, with the confirm on its way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn h17_a_confirm_that_is_cut_off_sends_the_event_again_under_its_id() {
+    let db = database("confirm").await;
+    let queue = Queue::shared(db.schema()).await;
+    db.append(&events(&queue.destination(), 5)).await;
+    let (proxy, behind) = rabbitmq_by_proxy();
+    let lost = proxy.cut_before(Direction::ToClient, Pattern::bytes(CONFIRM));
+    let broker = aftercommit_rabbitmq::connect(config(&behind)).await.unwrap();
+    let relay = quick(db.inbox().outbox()).start(broker).await.unwrap();
+    lost.fired().await;
+    db.has_events(5, "status = 'published' AND attempts = 0").await;
+    end([relay], &db).await;
+    // Each at least once, and again what had been stored before the cut.
+    let ids = received(&queue, |ids| ids.len() > 5 && BTreeSet::from_iter(ids).len() == 5).await;
+    assert!(ids.len() <= 10, "{ids:?}");
+}

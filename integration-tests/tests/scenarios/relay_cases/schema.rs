@@ -1,0 +1,51 @@
+use aftercommit_core::Destination;
+use aftercommit_integration_tests::products::{self, Product};
+use serde_json::json;
+use xtask::services::pulsar::Operator;
+
+use super::stage::{database, end, event, quick};
+
+async fn operate(act: impl FnOnce(&Operator) -> xtask::Result<()> + Send + 'static) {
+    let acting = tokio::task::spawn_blocking(move || act(&xtask::services::pulsar::operator()?));
+    acting.await.unwrap().unwrap_or_else(|error| {
+        panic!("{error}\nThe tests need Pulsar: start it with `cargo xtask services up pulsar`")
+    });
+}
+
+/// Raw bytes for a topic whose namespace wants a schema: they wait and say why, others leave. When the operator has changed
+/// that they leave too, by the same relay.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn h30_what_a_schema_refuses_waits_until_that_is_changed() {
+    let db = database("schema").await;
+    let namespace = format!("public/{}", db.schema());
+    let (typed, plain) = (format!("{namespace}/typed"), db.schema().to_owned());
+    let (place, topics) = (namespace.clone(), [typed.clone(), plain.clone()]);
+    operate(move |operator| {
+        operator.create_namespace(&place)?;
+        operator.set_on_namespace(&place, "schemaValidationEnforced", &json!(true))?;
+        topics.iter().try_for_each(|topic| operator.create_topic(topic, None))?;
+        operator.upload_schema(&topics[0], &json!({"type": "STRING", "schema": "", "properties": {}}))
+    })
+    .await;
+    let broker = products::connect(&Product::Pulsar.url("")).await.unwrap();
+    let relay = quick(db.inbox().outbox()).attempts(u32::MAX).start(broker).await.unwrap();
+    db.append(&[
+        event(&Destination::new(&typed), "typed"),
+        event(&Destination::new(&plain), "plain-1"),
+        event(&Destination::new(&plain), "plain-2"),
+    ])
+    .await;
+    db.has_events(2, "status = 'published' AND attempts = 0").await;
+    db.has_events(1, "event_id = 'typed' AND attempts > 1 AND last_error LIKE '%schema%'").await;
+
+    let place = namespace.clone();
+    operate(move |operator| operator.set_on_namespace(&place, "schemaValidationEnforced", &json!(false)))
+        .await;
+    db.has_events(3, "status = 'published'").await;
+    end([relay], &db).await;
+    operate(move |operator| {
+        operator.delete_namespace(&namespace)?;
+        operator.delete_topic(&plain)
+    })
+    .await;
+}

@@ -1,0 +1,51 @@
+use std::sync::{Arc, Mutex};
+
+use aftercommit_core::{Destination, Message};
+use aftercommit_integration_tests::queue::Queue;
+use aftercommit_outbox::Event;
+
+use super::stage::{config, database, end, event, events, quick};
+
+const LARGEST: usize = 2000;
+
+/// What can never leave has failed at once, what may leave later after its attempts; nobody works for any of them then. The
+/// statement that the docs name sends them again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn h15_what_cannot_leave_fails_alone() {
+    let db = database("unsendable").await;
+    let queue = Queue::shared(db.schema()).await;
+    let exchange = format!("{}.events", db.schema());
+    let large = Message::new(vec![b'x'; LARGEST + 1]).with_id("large");
+    let mut all = vec![
+        event(&Destination::new(&exchange).with_routing_key("key"), "missing"),
+        Event::new(queue.destination(), large).unwrap(),
+        event(&Destination::new("").with_routing_key("k".repeat(300)), "long"),
+    ];
+    all.extend(events(&queue.destination(), 997));
+    db.append(&all).await;
+
+    let url = xtask::services::rabbitmq::url().unwrap();
+    let config = config(&url).with_max_message_size(LARGEST).unwrap();
+    let told = Arc::new(Mutex::new(Vec::new()));
+    let tell = Arc::clone(&told);
+    let relay = quick(db.inbox().outbox())
+        .attempts(3)
+        .on_failed(move |failed| tell.lock().unwrap().push(failed.event_id.clone()))
+        .start(aftercommit_rabbitmq::connect(config).await.unwrap())
+        .await
+        .unwrap();
+    db.has_events(997, "status = 'published' AND attempts = 0").await;
+    let failed = "status = 'failed' AND last_error <> '' AND claims < 10";
+    db.has_events(1, &format!("{failed} AND event_id = 'missing' AND attempts = 3")).await;
+    db.has_events(2, &format!("{failed} AND event_id IN ('large', 'long') AND attempts = 1")).await;
+
+    queue.broker.declare(&queue.subscription.clone().with_binding(exchange, "key")).await.unwrap();
+    let again = "UPDATE outbox_events SET status = 'pending', attempts = 0, next_attempt_at = now() WHERE status = 'failed'";
+    db.run(again).await;
+    db.has_events(998, "status = 'published'").await;
+    db.has_events(2, "status = 'failed'").await;
+    end([relay], &db).await;
+    let mut told = told.lock().unwrap().clone();
+    told.sort();
+    assert_eq!(told, ["large", "large", "long", "long", "missing"]);
+}

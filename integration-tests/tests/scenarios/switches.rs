@@ -1,0 +1,182 @@
+//! The suites for a broker with a database are worth something: where one of the two breaks a promise, the trials that stand for
+//! it turn red.
+
+mod lying;
+mod relay;
+#[path = "../../../crates/aftercommit-memory/tests/stage/mod.rs"]
+#[expect(dead_code, reason = "its runtime has virtual time, which databases do not support")]
+mod stage;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::broker::BrokerFixture;
+use aftercommit_conformance::inbox;
+use aftercommit_conformance::trial::{self, Outcome, Trial};
+use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_memory::Broken;
+
+use lying::{Lie, LyingBooks};
+
+/// The broker. Where a promise is broken, by it or by the `other`, trials wait in vain.
+fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
+    let patience = if broken.is_some() || other { Duration::from_secs(30) } else { PATIENCE };
+    stage::Fixture { broken, patience, ..stage::Fixture::default() }
+}
+
+fn red(broken: Option<Broken>, lie: Option<Lie>, names: &[&str]) -> Vec<String> {
+    let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broken, lie.is_some()));
+    red_of(&inbox::trials(&broker, &Arc::new(LyingBooks { lie })), names)
+}
+
+/// Runs some trials and answers which of them failed, and says how.
+fn red_of(all: &[Trial], names: &[&str]) -> Vec<String> {
+    let chosen: Vec<&Trial> = names
+        .iter()
+        .map(|name| {
+            all.iter().find(|trial| trial.name() == *name).unwrap_or_else(|| panic!("no trial {name}"))
+        })
+        .collect();
+    let failed =
+        chosen.into_iter().filter_map(|trial| match trial::runtime().unwrap().block_on(trial.run()) {
+            Outcome::Passed => None,
+            Outcome::Failed(reason) => {
+                println!("{}: {reason}", trial.name());
+                Some(trial.name().to_owned())
+            }
+            Outcome::Absent(absent) => panic!("{} lacks {}", trial.name(), absent.what),
+        });
+    failed.collect()
+}
+
+fn all_red(broken: Option<Broken>, lie: Option<Lie>, names: &[&str]) {
+    assert_eq!(red(broken, lie, names), names, "red with {broken:?} {lie:?}");
+    assert!(red(None, None, names).is_empty(), "red without a broken promise");
+}
+
+#[test]
+fn a_claim_that_is_always_ours() {
+    let names = [
+        "once::delivered_three_times_applied_once",
+        "once::h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next",
+        "once::h11_the_same_id_in_batches_of_two_instances",
+        "parallel::h04_two_instances_share_one_identity",
+    ];
+    all_red(None, Some(Lie::ClaimIsAlwaysOurs), &names);
+}
+
+#[test]
+fn a_claim_that_is_never_ours() {
+    all_red(None, Some(Lie::ClaimIsNeverOurs), &["once::applied_once_and_confirmed"]);
+}
+
+#[test]
+fn a_proof_that_always_holds() {
+    let names = [
+        "failure::a_swallowed_sql_error_is_never_confirmed_as_applied",
+        "failure::a_raw_rollback_is_never_confirmed_as_applied",
+    ];
+    all_red(None, Some(Lie::ProofAlwaysHolds), &names);
+}
+
+#[test]
+fn a_commit_that_did_not_happen() {
+    all_red(None, Some(Lie::CommitDidNotHappen), &["once::applied_once_and_confirmed"]);
+}
+
+#[test]
+fn a_commit_that_is_said_to_have_failed() {
+    // Called "refused" though it happened: an attempt is spent on what is done.
+    all_red(None, Some(Lie::LostCommitSaysRefused), &["once::applied_once_and_confirmed"]);
+}
+
+#[test]
+fn a_claim_that_is_kept_though_its_handler_failed() {
+    all_red(None, Some(Lie::UnclaimForgets), &["failure::one_failure_of_fifty_costs_one_message"]);
+}
+
+#[test]
+fn failures_that_are_not_forgotten() {
+    all_red(None, Some(Lie::ForgetForgets), &["failure::attempts_used_up_are_parked_with_diagnostics"]);
+}
+
+#[test]
+fn a_broker_that_settles_neighbours() {
+    let names = ["parallel::h23_settling_out_of_order_returns_only_the_open_one"];
+    all_red(Some(Broken::AckTakesAllBefore), None, &names);
+}
+
+#[test]
+fn a_broker_that_confirms_what_nobody_gets() {
+    let names = ["outage::a_missing_dead_letter_destination_keeps_the_original"];
+    all_red(Some(Broken::UnroutableSaysOk), None, &names);
+}
+
+#[test]
+fn a_broker_that_does_not_wait() {
+    all_red(Some(Broken::AfterComesAtOnce), None, &["once::a_failure_comes_again_and_is_applied_once"]);
+}
+
+#[test]
+fn starts_that_are_never_forgotten() {
+    all_red(None, Some(Lie::StartsAreNeverForgotten), &["crash::an_orderly_end_forgets_the_starts"]);
+}
+
+#[test]
+fn starts_that_are_not_counted() {
+    let names = ["crash::a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied"];
+    all_red(None, Some(Lie::StartsAreNotCounted), &names);
+}
+
+#[test]
+fn a_broker_that_calls_what_is_new_handed_out_before() {
+    all_red(Some(Broken::FirstSaysAgain), None, &["crash::the_clean_path_counts_no_start"]);
+}
+
+#[test]
+fn a_tier_that_does_not_wait() {
+    let names = ["retry::it_comes_again_in_time_and_as_it_was_until_it_is_parked"];
+    all_red(Some(Broken::TierComesAtOnce), None, &names);
+}
+
+#[test]
+fn a_way_back_that_leads_to_everybody() {
+    all_red(Some(Broken::AgainToEverybody), None, &["retry::it_comes_again_to_its_own_consumer_alone"]);
+}
+
+#[test]
+fn a_broker_that_keeps_what_was_moved_to_a_tier() {
+    let names = ["retry::what_waits_at_the_broker_takes_no_place_of_the_prefetch"];
+    all_red(Some(Broken::AckForgets), None, &names);
+}
+
+#[test]
+fn a_broker_that_loses_what_waits_for_its_next_attempt() {
+    let names = [
+        "retry::a_class_with_delays_is_tried_again_and_others_are_not",
+        "keys::a_blocked_key_is_given_back_at_a_shutdown",
+    ];
+    all_red(Some(Broken::GiveBackLoses), None, &names);
+}
+
+#[test]
+fn letters_that_vanish() {
+    let names = ["retry::whoever_wants_to_know_is_told_once_of_each_letter"];
+    all_red(Some(Broken::DeadLettersVanish), None, &names);
+}
+
+#[test]
+fn a_broker_that_loses_keys() {
+    let names = [
+        "keys::their_order_holds_over_failures",
+        "keys::their_order_holds_where_batches_are_halved",
+        "keys::a_blocked_key_holds_up_no_other_or_it_says_so",
+        "keys::a_blocked_key_goes_on_when_its_message_is_parked",
+    ];
+    all_red(Some(Broken::KeyLost), None, &names);
+}
+
+#[test]
+fn a_broker_that_hands_out_the_newest_first() {
+    all_red(Some(Broken::OrderReversed), None, &["keys::a_blocked_key_comes_again_with_its_connection"]);
+}

@@ -1,0 +1,120 @@
+//! A crash, an error and a lost answer at both sides of every seam, on real brokers with real databases: a second
+//! consumer finishes the work, with one effect per id and nothing lost.
+//!
+//! A crash here takes away the network and the runtime at once. What the client's own threads still want to say
+//! reaches nobody, as after a kill; when the network is back, they are a zombie beside the second consumer.
+
+mod life;
+mod moves;
+mod world;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::broker::BrokerFixture;
+use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
+use aftercommit_conformance::inbox::Books;
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::{BoxError, ConfigError, RetryPolicy};
+use aftercommit_integration_tests::books::PostgresBooks;
+use futures_util::future::BoxFuture;
+
+use crate::fixtures::{kafka, pulsar};
+use life::{End, live};
+use world::World;
+
+type Done = Result<(), BoxError>;
+
+/// Calls to the database and to the handler.
+const INNER: [Seam; 5] = [Seam::Begin, Seam::Claim, Seam::Handle, Seam::LastStatement, Seam::Commit];
+/// Calls to the broker.
+const OUTER: [Seam; 5] = [Seam::Recv, Seam::Ack, Seam::GiveBack, Seam::Publish, Seam::Close];
+
+/// What a fault is and how many messages share a transaction. On memory, with SQLite, every pair of them is tried at every
+/// point.
+const KINDS: [(Fault, usize); 4] =
+    [(Fault::Crash, 1), (Fault::Crash, 20), (Fault::Fail, 20), (Fault::LoseAnswer, 1)];
+
+/// Short, since every crash waits for its end. A member that is slower comes again, which is allowed here.
+const SESSION: Duration = Duration::from_secs(1);
+
+/// The first starts of the servers included.
+const DEADLINE: Duration = Duration::from_secs(600);
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let kafka: Arc<dyn BrokerFixture> = Arc::new(kafka::Fixture { session: SESSION });
+    let pulsar: Arc<dyn BrokerFixture> = Arc::new(pulsar::Fixture::default());
+    let mut all = Vec::new();
+    for product in [&kafka, &pulsar] {
+        all.extend(at_every_seam(product, &Arc::new(PostgresBooks)));
+    }
+    all.extend(moves::trials(kafka, pulsar));
+    all
+}
+
+fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
+    let mut trials = Vec::new();
+    for (fault, batch) in KINDS {
+        // An error of the database does not touch the broker; a crash does, wherever it happens.
+        let inner = INNER.into_iter().filter(|_| fault == Fault::Crash);
+        let seams = inner.chain(OUTER);
+        for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
+            let product = format!("{}_{}", fixture.product(), books.product());
+            let name = format!("{product}::{fault:?}_{side:?}_{seam:?}_in_batches_of_{batch}").to_lowercase();
+            let run = move |world: Arc<World<B>>| -> BoxFuture<'static, Done> {
+                let script = Script::record().at(seam, side, 0, fault);
+                Box::pin(async move { twice(&world, &script, (seam, side), fault, batch).await })
+            };
+            trials.push(trial(name, fixture, books, held, run));
+        }
+    }
+    trials
+}
+
+/// Waited out in the client.
+fn held() -> Result<RetryPolicy, ConfigError> {
+    RetryPolicy::new([Duration::from_millis(100); 3])
+}
+
+/// A trial on a world of its own.
+fn trial<B: Books>(
+    name: String,
+    fixture: &Arc<dyn BrokerFixture>,
+    books: &Arc<B>,
+    retry: fn() -> Result<RetryPolicy, ConfigError>,
+    run: impl Fn(Arc<World<B>>) -> BoxFuture<'static, Done> + Copy + Send + Sync + 'static,
+) -> Trial {
+    let (fixture, books) = (Arc::clone(fixture), Arc::clone(books));
+    let body = move || -> BoxFuture<'static, Done> {
+        let (fixture, books) = (Arc::clone(&fixture), Arc::clone(&books));
+        Box::pin(async move {
+            let world = Arc::new(World::new(&*fixture, &*books, retry()?).await?);
+            let result = run(Arc::clone(&world)).await;
+            world.stage.strike().await?;
+            result
+        })
+    };
+    Trial::new(name, DEADLINE, Arc::new(body))
+}
+
+/// A life with a fault and a clean one after it.
+async fn twice<B: Books>(
+    world: &World<B>,
+    script: &Script,
+    place: (Seam, Side),
+    fault: Fault,
+    batch: usize,
+) -> Done {
+    let end = live(world, script, batch).await?;
+    if fault == Fault::Crash && end != End::Crashed {
+        return Err(format!("it did not crash: {end:?}").into());
+    }
+    if !script.trace().iter().any(|point| (point.seam, point.side) == place) {
+        return Err("the run never came to this point".into());
+    }
+    let second = live(world, &Script::record(), batch).await?;
+    if second != End::Drained {
+        return Err(format!("after {end:?} the second life ended with {second:?}").into());
+    }
+    world.check().await
+}

@@ -1,0 +1,125 @@
+//! One life of the consumer's process.
+
+use std::collections::HashSet;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_conformance::faults::{FaultyBroker, FaultyHandler, FaultyStore, Script};
+use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_core::{BoxError, Broker, Failure, Message};
+use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore};
+use async_trait::async_trait;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::world::{BAD, CONSUMER, POISON, WOBBLY, World};
+
+/// How a life ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// Nothing is left and the consumer was shut down.
+    Drained,
+    /// Nothing moves any more though something is unsettled.
+    Stopped,
+    /// The process died.
+    Crashed,
+}
+
+/// Longer than a member of a group waits for its partitions.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// Runs a consumer on a runtime and connections of its own until the source is empty or it dies.
+pub(crate) async fn live<B: Books>(world: &World<B>, script: &Script, batch: usize) -> Result<End, BoxError> {
+    let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let broker = process.spawn({
+        let stage = Arc::clone(&world.stage);
+        async move { stage.connect().await }
+    });
+    let broker: Arc<dyn Broker> = Arc::new(FaultyBroker::new(broker.await??, script.clone()));
+    let store = FaultyStore::new(world.ledger.store().await?, script.clone());
+    let handler = Business { ledger: Arc::clone(&world.ledger), seen: Mutex::default(), store: PhantomData };
+    let consumer = Consumer::new(store, FaultyHandler::new(handler, script.clone()))
+        .max_batch(batch)
+        .shutdown_within(Duration::from_secs(5));
+    let subscription = world.subscription.clone();
+    let until = tokio_util::sync::CancellationToken::new();
+    let stop = until.clone();
+    let running =
+        process.spawn(async move { consumer.run(broker, subscription, stop.cancelled_owned()).await });
+    let life = async {
+        let end = done(world, script, &running).await?;
+        until.cancel();
+        // What an injected error ends is reported by the errors of the run, which are not at stake here.
+        let _ = running.await?;
+        Ok(end)
+    };
+    let end: Result<End, BoxError> = tokio::select! {
+        _ = script.crashed() => Ok(End::Crashed),
+        end = life => end,
+    };
+    if matches!(end, Ok(End::Crashed)) {
+        world.stage.take_down().await?;
+        process.shutdown_background();
+        world.stage.lose().await?;
+        world.stage.bring_up().await?;
+    } else {
+        process.shutdown_background();
+    }
+    end
+}
+
+/// Nothing is left, the consumer has ended, or nothing crosses a seam any more. Only a fault can bring about the last:
+/// until there was one, the machine is slow.
+async fn done<B: Books>(
+    world: &World<B>,
+    script: &Script,
+    running: &JoinHandle<impl Send>,
+) -> Result<End, BoxError> {
+    let (mut points, mut since) = (0, Instant::now());
+    while since.elapsed() < IDLE || !script.has_struck() {
+        let has_ended = running.is_finished();
+        let now = script.trace().len();
+        // What was on its way from one place to another meanwhile may have been seen in neither.
+        if world.left().await? == 0 && script.trace().len() == now {
+            return Ok(End::Drained);
+        }
+        if has_ended {
+            break;
+        }
+        if now != points {
+            (points, since) = (now, Instant::now());
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    Ok(End::Stopped)
+}
+
+struct Business<S: InboxStore> {
+    ledger: Arc<dyn Ledger<S>>,
+    seen: Mutex<HashSet<String>>,
+    store: PhantomData<fn(S)>,
+}
+
+#[async_trait]
+impl<S: InboxStore> Handler<FaultyStore<S>> for Business<S> {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        match message.body.as_deref() {
+            Some(body) if body == POISON.as_bytes() => Err(Failure::poison("it does not decode")),
+            _ => Ok(()),
+        }
+    }
+
+    async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
+        let id = message.id.as_deref().unwrap_or_default().to_vec();
+        let name = String::from_utf8_lossy(&id).into_owned();
+        let effect = Effect { consumer: CONSUMER.into(), id, note: String::new() };
+        self.ledger.record(db, &effect).await?;
+        let first = self.seen.lock().unwrap().insert(name.clone());
+        match name.as_str() {
+            BAD => Err(Failure::transient("it always fails")),
+            WOBBLY if first => Err(Failure::transient("it fails first")),
+            _ => Ok(Handled::Applied),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Messages that fail and go through a real tier, or to the dead letters: a copy goes there, then the original is settled. A
+//! crash, an error and a lost answer at both sides of both steps leave a second copy at worst.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::broker::BrokerFixture;
+use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::{ConfigError, RetryPolicy};
+use aftercommit_integration_tests::books::PostgresBooks;
+use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_rabbitmq::QueueType;
+use futures_util::future::BoxFuture;
+
+use super::world::{BAD, WOBBLY, World};
+use super::{Done, trial, twice};
+use crate::fixtures::{memory, rabbitmq, sqlqueue};
+
+/// All that can happen to a call: after it, an error is a lost answer.
+const FAULTS: [(Side, Fault); 4] = [
+    (Side::Before, Fault::Crash),
+    (Side::After, Fault::Crash),
+    (Side::Before, Fault::Fail),
+    (Side::After, Fault::LoseAnswer),
+];
+
+/// A message on its way to another place.
+#[derive(Clone, Copy)]
+struct Move {
+    to: &'static str,
+    id: &'static str,
+    steps: &'static [Seam],
+    /// How often the message took the same steps before, on other ways.
+    before: usize,
+}
+
+const COPY: &[Seam] = &[Seam::Publish, Seam::Ack];
+const WITH_TIERS: [Move; 2] = [
+    Move { to: "its_tier", id: WOBBLY, steps: COPY, before: 0 },
+    Move { to: "the_letters", id: BAD, steps: COPY, before: 2 },
+];
+/// The source itself keeps what waits.
+const WITHOUT: [Move; 2] = [
+    Move { to: "its_tier", id: WOBBLY, steps: &[Seam::GiveBack], before: 0 },
+    Move { to: "the_letters", id: BAD, steps: COPY, before: 0 },
+];
+
+/// The way to the letters leads through two tiers.
+fn tiers() -> Result<RetryPolicy, ConfigError> {
+    Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_held(Duration::ZERO))
+}
+
+pub(crate) fn trials(kafka: Arc<dyn BrokerFixture>, pulsar: Arc<dyn BrokerFixture>) -> Vec<Trial> {
+    let rabbitmq = Arc::new(rabbitmq::Fixture { queue_type: QueueType::Quorum });
+    let products: [(Arc<dyn BrokerFixture>, _); 5] = [
+        (Arc::new(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() }), WITH_TIERS),
+        (Arc::new(sqlqueue::Fixture), WITHOUT),
+        (rabbitmq, WITH_TIERS),
+        (kafka, WITH_TIERS),
+        (pulsar, WITH_TIERS),
+    ];
+    let mut trials = Vec::new();
+    for (fixture, moves) in products {
+        let steps = moves.into_iter().flat_map(|way| way.steps.iter().map(move |step| (way, *step)));
+        for ((way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
+            let name = format!("{}::to_{}::{fault:?}_{side:?}_{step:?}", fixture.product(), way.to);
+            let run = move |world: Arc<World<PostgresBooks>>| -> BoxFuture<'static, Done> {
+                Box::pin(async move { way.struck(&world, (step, side), fault).await })
+            };
+            trials.push(trial(name.to_lowercase(), &fixture, &Arc::new(PostgresBooks), tiers, run));
+        }
+    }
+    trials
+}
+
+impl Move {
+    /// A life with the fault and a clean one. Fails also when the message was not on this way when it was struck.
+    async fn struck(self, world: &World<PostgresBooks>, place: (Seam, Side), fault: Fault) -> Done {
+        let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != place.0).collect();
+        let script = Script::record().at_step(self.id, (&earlier, place.0, place.1), self.before, fault);
+        // One in a transaction: of many, those are tried once more that one of them spoiled.
+        twice(world, &script, place, fault, 1).await?;
+        let path = script.trace_of(self.id);
+        let was_at = |place| {
+            let times = path.iter().filter(|point| (point.seam, point.side) == place).count();
+            times > self.before
+        };
+        if script.has_struck() && was_at(place) && earlier.iter().all(|step| was_at((*step, Side::After))) {
+            return Ok(());
+        }
+        Err(format!("{} was not struck on its way to {}: {path:?}", self.id, self.to).into())
+    }
+}

@@ -1,0 +1,72 @@
+//! H20: a message that ends whichever process handles it.
+
+use std::process::Stdio;
+
+use aftercommit_core::BoxError;
+use aftercommit_integration_tests::fatal::{ID, STARTS, subscription};
+use aftercommit_integration_tests::products::Product;
+use aftercommit_integration_tests::until::PATIENCE;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use super::Done;
+use super::place::{Place, all_named, class, named};
+
+/// With a supervisor that starts a consumer again whenever it dies: the message is given up after its starts, and the nineteen
+/// that were out with it are applied.
+pub(crate) async fn parked_alone(product: Product) -> Done {
+    let place = Place::new(product, "fatal", subscription).await?;
+    let others: Vec<_> = (0..19).map(|number| format!("m{number:02}")).collect();
+    let (before, after) = others.split_at(7);
+    place.publish(all_named(before)).await;
+    place.publish(vec![named(ID)]).await;
+    place.publish(all_named(after)).await;
+
+    let mut deaths = 0;
+    loop {
+        let mut consumer = start(&place)?;
+        if is_parked_by(&mut consumer).await? {
+            place.database.has_one_effect_each(&others, PATIENCE).await;
+            consumer.kill().await?;
+            break;
+        }
+        place.forget_the_dead().await?;
+        deaths += 1;
+        assert!(deaths <= STARTS + 1, "it is never given up");
+    }
+    assert_eq!(deaths, STARTS + 1, "the first start is not counted");
+    let letters = place.letters(1).await?;
+    assert_eq!(letters.get(ID).map(class), Some("crash"));
+    place.database.has_one_effect_each(&others, PATIENCE).await;
+    Ok(())
+}
+
+fn start(place: &Place) -> Result<Child, BoxError> {
+    // What a dead consumer had is its own for as long as this, and so is what a live one has that is silent.
+    let url = match place.product {
+        Product::Kafka => format!("{}?session_timeout=12000", place.url),
+        Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => place.url.clone(),
+    };
+    let child = Command::new(env!("CARGO_BIN_EXE_fatal"))
+        .args([&url, place.name(), &xtask::services::postgres::url()?, place.database.schema()])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    Ok(child)
+}
+
+/// Whether the consumer gave the message up; `false`: it died of it.
+async fn is_parked_by(consumer: &mut Child) -> Result<bool, BoxError> {
+    use std::os::unix::process::ExitStatusExt as _;
+
+    let mut lines = BufReader::new(consumer.stdout.take().expect("it is piped")).lines();
+    if let Some(line) = timeout(PATIENCE, lines.next_line()).await?? {
+        assert_eq!(line, format!("parked {ID} crash"));
+        return Ok(true);
+    }
+    let status = consumer.wait().await?;
+    assert_eq!(status.signal(), Some(6), "it was to die of its message, and ended with {status}");
+    Ok(false)
+}

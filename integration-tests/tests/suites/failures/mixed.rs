@@ -1,0 +1,125 @@
+//! Messages that fail in every way, among thousands that do not.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
+use aftercommit_inbox::{Consumer, Handled, Handler, metric};
+use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::database::effect;
+use aftercommit_integration_tests::products::Product;
+use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_sql::PgInbox;
+use async_trait::async_trait;
+use sqlx::postgres::PgConnection;
+
+use super::Done;
+use super::place::{Place, all_named, attempts, class, id};
+
+/// Thousands show what is miscounted; ten thousand, on one product, what is slow.
+const fn messages(product: Product) -> usize {
+    if matches!(product, Product::RabbitMq) { 10_000 } else { 2_000 }
+}
+
+/// One in twenty for each way to fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Heals,
+    Transient,
+    Rejected,
+    Poison,
+    Invariant,
+    Fine,
+}
+
+const fn kind(number: usize) -> Kind {
+    match number % 20 {
+        0 => Kind::Heals,
+        1 => Kind::Transient,
+        2 => Kind::Rejected,
+        3 => Kind::Poison,
+        4 => Kind::Invariant,
+        _ => Kind::Fine,
+    }
+}
+
+fn ids(messages: usize, of: impl Fn(Kind) -> bool) -> Vec<String> {
+    (0..messages).filter(|number| of(kind(*number))).map(|number| format!("{number:05}")).collect()
+}
+
+fn subscription(name: &str) -> Subscription {
+    let tiers =
+        RetryPolicy::new([1, 2].map(Duration::from_secs)).expect("not zero").with_held(Duration::ZERO);
+    Subscription::new(name, name).expect("plain names").with_retry(tiers)
+}
+
+/// Applied, rejected and parked are all that was published, exactly.
+pub(crate) async fn accounted_for(product: Product) -> Done {
+    let (counted, messages) = (Counted::install(), messages(product));
+    let ids = |of: fn(Kind) -> bool| ids(messages, of);
+    let place = Place::new(product, "mixed", subscription).await?;
+    let consumer = Consumer::new(place.database.inbox(), Business).max_batch(20);
+    let running = consumer.start(place.broker.clone(), place.subscription.clone()).await?;
+    place.publish(all_named(&ids(|_| true))).await;
+
+    let outcome = |outcome| counted.of(place.name(), metric::MESSAGES, outcome);
+    let count = || ["applied", "rejected", "parked"].map(&outcome).iter().sum::<u64>();
+    // However slow a machine is, something has to happen.
+    let mut ended = count();
+    while ended < messages as u64 {
+        until_true(&format!("more than {ended} come to their end"), PATIENCE, || count() > ended).await;
+        ended = count();
+    }
+    running.shut_down();
+    running.ended().await?;
+
+    let done = ids(|kind| matches!(kind, Kind::Heals | Kind::Rejected | Kind::Fine));
+    place.database.has_one_effect_each(&done, Duration::ZERO).await;
+    let rejected = place.database.number("SELECT count(*) FROM effects WHERE note = 'rejected'").await;
+    assert_eq!(rejected, ids(|kind| kind == Kind::Rejected).len() as i64);
+    let given_up = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
+    let letters = place.letters(given_up.len()).await?;
+    assert_eq!(letters.keys().cloned().collect::<BTreeSet<_>>(), given_up.into_iter().collect());
+    for (id, letter) in &letters {
+        let (wanted, tries) = match kind(id.parse()?) {
+            Kind::Transient => ("transient", 3),
+            Kind::Poison => ("poison", 1),
+            _ => ("invariant", 1),
+        };
+        assert_eq!((class(letter), attempts(letter)), (wanted, tries), "{id}");
+    }
+    Ok(())
+}
+
+async fn has_failed(db: &mut PgConnection, id: &str) -> Result<bool, sqlx::Error> {
+    let sql = "SELECT EXISTS (SELECT FROM inbox_attempts WHERE message_id = $1)";
+    sqlx::query_scalar(sql).bind(id).fetch_one(db).await
+}
+
+struct Business;
+
+#[async_trait]
+impl Handler<PgInbox> for Business {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        if kind(id(message).parse()?) == Kind::Poison {
+            Err(Failure::poison("it does not decode"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
+        let id = id(message);
+        match kind(id.parse()?) {
+            Kind::Heals if !has_failed(db, &id).await? => return Err(Failure::transient("it heals")),
+            Kind::Transient => return Err(Failure::transient("it always fails")),
+            Kind::Invariant => return Err(Failure::invariant("it must not be")),
+            Kind::Rejected => {
+                effect(db, &id, "rejected").await?;
+                return Ok(Handled::Rejected);
+            }
+            Kind::Heals | Kind::Poison | Kind::Fine => effect(db, &id, "").await?,
+        }
+        Ok(Handled::Applied)
+    }
+}

@@ -1,0 +1,64 @@
+//! An operator who deletes a queue or a topic, or ends leases.
+
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, Destination};
+use aftercommit_integration_tests::products::Product;
+use aftercommit_integration_tests::until::PATIENCE;
+use lapin::options::QueueDeleteOptions;
+use lapin::{Connection, ConnectionProperties};
+use sqlx::Connection as _;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use tokio::task::spawn_blocking;
+use xtask::services::{kafka, pulsar};
+
+use super::place::Place;
+
+impl Place {
+    pub(crate) async fn remove(&self, place: &Destination) -> Result<(), BoxError> {
+        match self.product {
+            Product::SqlQueue => {
+                let mut file = self.file().await?;
+                let sql = "DELETE FROM aftercommit_queue_queues WHERE name = ?1";
+                sqlx::query(sql).bind(&place.routing_key).execute(&mut file).await?;
+                file.close().await?;
+            }
+            Product::RabbitMq | Product::Classic => {
+                let url = self.url.split('?').next().unwrap_or_default();
+                let connection = Connection::connect(url, ConnectionProperties::default()).await?;
+                let channel = connection.create_channel().await?;
+                channel.queue_delete((&*place.routing_key).into(), QueueDeleteOptions::default()).await?;
+                connection.close(200, "".into()).await?;
+            }
+            Product::Kafka => {
+                let topic = place.name.clone();
+                let delete = move || {
+                    kafka::Operator::at(&kafka::bootstrap()?, Duration::from_secs(60))?.delete_topic(&topic)
+                };
+                spawn_blocking(delete).await??;
+            }
+            Product::Pulsar => {
+                let (operator, topic) = (pulsar::operator()?, place.name.clone());
+                spawn_blocking(move || operator.delete_topic(&topic)).await??;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the leases of dead consumers, where there are any. Elsewhere the server sees to that.
+    pub(crate) async fn forget_the_dead(&self) -> Result<(), BoxError> {
+        if self.product == Product::SqlQueue {
+            let mut file = self.file().await?;
+            let sql =
+                "UPDATE aftercommit_queue_messages SET visible_at = 0, token = NULL WHERE token IS NOT NULL";
+            sqlx::query(sql).execute(&mut file).await?;
+            file.close().await?;
+        }
+        Ok(())
+    }
+
+    async fn file(&self) -> Result<SqliteConnection, BoxError> {
+        let file = SqliteConnectOptions::new().filename(self.url.trim_start_matches("sqlqueue:"));
+        Ok(SqliteConnection::connect_with(&file.busy_timeout(PATIENCE)).await?)
+    }
+}

@@ -1,0 +1,184 @@
+//! One message of each class, and what happened to it: when it was tried, what it carried, and in which order the broker was
+//! told.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use aftercommit_conformance::faults::{FaultyBroker, Script, Seam, Side};
+use aftercommit_core::{BoxError, Delay, Failure, HeaderValue, Message, RetryPolicy, Subscription};
+use aftercommit_inbox::{Consumer, Handled, Handler, metric};
+use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::database::effect;
+use aftercommit_integration_tests::products::Product;
+use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_sql::PgInbox;
+use async_trait::async_trait;
+use sqlx::postgres::PgConnection;
+
+use super::Done;
+use super::place::{Place, attempts, class, id, named};
+
+/// A row of the table.
+struct Row {
+    id: &'static str,
+    /// What the handler says, again and again.
+    fails: fn() -> Failure,
+    /// How often it says so before it is content.
+    times: usize,
+    /// How often it is called.
+    calls: usize,
+    /// The class of its dead letter.
+    letter: Option<&'static str>,
+}
+
+const ROWS: [Row; 6] = [
+    Row { id: "fine", fails: || Failure::transient(""), times: 0, calls: 1, letter: None },
+    Row { id: "heals", fails: || Failure::transient("503"), times: 2, calls: 3, letter: None },
+    Row {
+        id: "transient",
+        fails: || Failure::transient("503"),
+        times: 9,
+        calls: 4,
+        letter: Some("transient"),
+    },
+    Row { id: "poison", fails: || Failure::poison("no field"), times: 9, calls: 1, letter: Some("poison") },
+    Row {
+        id: "invariant",
+        fails: || Failure::invariant("no order"),
+        times: 9,
+        calls: 1,
+        letter: Some("invariant"),
+    },
+    // It costs no attempt, however often.
+    Row { id: "outage", fails: || Failure::infrastructure("our own"), times: 5, calls: 6, letter: None },
+];
+
+const TIERS: [Duration; 3] =
+    [Duration::from_millis(1000), Duration::from_millis(2000), Duration::from_millis(3000)];
+
+fn subscription(name: &str) -> Subscription {
+    let tiers = RetryPolicy::new(TIERS).expect("not zero").with_held(Duration::ZERO);
+    Subscription::new(name, name).expect("plain names").with_retry(tiers)
+}
+
+pub(crate) async fn each_class(product: Product) -> Done {
+    for row in &ROWS {
+        let place = Place::new(product, "table", subscription).await?;
+        followed(&place, row).await.map_err(|error| format!("{}: {error}", row.id))?;
+    }
+    Ok(())
+}
+
+async fn followed(place: &Place, row: &'static Row) -> Done {
+    let counted = Counted::install();
+    let (script, seen) = (Script::record(), Arc::new(Mutex::new(Vec::new())));
+    let broker = Arc::new(FaultyBroker::new(place.broker.clone(), script.clone()));
+    let business = Business { row, seen: Arc::clone(&seen) };
+    let consumer = Consumer::new(place.database.inbox(), business).lanes(1).max_batch(1);
+    let running = consumer.start(broker, place.subscription.clone()).await?;
+    let mut sent = named(row.id).with_key("k");
+    sent.headers.append("foreign", HeaderValue::text("kept"));
+    place.publish(vec![sent]).await;
+    let ended = || {
+        ["applied", "parked"].iter().map(|end| counted.of(place.name(), metric::MESSAGES, end)).sum::<u64>()
+            == 1
+    };
+    until_true("it has come to its end", PATIENCE, ended).await;
+    running.shut_down();
+    running.ended().await?;
+
+    let seen = std::mem::take(&mut *seen.lock().unwrap_or_else(PoisonError::into_inner));
+    assert_eq!(seen.len(), row.calls, "{}: calls", row.id);
+    came_in_time(row, &seen);
+    for (_, message) in &seen {
+        assert_eq!(
+            (message.body.as_deref(), message.key.as_deref()),
+            (Some(row.id.as_bytes()), Some(&b"k"[..]))
+        );
+        assert_eq!(message.headers.get("foreign").and_then(HeaderValue::as_str), Some("kept"));
+    }
+    told_in_order(place, row, &script).await?;
+    let letters = place.letters(row.letter.iter().count()).await?;
+    assert_eq!(letters.get(row.id).map(class), row.letter);
+    if let Some(letter) = letters.get(row.id) {
+        assert_eq!(attempts(letter), row.calls as i64);
+        assert_eq!(letter.body.as_deref(), Some(row.id.as_bytes()));
+    }
+    place.database.has_one_effect_each(&effects(row), Duration::ZERO).await;
+    Ok(())
+}
+
+fn effects(row: &Row) -> Vec<String> {
+    if row.letter.is_none() { vec![row.id.to_owned()] } else { Vec::new() }
+}
+
+/// Not before its tier is over, less the tenth that keeps messages apart and what a broker's clock may be off.
+fn came_in_time(row: &Row, seen: &[(Instant, Message)]) {
+    if row.id == "outage" {
+        return;
+    }
+    for (pair, delay) in seen.windows(2).zip(TIERS) {
+        let waited = pair[1].0 - pair[0].0;
+        assert!(waited >= delay.mul_f64(0.85), "{}: again after {waited:?}, not {delay:?}", row.id);
+    }
+}
+
+/// Each copy is published and confirmed before its original is settled, and nothing is settled twice.
+async fn told_in_order(place: &Place, row: &Row, script: &Script) -> Result<(), BoxError> {
+    let source = place.broker.source(&place.subscription).await?;
+    let has_tiers = matches!(source.capabilities().delay, Delay::Held { .. });
+    source.close().await?;
+    let told: Vec<_> = script
+        .trace()
+        .into_iter()
+        .filter(|point| matches!(point.seam, Seam::Publish | Seam::Ack))
+        .map(|point| (point.seam, point.side))
+        .collect();
+    let copies = match (row.letter, has_tiers) {
+        _ if row.id == "outage" => 0,
+        (Some(_), true) => row.calls,
+        (Some(_), false) => 1,
+        (None, true) => row.calls - 1,
+        (None, false) => 0,
+    };
+    let settled = [(Seam::Ack, Side::Before), (Seam::Ack, Side::After)];
+    let mut wanted = Vec::new();
+    for _ in 0..copies {
+        wanted.extend([(Seam::Publish, Side::Before), (Seam::Publish, Side::After)]);
+        wanted.extend(settled);
+    }
+    if row.letter.is_none() {
+        wanted.extend(settled);
+    }
+    // On a busy machine a copy may come, and fail, before the answer for its original is there.
+    let at = |point| told.iter().enumerate().filter(move |(_, told)| **told == point).map(|(at, _)| at);
+    let is_confirmed_first =
+        at((Seam::Publish, Side::After)).zip(at(settled[0])).all(|(copy, ack)| copy < ack);
+    assert!(is_confirmed_first, "{}: settled before its copy was confirmed: {told:?}", row.id);
+    for point in [(Seam::Publish, Side::Before), (Seam::Publish, Side::After), settled[0], settled[1]] {
+        let count = wanted.iter().filter(|wanted| **wanted == point).count();
+        assert_eq!(at(point).count(), count, "{}: {point:?} in {told:?}", row.id);
+    }
+    Ok(())
+}
+
+struct Business {
+    row: &'static Row,
+    seen: Arc<Mutex<Vec<(Instant, Message)>>>,
+}
+
+#[async_trait]
+impl Handler<PgInbox> for Business {
+    async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
+        let calls = {
+            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            seen.push((Instant::now(), message.clone()));
+            seen.len()
+        };
+        if calls <= self.row.times {
+            return Err((self.row.fails)());
+        }
+        effect(db, &id(message), "").await?;
+        Ok(Handled::Applied)
+    }
+}

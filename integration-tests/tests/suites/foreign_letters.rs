@@ -1,0 +1,131 @@
+//! Dead letters in the hands of others: an operator reads them with the broker's own Python client, finds in them what
+//! the docs say, and moves them back by hand.
+//!
+//! Needs PostgreSQL, RabbitMQ, Kafka, Pulsar and the Python clients (`cargo xtask setup`, `cargo xtask services up`).
+
+mod operator;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{
+    BoxError, Delivery, Failure, FailureClass, HeaderValue, Message, RetryPolicy, Subscription,
+};
+use aftercommit_inbox::{Consumer, Handled, Handler, metric};
+use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_sql::PgInbox;
+use async_trait::async_trait;
+use sqlx::postgres::PgConnection;
+use tokio::time::timeout;
+
+use operator::{Failed, Operator};
+
+const DEADLINE: Duration = Duration::from_secs(600);
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let products = [Product::RabbitMq, Product::Kafka, Product::Pulsar];
+    let trials = products.map(|product| {
+        let body = move || -> futures_util::future::BoxFuture<'static, _> { Box::pin(by_hand(product)) };
+        let name = "a_letter_is_read_and_moved_back_with_foreign_tools";
+        Trial::new(name, DEADLINE, Arc::new(body)).under(product.name())
+    });
+    trials.to_vec()
+}
+
+/// What the bank's absence delays waits at the broker, long enough to be looked at; what has no order is tried twice.
+fn policy() -> Result<RetryPolicy, BoxError> {
+    let policy = RetryPolicy::new([Duration::from_secs(3600)])?;
+    Ok(policy.with_class(FailureClass::Invariant, [Duration::from_millis(100)])?)
+}
+
+async fn by_hand(product: Product) -> Result<(), BoxError> {
+    let counted = Counted::install();
+    let name = format!("letters-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+    let operator = Operator::new(product, &name);
+    let broker = products::connect(&product.url(&name))
+        .await
+        .map_err(|error| format!("{error}\nThe tests need it: start it with `cargo xtask services up`"))?;
+    let mut subscription = Subscription::new(&operator.consumer, &name)?.with_retry(policy()?);
+    if product == Product::RabbitMq {
+        subscription = subscription.with_binding(format!("{name}.events"), "order.*");
+    }
+    broker.declare(&subscription).await?;
+    let database = Database::create(&xtask::services::postgres::url()?, "letters").await;
+    let is_mended = Arc::new(AtomicBool::new(false));
+    let consumer = Consumer::new(database.inbox(), Billing { is_mended: Arc::clone(&is_mended) });
+    let running = consumer.start(Arc::clone(&broker), subscription.clone()).await?;
+    let outcome = |outcome| counted.of(&operator.consumer, metric::MESSAGES, outcome);
+
+    let sent = operator.publish("waits").await;
+    let waiting = operator.look(&operator.tier()).await;
+    waiting.is(&sent, &Failed { id: "waits", class: "transient", error: "the bank is away", attempts: 1 });
+
+    let sent = operator.publish("fails").await;
+    let failed = Failed { id: "fails", class: "invariant", error: "no order 7", attempts: 2 };
+    parked(&database, || outcome("parked") == 1).await;
+    let first = operator.move_back(&name, "remove").await;
+    first.is(&sent, &failed);
+    // It came back as a replay does: with all its attempts.
+    parked(&database, || outcome("parked") == 2).await;
+    is_mended.store(true, Ordering::SeqCst);
+    let second = operator.move_back(&name, "keep").await;
+    second.is(&sent, &failed);
+    assert!(second.first_failed_at() > first.last_failed_at(), "{second:?} after {first:?}");
+
+    let applied = ["fails".to_owned()];
+    database.has_one_effect_each(&applied, PATIENCE).await;
+    operator.move_back(&operator.straight(), "keep").await;
+    until_true("it is a duplicate", PATIENCE, || outcome("duplicate") == 1).await;
+    database.has_one_effect_each(&applied, PATIENCE).await;
+    running.shut_down();
+    running.ended().await?;
+
+    // For our own tools, too, the first letter is gone and the second one there.
+    let mut letters = broker.dead_letters(&subscription.with_prefetch(10)?).await?;
+    let left = timeout(PATIENCE, letters.recv(1)).await??;
+    let failed_at = |letter: Delivery| {
+        let said = letter.message.headers.get(header::FIRST_FAILED_AT);
+        said.and_then(HeaderValue::as_str).map(str::to_owned)
+    };
+    let left: Vec<_> = left.into_iter().map(failed_at).collect();
+    assert_eq!(left, [Some(second.says("first-failed-at").to_owned())]);
+    letters.close().await?;
+    Ok(())
+}
+
+/// The letter is there, and its attempts are forgotten, which follows.
+async fn parked(database: &Database, is_parked: impl Fn() -> bool) {
+    until_true("it is given up", PATIENCE, is_parked).await;
+    until("its attempts are forgotten", PATIENCE, || async {
+        match database.number("SELECT count(*) FROM inbox_attempts WHERE message_id = 'fails'").await {
+            0 => Ok(()),
+            _ => Err("they are there".to_owned()),
+        }
+    })
+    .await;
+}
+
+struct Billing {
+    is_mended: Arc<AtomicBool>,
+}
+
+#[async_trait]
+impl Handler<PgInbox> for Billing {
+    async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
+        let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default());
+        if id == "waits" {
+            return Err(Failure::transient("the bank is away"));
+        }
+        if !self.is_mended.load(Ordering::SeqCst) {
+            return Err(Failure::invariant("no order 7"));
+        }
+        effect(db, &id, "").await?;
+        Ok(Handled::Applied)
+    }
+}

@@ -1,0 +1,147 @@
+//! An operator with a Python client, and what he finds in a message.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+
+use aftercommit_integration_tests::foreign::Script;
+use aftercommit_integration_tests::products::Product;
+use aftercommit_integration_tests::until::PATIENCE;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use xtask::python;
+
+pub(crate) struct Operator {
+    product: Product,
+    source: String,
+    pub(crate) consumer: String,
+}
+
+impl Operator {
+    pub(crate) fn new(product: Product, source: &str) -> Self {
+        Self { product, source: source.to_owned(), consumer: format!("billing-{}", product.name()) }
+    }
+
+    /// A message with all that this client can write.
+    pub(crate) async fn publish(&self, id: &str) -> Seen {
+        self.does(&["publish", &self.source, id]).await
+    }
+
+    pub(crate) async fn look(&self, at: &str) -> Seen {
+        self.does(&["look", at]).await
+    }
+
+    /// Publishes the first dead letter there, as it is. `end`: whether to `keep` it where it was, or to `remove` it.
+    pub(crate) async fn move_back(&self, to: &str, end: &str) -> Seen {
+        let letters = self.place("dead");
+        let group = if self.product == Product::Kafka { &letters } else { &self.consumer };
+        self.does(&["back", group, &letters, to, end]).await
+    }
+
+    /// Where messages wait for an hour, as the docs name it.
+    pub(crate) fn tier(&self) -> String {
+        if self.product == Product::Pulsar { self.place("retry") } else { self.place("retry.1h") }
+    }
+
+    /// What is published here comes to this consumer alone, as the docs say.
+    pub(crate) fn straight(&self) -> String {
+        if self.product == Product::RabbitMq { self.source.clone() } else { self.place("retry") }
+    }
+
+    fn place(&self, what: &str) -> String {
+        format!("{}.{}.{what}", self.source, self.consumer)
+    }
+
+    async fn does(&self, step: &[&str]) -> Seen {
+        let (name, python) = match self.product {
+            Product::Kafka => ("kafka", python::with_confluent_kafka().map(Command::new)),
+            Product::Pulsar => ("pulsar", python::with_pulsar_client()),
+            _ => ("rabbitmq", python::with_pika().map(Command::new)),
+        };
+        let python = python.unwrap_or_else(|error| panic!("{error}"));
+        let url = self.product.url(&self.source);
+        let script = Script::start_with(python, "shovel.py", &[&[name, &url], step].concat());
+        let said = script.ends_well(PATIENCE).await;
+        let mut seen: Seen = serde_json::from_str(said.last().expect("an answer")).expect("a message");
+        // How RabbitMQ's publisher knows what is returned to it: of this copy alone, and nobody else's business.
+        seen.ours.retain(|(name, _)| name != "nonce");
+        seen.has_types = self.product == Product::RabbitMq;
+        seen.consumer.clone_from(&self.consumer);
+        seen
+    }
+}
+
+/// A message as a foreign client has it.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Seen {
+    /// Headers of ours without their prefix.
+    ours: Vec<(String, Value)>,
+    /// All the rest, with its types.
+    foreign: Value,
+    /// Where the broker put it, as headers of ours say that.
+    #[serde(default)]
+    origin: BTreeMap<String, Value>,
+    #[serde(skip)]
+    has_types: bool,
+    #[serde(skip)]
+    consumer: String,
+}
+
+/// Why it is where it is.
+pub(crate) struct Failed {
+    pub(crate) id: &'static str,
+    pub(crate) class: &'static str,
+    pub(crate) error: &'static str,
+    pub(crate) attempts: u32,
+}
+
+impl Seen {
+    /// It is this message, byte for byte, with one set of headers that say how it failed, and the docs name all of them.
+    pub(crate) fn is(&self, sent: &Self, failed: &Failed) {
+        assert_eq!(self.foreign, sent.foreign);
+        let attempts = failed.attempts;
+        let attempts = if self.has_types { json!(attempts) } else { json!(attempts.to_string()) };
+        let mut wanted = sent.origin.clone();
+        wanted.extend(
+            [
+                ("consumer", json!(self.consumer)),
+                ("message-id", json!(failed.id)),
+                ("event-type", json!("order.created")),
+                ("aggregate-id", json!("order-7")),
+                ("failure-class", json!(failed.class)),
+                ("last-error", json!(failed.error)),
+                ("attempts", attempts),
+                ("first-failed-at", json!(self.says("first-failed-at"))),
+                ("last-failed-at", json!(self.says("last-failed-at"))),
+            ]
+            .map(|(name, value)| (name.to_owned(), value)),
+        );
+        let found: BTreeMap<_, _> = self.ours.iter().cloned().collect();
+        assert_eq!(found, wanted);
+        assert_eq!(found.len(), self.ours.len(), "each once: {:?}", self.ours);
+        let order = self.first_failed_at().cmp(&self.last_failed_at());
+        assert_eq!(order.is_lt(), failed.attempts > 1, "{self:?}");
+        let docs = include_str!("../../../../docs/operating.md");
+        let unknown: BTreeSet<_> =
+            found.keys().filter(|name| !docs.contains(&format!("`aftercommit-{name}`"))).collect();
+        assert!(unknown.is_empty(), "not in the docs: {unknown:?}");
+    }
+
+    pub(crate) fn says(&self, name: &str) -> &str {
+        let found = self.ours.iter().find(|(known, _)| known == name);
+        found.and_then(|(_, value)| value.as_str()).unwrap_or_else(|| panic!("no {name}: {self:?}"))
+    }
+
+    pub(crate) fn first_failed_at(&self) -> OffsetDateTime {
+        self.time("first-failed-at")
+    }
+
+    pub(crate) fn last_failed_at(&self) -> OffsetDateTime {
+        self.time("last-failed-at")
+    }
+
+    fn time(&self, name: &str) -> OffsetDateTime {
+        OffsetDateTime::parse(self.says(name), &Rfc3339).expect("a time as RFC 3339 has it")
+    }
+}

@@ -1,0 +1,54 @@
+//! What happens to a group on Kafka: rebalances, slow handlers, kills, brokers that go away, topics that change, and
+//! what other clients write.
+
+mod between;
+mod close;
+mod fenced;
+mod foreign;
+mod forgotten;
+mod hops;
+mod killed;
+mod logs;
+mod member;
+mod members;
+mod place;
+mod records;
+mod room;
+mod slow;
+mod stuck;
+mod threads;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::BoxError;
+use futures_util::future::BoxFuture;
+
+/// The starts of its nodes included.
+const DEADLINE: Duration = Duration::from_secs(600);
+
+type Done = Result<(), BoxError>;
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let trials = [
+        close::trials(),
+        fenced::trials(),
+        forgotten::trials(),
+        hops::trials(),
+        killed::trials(),
+        logs::trials(),
+        members::trials(),
+        records::trials(),
+        room::trials(),
+        slow::trials(),
+        stuck::trials(),
+        topics::trials(),
+    ];
+    trials.into_iter().flatten().collect()
+}
+
+fn trial<F: Future<Output = Done> + Send + 'static>(name: &str, run: fn() -> F) -> Trial {
+    Trial::new(name, DEADLINE, Arc::new(move || -> BoxFuture<'static, Done> { Box::pin(run()) }))
+}

@@ -1,0 +1,152 @@
+//! Somebody between a member and the broker who understands what they say, and meddles.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use aftercommit_core::BoxError;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::Done;
+use crate::fixtures::kafka::server::Door;
+
+/// Which request it is, by the protocol's numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Kind {
+    pub(crate) key: u16,
+    pub(crate) version: u16,
+}
+
+impl Kind {
+    pub(crate) const PRODUCE: u16 = 0;
+    pub(crate) const METADATA: u16 = 3;
+    pub(crate) const OFFSET_FETCH: u16 = 9;
+
+    fn of(request: &[u8]) -> Self {
+        let short = |at: usize| u16::from_be_bytes([request[at], request[at + 1]]);
+        Self { key: short(0), version: short(2) }
+    }
+}
+
+/// The number that an answer has of its request.
+fn number(frame: &[u8]) -> [u8; 4] {
+    frame[..4].try_into().expect("four bytes")
+}
+
+/// What becomes of a request.
+pub(crate) enum Fate {
+    Passed,
+    Swallowed,
+    /// In the broker's place: all of the frame after its length.
+    Answered(Vec<u8>),
+}
+
+pub(crate) trait Meddler: Send + Sync + 'static {
+    fn request(&self, kind: Kind, request: &[u8]) -> Fate;
+
+    /// What the client gets for this answer.
+    fn answer(&self, _: Kind, answer: Vec<u8>) -> Vec<u8> {
+        answer
+    }
+}
+
+pub(crate) struct Between {
+    door: Door,
+    /// Ends the connections that there are; on later ones nobody meddles.
+    pub(crate) cut: CancellationToken,
+    accepting: JoinHandle<()>,
+}
+
+impl Drop for Between {
+    fn drop(&mut self) {
+        self.accepting.abort();
+    }
+}
+
+impl Between {
+    pub(crate) async fn stand_in(door: Door, meddler: Arc<dyn Meddler>) -> Result<Self, BoxError> {
+        let (listener, behind) = (TcpListener::bind(door.before()).await?, door.behind());
+        let cut = CancellationToken::new();
+        let end = cut.clone();
+        let accepting = tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                let Ok(server) = TcpStream::connect(behind).await else { continue };
+                let (end, meddler) = if end.is_cancelled() {
+                    (CancellationToken::new(), None)
+                } else {
+                    (end.clone(), Some(Arc::clone(&meddler)))
+                };
+                tokio::spawn(async move {
+                    let connection = Connection { meddler, kinds: Mutex::default() };
+                    let ((from, back), (answers, to)) = (client.into_split(), server.into_split());
+                    let back = Mutex::new(back);
+                    // However one ends, the connection does.
+                    tokio::select! {
+                        _ = connection.requests(from, to, &back) => {}
+                        _ = connection.answers(answers, &back) => {}
+                        () = end.cancelled() => {}
+                    }
+                });
+            }
+        });
+        Ok(Self { door, cut, accepting })
+    }
+
+    pub(crate) fn bootstrap(&self) -> String {
+        self.door.bootstrap()
+    }
+}
+
+struct Connection {
+    meddler: Option<Arc<dyn Meddler>>,
+    /// Of what is not answered yet, by number.
+    kinds: Mutex<HashMap<[u8; 4], Kind>>,
+}
+
+impl Connection {
+    async fn requests(
+        &self,
+        mut from: OwnedReadHalf,
+        mut to: OwnedWriteHalf,
+        back: &Mutex<OwnedWriteHalf>,
+    ) -> Done {
+        loop {
+            let request = read(&mut from).await?;
+            let kind = Kind::of(&request);
+            match self.meddler.as_ref().map_or(Fate::Passed, |meddler| meddler.request(kind, &request)) {
+                Fate::Swallowed => {}
+                Fate::Answered(answer) => write(&mut *back.lock().await, &answer).await?,
+                Fate::Passed => {
+                    self.kinds.lock().await.insert(number(&request[4..]), kind);
+                    write(&mut to, &request).await?;
+                }
+            }
+        }
+    }
+
+    async fn answers(&self, mut answers: OwnedReadHalf, back: &Mutex<OwnedWriteHalf>) -> Done {
+        loop {
+            let mut answer = read(&mut answers).await?;
+            let kind = self.kinds.lock().await.remove(&number(&answer));
+            if let (Some(meddler), Some(kind)) = (&self.meddler, kind) {
+                answer = meddler.answer(kind, answer);
+            }
+            write(&mut *back.lock().await, &answer).await?;
+        }
+    }
+}
+
+async fn read(from: &mut OwnedReadHalf) -> Result<Vec<u8>, BoxError> {
+    let mut frame = vec![0; from.read_u32().await?.try_into()?];
+    from.read_exact(&mut frame).await?;
+    Ok(frame)
+}
+
+async fn write(to: &mut OwnedWriteHalf, frame: &[u8]) -> Done {
+    to.write_u32(frame.len().try_into()?).await?;
+    Ok(to.write_all(frame).await?)
+}

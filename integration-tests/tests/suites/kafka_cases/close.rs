@@ -1,0 +1,256 @@
+//! Closing a source: what was confirmed stays confirmed, and nothing hangs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
+use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use futures_util::future::{join, join_all};
+use tokio::time::timeout;
+
+use super::Done;
+use super::place::{Place, QUIET, ack, by, id, ids, take};
+use super::threads;
+use crate::fixtures::kafka::server::{Server, Way};
+
+trials! { "close":
+    a_restart_sees_nothing_again_that_was_confirmed,
+    what_is_out_is_lost_and_comes_again,
+    with_a_silent_broker,
+    with_a_broker_that_refuses,
+    with_a_broker_frozen_killed_and_stopped,
+    while_partitions_are_being_taken,
+    dropping_a_source_leaves_no_thread,
+    dropping_a_source_without_a_broker_leaves_no_thread,
+    before_the_group_was_joined,
+}
+
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+
+/// What comes on top: asking the broker what it has, and leaving the group, on a busy machine.
+const MORE: Duration = Duration::from_secs(60);
+
+/// Who is taken for dead has nothing to commit.
+const ALIVE: Duration = Duration::from_secs(30);
+
+/// How long the client's own threads take to end once the broker answers.
+const GIVEN_UP: Duration = Duration::from_secs(120);
+
+async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
+    let place = Place::new(3).await?;
+    for partition in 0..3 {
+        place.send(partition, (0..50).map(|number| format!("{partition}-{number}"))).await?;
+    }
+    let mut source = place.source(place.config()).await?;
+    let taken = take(&mut source, 150).await?;
+    let (mut kept, mut acks) = (Vec::new(), Vec::new());
+    for (number, delivery) in taken.into_iter().enumerate() {
+        let id = id(&delivery.message);
+        if number % 37 == 30 {
+            kept.push((id, delivery));
+        } else {
+            acks.push(async move { (id, ack(delivery).await) });
+        }
+    }
+    let mut confirmed = BTreeSet::new();
+    for (id, settled) in join_all(acks).await {
+        if settled? == Settled::Confirmed {
+            confirmed.insert(id);
+        }
+    }
+    assert!(confirmed.len() > 30, "only {} were confirmed", confirmed.len());
+    source.close().await?;
+    let mut source = place.source(place.config()).await?;
+    let mut again = BTreeSet::<String>::new();
+    loop {
+        // Until then more must come.
+        let is_all = kept.iter().all(|(kept, _)| again.contains(kept));
+        let wait = if is_all { QUIET } else { PATIENCE };
+        let Ok(batch) = timeout(wait, source.recv(100)).await else { break };
+        again.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
+    }
+    let twice: Vec<_> = confirmed.intersection(&again).collect();
+    assert!(twice.is_empty(), "confirmed, and there again: {twice:?}");
+    for (kept, _) in &kept {
+        assert!(again.contains(kept), "{kept} was not settled and is gone");
+    }
+    source.close().await?;
+    Ok(())
+}
+
+async fn what_is_out_is_lost_and_comes_again() -> Done {
+    let place = Place::new(1).await?;
+    place.send(0, ids(0..3)).await?;
+    let mut source = place.source(place.config()).await?;
+    let taken = take(&mut source, 3).await?;
+    source.close().await?;
+    for (number, delivery) in taken.into_iter().enumerate() {
+        let settled = match number {
+            1 => delivery.give_back(Redelivery::Now).await,
+            _ => ack(delivery).await,
+        };
+        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
+    }
+    let mut source = place.source(place.config()).await?;
+    let again = take(&mut source, 3).await?;
+    assert_eq!(again.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(0..3));
+    source.close().await?;
+    Ok(())
+}
+
+async fn with_a_silent_broker() -> Done {
+    let place = Place::new(2).await?;
+    let way = place.server.way()?;
+    closes_though(&place, by(&way).with_session_timeout(ALIVE)?, async {
+        way.proxy().blackhole();
+        Ok(())
+    })
+    .await?;
+    // The client waits for the answer to its commit for as long as connections are accepted.
+    way.proxy().end_blackhole();
+    threads::until_gone(&place.topic, GIVEN_UP).await;
+    Ok(())
+}
+
+/// The source's threads are not waited for where no connection is taken: they may live until the client has an answer.
+async fn with_a_broker_that_refuses() -> Done {
+    let place = Place::new(2).await?;
+    let way = place.server.way()?;
+    closes_though(&place, by(&way).with_session_timeout(ALIVE)?, async {
+        take_away(&way);
+        Ok(())
+    })
+    .await
+}
+
+async fn with_a_broker_frozen_killed_and_stopped() -> Done {
+    let server = Server::own().await?;
+    // Threads are counted by topic, and those of the topic before may still be there.
+    let place = || Place::on(Arc::clone(&server), 2, &[]);
+    // Stopping a broker takes its time.
+    let patient = |place: &Place| place.config().with_session_timeout(ALIVE * 4);
+    let first = place().await?;
+    closes_though(&first, patient(&first)?, server.does(|node| node.pause())).await?;
+    server.does(|node| node.go_on()).await?;
+    let second = place().await?;
+    closes_though(&second, patient(&second)?, server.does(|node| node.kill())).await?;
+    server.does(|node| node.start_again()).await?;
+    let third = place().await?;
+    closes_though(&third, patient(&third)?, server.does(|node| node.stop())).await
+}
+
+fn take_away(way: &Way) {
+    way.proxy().refuse();
+    way.proxy().cut();
+}
+
+/// Takes the broker away between the deliveries and their settlements, and closes.
+async fn closes_though(
+    place: &Place,
+    config: aftercommit_kafka::Config,
+    gone: impl Future<Output = Done> + Send,
+) -> Done {
+    for partition in 0..2 {
+        place.send(partition, ids(0..5)).await?;
+    }
+    let config = config.with_close_within(CLOSE_WITHIN)?.with_request_timeout(Duration::from_secs(2))?;
+    let mut source = place.source(config).await?;
+    let mut taken = take(&mut source, 10).await?;
+    let held = taken.split_off(8);
+    assert_eq!(threads::of(&place.topic), 2);
+    gone.await?;
+    let closing = async {
+        let begun = Instant::now();
+        (source.close().await, begun.elapsed())
+    };
+    // In this order, so that the settlements are noted before the source closes.
+    let (acks, (closed, took)) = join(join_all(taken.into_iter().map(ack)), closing).await;
+    assert!(took < CLOSE_WITHIN + MORE, "it took {took:?}");
+    let Err(SourceError::Backend { what, .. }) = closed else {
+        panic!("it closed as if all was well: {closed:?}")
+    };
+    assert!(what.contains("could not be committed"), "it says {what:?}");
+    for settled in acks {
+        // Behind one that is open, it could only be noted.
+        let nothing = matches!(settled, Ok(Settled::Staged) | Err(SettleError::Lost { .. }));
+        assert!(nothing, "nothing was committed: {settled:?}");
+    }
+    for delivery in held {
+        let settled = ack(delivery).await;
+        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
+    }
+    Ok(())
+}
+
+/// A rebalance waits for a message that nobody settles, longer than closing may take.
+async fn while_partitions_are_being_taken() -> Done {
+    let place = Place::new(2).await?;
+    place.send(0, ["0"]).await?;
+    place.send(1, ["1"]).await?;
+    let config = place.shared().with_drain(Duration::from_secs(240))?;
+    let config = config.with_close_within(Duration::from_secs(10))?;
+    let mut source = place.source(config).await?;
+    let taken = take(&mut source, 2).await?;
+    let other = place.source(place.shared()).await?;
+    until_true("a partition leaves", PATIENCE, || taken.iter().any(aftercommit_core::Delivery::is_lost))
+        .await;
+    let begun = Instant::now();
+    let closed = source.close().await;
+    let took = begun.elapsed();
+    assert!(took < MORE, "it took {took:?}");
+    assert!(closed.is_ok(), "the broker was there: {closed:?}");
+    drop(taken);
+    other.close().await?;
+    threads::until_gone(&place.topic, GIVEN_UP).await;
+    Ok(())
+}
+
+async fn dropping_a_source_leaves_no_thread() -> Done {
+    let place = Place::new(2).await?;
+    place.send(0, ids(0..5)).await?;
+    let mut source = place.source(place.config()).await?;
+    let taken = take(&mut source, 5).await?;
+    drop(source);
+    threads::until_gone(&place.topic, GIVEN_UP).await;
+    for delivery in taken {
+        let settled = ack(delivery).await;
+        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
+    }
+    Ok(())
+}
+
+async fn dropping_a_source_without_a_broker_leaves_no_thread() -> Done {
+    let place = Place::new(2).await?;
+    let way = place.server.way()?;
+    place.send(0, ids(0..5)).await?;
+    let config = by(&way).with_close_within(CLOSE_WITHIN)?;
+    let mut source = place.source(config).await?;
+    let taken = take(&mut source, 5).await?;
+    way.proxy().blackhole();
+    let acks: Vec<_> = taken.into_iter().map(|delivery| tokio::spawn(ack(delivery))).collect();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    drop(source);
+    for ack in acks {
+        let settled = ack.await?;
+        assert!(!matches!(settled, Ok(Settled::Confirmed)), "nothing was committed: {settled:?}");
+    }
+    way.proxy().end_blackhole();
+    threads::until_gone(&place.topic, GIVEN_UP).await;
+    Ok(())
+}
+
+async fn before_the_group_was_joined() -> Done {
+    let place = Place::new(2).await?;
+    let way = place.server.way()?;
+    let config = by(&way).with_close_within(CLOSE_WITHIN)?;
+    let source = place.source(config).await?;
+    take_away(&way);
+    let begun = Instant::now();
+    let closed = source.close().await;
+    let took = begun.elapsed();
+    assert!(took < CLOSE_WITHIN + MORE, "it took {took:?}");
+    assert!(closed.is_ok(), "there was nothing to commit: {closed:?}");
+    threads::until_gone(&place.topic, GIVEN_UP).await;
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! A static member whose name the group gives to somebody who is not there any more: late requests of its own after a cut
+//! connection, a broker that forgets the newest membership when it is killed. To the client all are one, and it ends for
+//! good; the source does not.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::{BoxError, Settled, Source, SourceError};
+use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_kafka::{Assignor, Config};
+
+use super::Done;
+use super::member::{Business, Mortal, database, end, forget, start};
+use super::place::{Place, ack, at, id, take};
+use super::threads;
+
+trials! { "fenced":
+    a_member_comes_back_when_who_took_its_name_is_gone_by_range,
+    a_member_comes_back_when_who_took_its_name_is_gone_cooperatively,
+    a_source_that_was_fenced_can_be_closed,
+}
+
+const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one");
+
+/// Who has taken the name has it for so long after its death. The member waits for longer than that: for a session
+/// of its own.
+const GHOSTLY: Duration = Duration::from_secs(6);
+const PATIENT: Duration = Duration::from_secs(16);
+
+async fn a_member_comes_back_when_who_took_its_name_is_gone_by_range() -> Done {
+    comes_back(Assignor::Range).await
+}
+
+async fn a_member_comes_back_when_who_took_its_name_is_gone_cooperatively() -> Done {
+    comes_back(Assignor::CooperativeSticky).await
+}
+
+async fn comes_back(assignor: Assignor) -> Done {
+    let (place, database) = (Arc::new(Place::new(2).await?), database().await?);
+    let (business, ghosts) =
+        (Business::new(|_| super::member::Step::Apply), Business::new(|_| super::member::Step::Apply));
+    let all: Vec<_> = ["before", "meanwhile", "after"].map(str::to_owned).to_vec();
+    let config = move |config| NAMED(config).with_assignor(assignor);
+    let patient = at(&place.server.bootstrap()).with_session_timeout(PATIENT)?;
+    let member = start(&place, config(patient), &database, &business, |consumer| consumer).await?;
+    place.send(0, ["before"]).await?;
+    database.has_one_effect_each(&all[..1], PATIENCE).await;
+    let health = member.health();
+    for _ in 0..2 {
+        let ghostly = |before: Config| config(before.with_session_timeout(GHOSTLY).expect("a session"));
+        let ghost = Mortal::start(&place, ghostly, &database, &ghosts, |consumer| consumer).await?;
+        until("health says who is fenced", PATIENCE, || async {
+            let says = health.not_ready();
+            let is_said = says.iter().any(|complaint| complaint.reason.contains("group.instance.id"));
+            if is_said { Ok(()) } else { Err(format!("{says:?}")) }
+        })
+        .await;
+        ghost.kill();
+        until_true("it works again", PATIENCE, || health.is_ready()).await;
+    }
+    place.send(0, ["meanwhile"]).await?;
+    place.send(1, ["after"]).await?;
+    database.has_one_effect_each(&all, PATIENCE).await;
+    assert!(business.calls("meanwhile") == 1 && business.calls("after") == 1);
+    place.until_no_lag().await;
+    end(member).await?;
+    forget(database).await;
+    Ok(())
+}
+
+/// What was out when it was fenced is lost, and closing waits neither for the name nor for those who hold it.
+async fn a_source_that_was_fenced_can_be_closed() -> Done {
+    let place = Place::new(1).await?;
+    place.send(0, ["0"]).await?;
+    // Somebody who has the name for longer than this ends the first.
+    let config = || NAMED(at(&place.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
+    let mut first = place.source(config()?).await?;
+    let of_first = take(&mut first, 1).await?.remove(0);
+    let mut second = place.source(config()?).await?;
+    let health = first.health();
+    let waits = tokio::time::timeout(Duration::from_millis(1), first.recv(1)).await;
+    assert!(waits.is_err(), "{waits:?}");
+    let again = {
+        let receiving = first.recv(1);
+        let fenced = async {
+            let again = take(&mut second, 1).await?.remove(0);
+            until_true("the first is fenced", PATIENCE, || {
+                health.reason().is_some_and(|reason| reason.contains("group.instance.id"))
+            })
+            .await;
+            Ok::<_, BoxError>(again)
+        };
+        tokio::select! {
+            ended = receiving => panic!("while the name is looked at: {ended:?}"),
+            again = fenced => again?,
+        }
+    };
+    let begun = Instant::now();
+    closes(first).await?;
+    assert!(begun.elapsed() < Duration::from_secs(30), "it took {:?}", begun.elapsed());
+    assert!(ack(of_first).await.is_err(), "its partition is another's");
+    assert_eq!(id(&again.message), "0");
+    assert_eq!(ack(again).await?, Settled::Confirmed);
+    place.until_no_lag().await;
+    until_true("the threads of the first end", PATIENCE, || threads::of(&place.topic) == 2).await;
+    second.close().await?;
+    Ok(())
+}
+
+async fn closes(source: Box<dyn Source>) -> Result<(), SourceError> {
+    source.close().await
+}

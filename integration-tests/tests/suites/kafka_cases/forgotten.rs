@@ -1,0 +1,148 @@
+//! Brokers that name no broker, as they do while they start or stop: the client's library forgets all it knew, those of
+//! its settings with them, and would speak to nobody any more.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use aftercommit_core::{BoxError, Destination, Message, Outgoing, SettleError};
+use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+
+use super::Done;
+use super::between::{Between, Fate, Kind, Meddler};
+use super::place::{Place, SHORT_SESSION, ack, at, broker, ids};
+
+trials! { "forgotten":
+    a_source_that_was_told_of_no_broker_reads_on,
+    a_publisher_that_was_told_of_no_broker_publishes_on,
+}
+
+async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
+    let place = Place::new(1).await?;
+    let silence = Arc::<Silence>::default();
+    let between = Between::stand_in(place.server.door()?, silence.clone()).await?;
+    // A client that has forgotten all brokers cannot leave its group: the next one waits for the end of its session.
+    let mut source = place.source(at(&between.bootstrap()).with_session_timeout(SHORT_SESSION)?).await?;
+    let settling = async {
+        loop {
+            for delivery in source.recv(1).await? {
+                match ack(delivery).await {
+                    // What is lost with its client comes again, unless the answer alone was lost.
+                    Ok(_) | Err(SettleError::Lost { .. }) => {}
+                    Err(error) => return Err::<(), BoxError>(error.into()),
+                }
+            }
+        }
+    };
+    let sending = async {
+        for id in ids(0..TIMES) {
+            place.send(0, [id]).await?;
+            place.until_no_lag().await;
+            silence.is_kept_once().await;
+        }
+        place.send(0, ids(TIMES..TIMES + 1)).await?;
+        place.until_no_lag().await;
+        Ok::<_, BoxError>(())
+    };
+    tokio::select! {
+        ended = settling => ended?,
+        sent = sending => sent?,
+    }
+    source.close().await?;
+    Ok(())
+}
+
+async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> Done {
+    let place = Place::new(1).await?;
+    let silence = Arc::<Silence>::default();
+    let between = Between::stand_in(place.server.door()?, silence.clone()).await?;
+    // Whoever waits for the deadline of one publish, waits for too long.
+    let config = at(&between.bootstrap()).with_publish_deadline(PATIENCE * 2)?;
+    let publisher = until("a publisher", PATIENCE, || async {
+        let opened = async { broker(config.clone()).await?.publisher().await };
+        opened.await.map_err(|error| error.to_string())
+    })
+    .await;
+    for _ in 0..TIMES {
+        until("a publish succeeds", PATIENCE, || async {
+            let to = Outgoing::new(Destination::new(&*place.topic), Message::new("m"));
+            publisher.publish(to).await.map(drop).map_err(|error| error.to_string())
+        })
+        .await;
+        silence.is_kept_once().await;
+    }
+    Ok(())
+}
+
+/// Whether the library comes out of it by itself is a matter of chance.
+const TIMES: usize = 12;
+
+/// Takes the brokers out of what is said of the cluster.
+#[derive(Default)]
+struct Silence {
+    is_kept: AtomicBool,
+    kept: AtomicUsize,
+}
+
+impl Silence {
+    async fn is_kept_once(&self) {
+        let before = self.kept.load(Ordering::SeqCst);
+        self.is_kept.store(true, Ordering::SeqCst);
+        let asked = || self.kept.load(Ordering::SeqCst) > before;
+        until_true("the client asks for the cluster", PATIENCE, asked).await;
+        self.is_kept.store(false, Ordering::SeqCst);
+    }
+}
+
+impl Meddler for Silence {
+    fn request(&self, _: Kind, _: &[u8]) -> Fate {
+        Fate::Passed
+    }
+
+    fn answer(&self, kind: Kind, answer: Vec<u8>) -> Vec<u8> {
+        if kind.key != Kind::METADATA || !self.is_kept.load(Ordering::SeqCst) {
+            return answer;
+        }
+        self.kept.fetch_add(1, Ordering::SeqCst);
+        without_brokers(kind, &answer)
+    }
+}
+
+/// The answer of version 9 or later without its brokers.
+fn without_brokers(kind: Kind, answer: &[u8]) -> Vec<u8> {
+    assert!(kind.version >= 9, "version {} has another answer", kind.version);
+    // Number, tags, and how long it is throttled.
+    let (head, mut rest) = answer.split_at(4 + 1 + 4);
+    for _ in 0..length(&mut rest) {
+        skip(&mut rest, 4);
+        text(&mut rest);
+        skip(&mut rest, 4);
+        // The rack, and tags, of which there are none.
+        text(&mut rest);
+        assert_eq!(rest[0], 0, "tags");
+        skip(&mut rest, 1);
+    }
+    [head, &[1], rest].concat()
+}
+
+fn skip(rest: &mut &[u8], bytes: usize) {
+    *rest = &rest[bytes..];
+}
+
+/// One less than the number that is written, in bytes of seven bits.
+fn length(rest: &mut &[u8]) -> usize {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = rest[0];
+        skip(rest, 1);
+        number |= usize::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return number.saturating_sub(1);
+        }
+        shift += 7;
+    }
+}
+
+fn text(rest: &mut &[u8]) {
+    let bytes = length(rest);
+    skip(rest, bytes);
+}

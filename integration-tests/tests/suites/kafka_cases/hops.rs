@@ -1,0 +1,185 @@
+//! H24 and H25: what a message is and what it carries on its way through tiers, dead letters and back.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header};
+use aftercommit_core::{HeaderValue, Message};
+use aftercommit_inbox::letters::{DeadLetters, Filter, Letter, Replayed};
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_kafka::{Compression, Config};
+use rand::Rng as _;
+use serde_json::{Value, json};
+
+use super::Done;
+use super::foreign::{self, named, read, send};
+use super::member::{Business, Step, database, end, forget, outcomes, start};
+use super::place::{Place, broker, id};
+use crate::fixtures::kafka::server::Server;
+
+trials! { "hops":
+    h24_a_tombstone_stays_one_through_tier_letter_and_replay,
+    h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics,
+    h25_what_came_compressed_goes_on_compressed,
+}
+
+/// So many dead letters with their messages; replayed, if so wished.
+async fn letters(
+    place: &Place,
+    config: Config,
+    count: usize,
+    replays: Option<&Database>,
+) -> Result<Vec<(Letter, Arc<Message>)>, aftercommit_core::BoxError> {
+    let letters = DeadLetters::new(broker(config).await?, place.subscription()).silence(PATIENCE);
+    // The last one is not followed by a silence, which would have to be long on a busy machine.
+    let filter = Filter::new().limit(count);
+    let mut found = Vec::new();
+    if let Some(database) = replays {
+        let mut taking = letters.inbox(database.inbox()).take(&filter).await?;
+        while let Some(taken) = taking.next().await? {
+            found.push((taken.letter.clone(), Arc::clone(&taken.message)));
+            let replayed = taken.replay().await?;
+            assert!(matches!(replayed, Replayed::Sent(_)), "{replayed:?}");
+        }
+        taking.close().await?;
+    } else {
+        let mut browsing = letters.browse(&filter).await?;
+        while let Some(seen) = browsing.next().await? {
+            found.push((seen.letter, seen.message));
+        }
+        browsing.close().await?;
+    }
+    assert_eq!(found.len(), count);
+    Ok(found)
+}
+
+/// How many dead letters there ever were.
+async fn parked(place: &Place) -> Result<i64, aftercommit_core::BoxError> {
+    let letters = place.letters();
+    let ends = place.server.operate(move |operator| operator.ends(&letters)).await?;
+    Ok(ends.values().map(|ends| ends.end).sum())
+}
+
+/// A handler that fails for these ids until the answer is set to `false`.
+fn broken(ids: &'static [&'static str], words: &str) -> (Business, Arc<AtomicBool>) {
+    let (is_broken, words) = (Arc::new(AtomicBool::new(true)), words.to_owned());
+    let fails = Arc::clone(&is_broken);
+    let step = move |id: &str| match ids.contains(&id) && fails.load(Ordering::SeqCst) {
+        true => Step::FailSaying(words.clone()),
+        false => Step::Apply,
+    };
+    (Business::new(step), is_broken)
+}
+
+async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
+    let place = Place::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let (place, database) = (place.with_tiers(&[Duration::from_millis(300); 2]).await?, database().await?);
+    let (business, is_broken) = broken(&["gone"], "it fails");
+    let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some(""))];
+    foreign::does(&place, vec![send(&place.topic, &records)]).await?;
+    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    is_broken.store(false, Ordering::SeqCst);
+    letters(&place, place.config(), 1, Some(&database)).await?;
+    database.has_one_effect_each(&["next", "gone"].map(str::to_owned), PATIENCE).await;
+    place.until_no_lag().await;
+    end(member).await?;
+    for (topic, copies) in [(place.tier(Some("300ms")), 2), (place.letters(), 1), (place.tier(None), 1)] {
+        let found = foreign::does(&place, vec![read(&topic)]).await?.remove(0);
+        assert_eq!(found.len(), copies, "{topic}: {found:?}");
+        for copy in found {
+            assert_eq!((&copy["key"], &copy["value"]), (&json!("k"), &Value::Null), "{topic}");
+        }
+    }
+    let seen = business.seen();
+    let of_it: Vec<_> = seen.iter().filter(|message| id(message) == "gone").collect();
+    assert_eq!(of_it.len(), 4);
+    for message in of_it {
+        assert_eq!((message.key.as_deref(), message.body.as_deref()), (Some(&b"k"[..]), None));
+    }
+    forget(database).await;
+    Ok(())
+}
+
+/// The names of the headers that are ours. Each is there once, and all of them are small.
+fn ours(message: &Message) -> BTreeSet<String> {
+    let ours = || message.headers.iter().filter(|(name, _)| name.starts_with(HEADER_PREFIX));
+    let names: BTreeSet<_> = ours().map(|(name, _)| name.to_owned()).collect();
+    assert_eq!(names.len(), ours().count(), "{:?}", message.headers);
+    for (name, value) in ours() {
+        // Cut within a character it would be no text.
+        let text = value.as_str().unwrap_or_else(|| panic!("{name} is {value:?}"));
+        assert!(text.len() <= if name == header::ERROR { MAX_ERROR } else { MAX_FIELD }, "{name}: {text}");
+    }
+    names
+}
+
+const ATTEMPTS: usize = 20;
+
+/// One of them is nearly as large as the broker takes: there is room for few words beside it.
+async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics() -> Done {
+    let tiers: Vec<_> = (0..ATTEMPTS as u64 - 1).map(|n| Duration::from_millis(200 + 50 * (n % 4))).collect();
+    let (place, database) = (Place::new(1).await?.with_tiers(&tiers).await?, database().await?);
+    let (business, is_broken) = broken(&["small", "large"], &"größe → ∞; ".repeat(4096));
+    let mut large = vec![0; 1_048_588 - 200];
+    rand::rng().fill_bytes(&mut large);
+    for (id, body) in [("small", b"x".to_vec()), ("large", large.clone())] {
+        place.publish(Message::new(body).with_id(id)).await?;
+    }
+    let member =
+        start(&place, place.config(), &database, &business, |consumer| consumer.max_batch(1)).await?;
+    for round in 1..=2 {
+        let wanted = 2 * round as u64;
+        until_true("both are parked", PATIENCE, || outcomes(&place, "parked") == wanted).await;
+        is_broken.store(round == 1, Ordering::SeqCst);
+        assert_eq!(parked(&place).await?, 2 * round, "in round {round}");
+        let found = letters(&place, place.config(), 2, Some(&database)).await?;
+        for (letter, message) in found {
+            assert_eq!(letter.attempts, Some(ATTEMPTS as i64), "{letter:?}");
+            let is_small = id(&message) == "small";
+            assert_eq!(ours(&message).contains(header::ERROR), is_small, "{letter:?}");
+            assert!(
+                !is_small
+                    || letter.error.is_some_and(|error| error.starts_with("größe") && error.ends_with('…'))
+            );
+        }
+    }
+    database.has_one_effect_each(&["small", "large"].map(str::to_owned), PATIENCE).await;
+    end(member).await?;
+    for (of, body) in [("small", &b"x"[..]), ("large", &large)] {
+        let seen: Vec<_> = business.seen().into_iter().filter(|message| id(message) == of).collect();
+        assert_eq!(seen.len(), 2 * ATTEMPTS + 1, "{of}");
+        for round in seen.chunks(ATTEMPTS) {
+            assert!(round.iter().all(|message| message.body.as_deref() == Some(body)), "{of}");
+            assert!(ours(&round[0]).is_empty(), "a replay begins anew");
+            let sets: BTreeSet<_> = round.iter().skip(1).map(ours).collect();
+            assert!(sets.len() <= 1, "{of}: the set changes from hop to hop: {sets:?}");
+        }
+    }
+    forget(database).await;
+    Ok(())
+}
+
+/// Five megabytes that travel in few, beyond what a topic takes: the consumer has to be told that such come.
+async fn h25_what_came_compressed_goes_on_compressed() -> Done {
+    let place = Place::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
+    let database = database().await?;
+    let wide = || place.config().with_max_message_size(6 << 20).expect("a size");
+    let publisher = broker(wide().with_compression(Compression::Gzip)).await?.publisher().await?;
+    let body = b"{\"order\": 17}".repeat(400_000);
+    let message = Message::new(body.clone()).with_id("wide");
+    publisher.publish(aftercommit_core::Outgoing::new(place.to(), message)).await?;
+    let (business, _) = broken(&["wide"], "it fails");
+    let member = start(&place, wide(), &database, &business, |consumer| consumer).await?;
+    until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    end(member).await?;
+    assert_eq!(parked(&place).await?, 1);
+    let found = letters(&place, wide(), 1, None).await?;
+    assert!(found[0].1.body.as_deref() == Some(&*body), "it has another body: {:?}", found[0].0);
+    assert_eq!(found[0].1.headers.get(header::ATTEMPTS).and_then(HeaderValue::as_str), Some("2"));
+    forget(database).await;
+    Ok(())
+}

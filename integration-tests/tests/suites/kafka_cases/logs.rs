@@ -1,0 +1,127 @@
+//! What a log contains besides messages: gaps of compaction, transactions of others, markers.
+
+use aftercommit_core::Settled;
+use aftercommit_integration_tests::until::{PATIENCE, until};
+
+use super::Done;
+use super::foreign::{self, named, read, send, transaction};
+use super::member::{Business, Step, database, end, forget, start};
+use super::place::{Place, ack, id, ids, take, take_all};
+use crate::fixtures::kafka::server::Server;
+
+trials! { "logs":
+    gaps_of_compaction_are_passed,
+    aborted_transactions_are_not_handed_out,
+    markers_at_the_end_are_passed,
+    nothing_but_an_aborted_transaction_is_a_lag_until_the_next_message,
+}
+
+const COMPACTED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("segment.ms", "200"),
+    ("min.compaction.lag.ms", "0"),
+    ("delete.retention.ms", "0"),
+];
+
+async fn gaps_of_compaction_are_passed() -> Done {
+    let place = Place::on(Server::shared().await?, 1, COMPACTED).await?;
+    let database = database().await?;
+    let keyed =
+        |number: usize| named(&format!("m{number:03}"), 0, Some(&format!("k{}", number % 7)), Some("v"));
+    foreign::does(&place, vec![send(&place.topic, &(0..40).map(keyed).collect::<Vec<_>>())]).await?;
+    let mut next = 40;
+    // Each further message makes a segment that can be cleaned of the last.
+    let left = until("gaps", PATIENCE, || {
+        next += 1;
+        let steps = vec![send(&place.topic, &[keyed(next)]), read(&place.topic)];
+        let found = foreign::does(&place, steps);
+        async {
+            let found = found.await.map_err(|error| error.to_string())?.remove(0);
+            let has_gap = found.windows(2).any(|pair| offset(&pair[1]) > offset(&pair[0]) + 1);
+            if has_gap { Ok(found) } else { Err(format!("{} records, no gap", found.len())) }
+        }
+    })
+    .await;
+    let last: Vec<String> =
+        left.iter().map(|record| record["headers"][0][1].as_str().unwrap().to_owned()).collect();
+    let business = Business::new(|_| Step::Apply);
+    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    place.until_no_lag().await;
+    end(member).await?;
+    let effects = database.effects().await;
+    assert!(last.last().is_some_and(|last| effects.contains_key(last)), "the last one of the log is missing");
+    assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
+    forget(database).await;
+    Ok(())
+}
+
+fn offset(record: &serde_json::Value) -> i64 {
+    record["offset"].as_i64().unwrap()
+}
+
+fn named_all(ids: &[String]) -> Vec<serde_json::Value> {
+    ids.iter().map(|id| named(id, 0, None, Some("v"))).collect()
+}
+
+async fn aborted_transactions_are_not_handed_out() -> Done {
+    let place = Place::new(1).await?;
+    let topic = &place.topic;
+    let aborted: Vec<String> = (0..5).map(|number| format!("aborted-{number}")).collect();
+    let steps = vec![
+        transaction(topic, "commit", &named_all(&ids(0..5))),
+        transaction(topic, "abort", &named_all(&aborted)),
+        send(topic, &named_all(&ids(5..8))),
+        transaction(topic, "commit", &named_all(&ids(8..12))),
+        transaction(topic, "abort", &named_all(&aborted)),
+        send(topic, &named_all(&ids(12..15))),
+    ];
+    foreign::does(&place, steps).await?;
+    let mut source = place.source(place.config()).await?;
+    let taken = take(&mut source, 15).await?;
+    assert_eq!(taken.iter().map(|taken| id(&taken.message)).collect::<Vec<_>>(), ids(0..15));
+    for delivery in taken {
+        assert_eq!(ack(delivery).await?, Settled::Confirmed);
+    }
+    assert!(take_all(&mut source).await?.is_empty());
+    place.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+/// And never while a message before them is open.
+async fn markers_at_the_end_are_passed() -> Done {
+    let place = Place::new(1).await?;
+    let topic = &place.topic;
+    let steps = vec![
+        transaction(topic, "commit", &named_all(&ids(0..3))),
+        transaction(topic, "abort", &named_all(&ids(10..13))),
+    ];
+    foreign::does(&place, steps).await?;
+    let mut source = place.source(place.config()).await?;
+    let mut taken = take(&mut source, 3).await?;
+    let open = taken.remove(1);
+    for delivery in taken {
+        ack(delivery).await?;
+    }
+    assert!(take_all(&mut source).await?.is_empty());
+    assert_eq!(place.committed().await?[&0], 1, "an open message was passed");
+    assert_eq!(ack(open).await?, Settled::Confirmed);
+    place.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+async fn nothing_but_an_aborted_transaction_is_a_lag_until_the_next_message() -> Done {
+    let place = Place::new(1).await?;
+    let steps = vec![transaction(&place.topic, "abort", &named_all(&ids(0..3)))];
+    foreign::does(&place, steps).await?;
+    let mut source = place.source(place.config()).await?;
+    assert!(take_all(&mut source).await?.is_empty());
+    assert_eq!(place.committed().await?.get(&0), None);
+    place.send(0, ["next"]).await?;
+    assert_eq!(ack(take(&mut source, 1).await?.remove(0)).await?, Settled::Confirmed);
+    place.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}

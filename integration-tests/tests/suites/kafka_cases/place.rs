@@ -1,0 +1,270 @@
+//! A topic and a group of one's own, and what is seen of them from outside.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use aftercommit_core::{
+    BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy,
+    SettleError, Settled, Source, Subscription,
+};
+use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_kafka::Config;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, timeout_at};
+use xtask::services::kafka::{Group, Lag, Operator};
+
+use crate::fixtures::kafka::server::{Server, Way, with_time};
+
+/// Long enough for a busy machine with many trials at once: a member that is taken for dead loses what it holds.
+/// In a quarter of it members hear of each other.
+const SESSION: Duration = Duration::from_secs(10);
+
+/// Of a member that meets no other, and does not die.
+const LONG_SESSION: Duration = Duration::from_secs(60);
+
+/// For trials that wait for its end, and do not mind when it comes too early.
+pub(crate) const SHORT_SESSION: Duration = Duration::from_millis(1500);
+
+/// After so long without a message none is expected any more, once those have come that must.
+pub(crate) const QUIET: Duration = Duration::from_secs(2);
+
+pub(crate) struct Place {
+    pub(crate) server: Arc<Server>,
+    pub(crate) topic: String,
+    /// What the place's consumers do after a failure.
+    pub(crate) retry: RetryPolicy,
+    publisher: Box<dyn Publisher>,
+}
+
+impl Place {
+    /// On the node that all share.
+    pub(crate) async fn new(partitions: i32) -> Result<Self, BoxError> {
+        Self::on(Server::shared().await?, partitions, &[]).await
+    }
+
+    pub(crate) async fn on(
+        server: Arc<Server>,
+        partitions: i32,
+        settings: &'static [(&'static str, &'static str)],
+    ) -> Result<Self, BoxError> {
+        // Short: a thread's name has fifteen letters, five of which are "kafka".
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let topic = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = topic.clone();
+        // A node that has just started, or that a busy machine lets wait, has no broker for a moment.
+        until("a topic", PATIENCE, || async {
+            let (name, subscription) =
+                (name.clone(), Subscription::new(&*name, &*name).expect("plain names"));
+            let make = move |operator: &Operator| match operator.ends(&name) {
+                Ok(_) => Ok(()),
+                Err(_) => operator.create_topic(&name, partitions, settings),
+            };
+            server.operate(make).await.map_err(|error| error.to_string())?;
+            let outside =
+                broker(with_time(at(&server.bootstrap()))).await.map_err(|error| error.to_string())?;
+            // The one for dead letters, too.
+            outside.declare(&subscription).await.map_err(|error| error.to_string())
+        })
+        .await;
+        let outside = broker(with_time(at(&server.bootstrap()))).await?;
+        let retry = RetryPolicy::new([Duration::from_millis(100); 2])?;
+        Ok(Self { publisher: outside.publisher().await?, server, topic, retry })
+    }
+
+    /// The same with these delays, all of them waited out in topics.
+    pub(crate) async fn with_tiers(mut self, delays: &[Duration]) -> Result<Self, BoxError> {
+        self.retry = RetryPolicy::new(delays)?.with_held(Duration::ZERO);
+        let subscription = self.subscription().with_retry(self.retry.clone());
+        broker(self.config()).await?.declare(&subscription).await?;
+        Ok(self)
+    }
+
+    /// Named like its topic, so that its figures are its own.
+    pub(crate) fn consumer(&self) -> String {
+        self.topic.clone()
+    }
+
+    pub(crate) fn subscription(&self) -> Subscription {
+        Subscription::new(&*self.topic, &*self.topic).expect("plain names")
+    }
+
+    pub(crate) fn group(&self) -> String {
+        format!("{0}.{0}", self.topic)
+    }
+
+    pub(crate) fn letters(&self) -> String {
+        format!("{0}.{0}.dead", self.topic)
+    }
+
+    /// The topic where messages of the place's consumer wait that long, or through which they come at once.
+    pub(crate) fn tier(&self, delay: Option<&str>) -> String {
+        let end = delay.map(|delay| format!(".{delay}")).unwrap_or_default();
+        format!("{0}.{0}.retry{end}", self.topic)
+    }
+
+    /// The settings of a member without a proxy that has the group for itself.
+    pub(crate) fn config(&self) -> Config {
+        self.shared().with_session_timeout(LONG_SESSION).expect("a session that the server allows")
+    }
+
+    /// The same for one of several members.
+    pub(crate) fn shared(&self) -> Config {
+        with_time(at(&self.server.bootstrap()))
+    }
+
+    /// As soon as the broker answers in the time that these settings give it, which may be short.
+    pub(crate) async fn source(&self, config: Config) -> Result<Box<dyn Source>, BoxError> {
+        let opened = until("a source", PATIENCE, || async {
+            let opened = async { broker(config.clone()).await?.source(&self.subscription()).await };
+            match opened.await {
+                Err(error) if error.is_retryable() => Err(error.to_string()),
+                opened => Ok(opened),
+            }
+        });
+        Ok(opened.await?)
+    }
+
+    pub(crate) fn to(&self) -> Destination {
+        Destination::new(&self.topic)
+    }
+
+    pub(crate) async fn publish(&self, message: Message) -> Result<(), BoxError> {
+        self.publisher.publish(Outgoing::new(self.to(), message)).await?;
+        Ok(())
+    }
+
+    /// Publishes to a partition, in order, the id as body.
+    pub(crate) async fn send<I: AsRef<str>>(
+        &self,
+        partition: i32,
+        ids: impl IntoIterator<Item = I> + Send,
+    ) -> Result<(), BoxError> {
+        self.send_all(partition, ids, |message| message).await
+    }
+
+    /// The same with the partition as key: its messages are handled one after the other.
+    pub(crate) async fn send_in_order<I: AsRef<str>>(
+        &self,
+        partition: i32,
+        ids: impl IntoIterator<Item = I> + Send,
+    ) -> Result<(), BoxError> {
+        self.send_all(partition, ids, |message| message.with_key(partition.to_string())).await
+    }
+
+    async fn send_all<I: AsRef<str>>(
+        &self,
+        partition: i32,
+        ids: impl IntoIterator<Item = I> + Send,
+        change: impl Fn(Message) -> Message + Send,
+    ) -> Result<(), BoxError> {
+        let to = Destination::new(&self.topic).with_routing_key(partition.to_string());
+        let mut sends = Vec::new();
+        for id in ids {
+            let id = id.as_ref().to_owned();
+            let message = change(Message::new(id.clone()).with_id(id));
+            sends.push(self.publisher.publish(Outgoing::new(to.clone(), message)));
+        }
+        // They are sent in order, and all are under way before the first is answered.
+        try_join_all(sends).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, i64>, BoxError> {
+        let (group, topic) = (self.group(), self.topic.clone());
+        self.server.operate(move |operator| operator.committed(&group, &topic)).await
+    }
+
+    pub(crate) async fn lag(&self) -> Result<BTreeMap<i32, Lag>, BoxError> {
+        let (group, topic) = (self.group(), self.topic.clone());
+        self.server.operate(move |operator| operator.lag(&group, &topic)).await
+    }
+
+    /// Waits until the group is at the end of every partition.
+    pub(crate) async fn until_no_lag(&self) {
+        until("lag 0", PATIENCE, || async {
+            let lag = self.lag().await.map_err(|error| error.to_string())?;
+            if lag.values().all(|lag| lag.offsets() == 0) { Ok(()) } else { Err(format!("{lag:?}")) }
+        })
+        .await;
+    }
+
+    /// Waits until the broker counts as many members, each with partitions.
+    pub(crate) async fn until_members(&self, count: usize) {
+        let each = |group: &Group| {
+            group.members.len() == count && group.members.iter().all(|member| !member.partitions.is_empty())
+        };
+        self.until_group(&format!("{count} members with partitions"), each).await;
+    }
+
+    /// Waits until the members have as many partitions together.
+    pub(crate) async fn until_assigned(&self, count: usize) {
+        let all = |group: &Group| {
+            group.members.iter().map(|member| member.partitions.len()).sum::<usize>() == count
+        };
+        self.until_group(&format!("{count} partitions of members"), all).await;
+    }
+
+    async fn until_group(&self, what: &str, is_so: impl Fn(&Group) -> bool) {
+        until(what, PATIENCE, || async {
+            let group = self.group();
+            let group = self.server.operate(move |operator| operator.group(&group)).await;
+            match group.map_err(|error| error.to_string())? {
+                Some(group) if group.state == "Stable" && is_so(&group) => Ok(()),
+                group => Err(format!("{group:?}")),
+            }
+        })
+        .await;
+    }
+}
+
+/// The settings of a member behind a proxy.
+pub(crate) fn by(way: &Way) -> Config {
+    at(&way.bootstrap())
+}
+
+pub(crate) fn at(bootstrap: &str) -> Config {
+    Config::new(&format!("kafka://{bootstrap}"))
+        .and_then(|config| config.with_session_timeout(SESSION))
+        .and_then(|config| config.with_metadata_refresh(Duration::from_millis(500)))
+        .and_then(|config| config.with_close_within(Duration::from_secs(5)))
+        .expect("settings that are allowed")
+}
+
+pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
+    aftercommit_kafka::connect(config).await
+}
+
+pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
+    range.map(|number| format!("m{number:03}")).collect()
+}
+
+pub(crate) fn id(message: &Message) -> String {
+    String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
+}
+
+/// Takes exactly so many.
+pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Result<Vec<Delivery>, BoxError> {
+    let (mut taken, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+    while taken.len() < count {
+        let batch = timeout_at(deadline, source.recv(count - taken.len())).await;
+        taken.extend(batch.map_err(|_| format!("{} of {count} messages came", taken.len()))??);
+    }
+    Ok(taken)
+}
+
+/// Takes until nothing comes any more.
+pub(crate) async fn take_all(source: &mut Box<dyn Source>) -> Result<Vec<Delivery>, BoxError> {
+    let mut taken = Vec::new();
+    while let Ok(batch) = tokio::time::timeout(QUIET, source.recv(100)).await {
+        taken.extend(batch?);
+    }
+    Ok(taken)
+}
+
+/// What settling by hand answers.
+#[expect(clippy::disallowed_methods, reason = "these trials are about the answer, not about a handler")]
+pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
+    delivery.into_acker().ack().await
+}

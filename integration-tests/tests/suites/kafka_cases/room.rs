@@ -1,0 +1,91 @@
+//! How far a partition runs ahead of an open message, and how partitions share the prefetch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aftercommit_core::{Delivery, Settled, Source};
+use aftercommit_integration_tests::until::PATIENCE;
+use tokio::time::timeout;
+
+use super::Done;
+use super::place::{Place, QUIET, ack, broker, id, take};
+
+trials! { "room":
+    one_open_message_stops_its_partition_and_no_other,
+    partitions_take_turns_where_there_is_room_for_one_message,
+}
+
+const AHEAD: usize = 30;
+const PREFETCH: u16 = 10;
+
+async fn narrow(place: &Place) -> Result<Box<dyn Source>, aftercommit_core::BoxError> {
+    let config = place.config().with_run_ahead(AHEAD)?;
+    Ok(broker(config).await?.source(&place.subscription().with_prefetch(PREFETCH)?).await?)
+}
+
+async fn settle(deliveries: Vec<Delivery>) -> Result<Vec<Settled>, aftercommit_core::BoxError> {
+    let acks = deliveries.into_iter().map(ack);
+    Ok(futures_util::future::try_join_all(acks).await?)
+}
+
+async fn one_open_message_stops_its_partition_and_no_other() -> Done {
+    let place = Place::new(2).await?;
+    let of = |partition: i32, range: std::ops::Range<usize>| {
+        range.map(move |number| format!("{partition}-{number:03}")).collect::<Vec<_>>()
+    };
+    for partition in 0..2 {
+        place.send(partition, of(partition, 0..200)).await?;
+    }
+    let mut source = narrow(&place).await?;
+    let (mut open, mut seen) = (None, BTreeMap::<char, usize>::new());
+    loop {
+        // Until then more must come.
+        let is_all = seen.get(&'1') == Some(&200) && seen.get(&'0') >= Some(&AHEAD);
+        let wait = if is_all { QUIET } else { PATIENCE };
+        let Ok(batch) = timeout(wait, source.recv(5)).await else { break };
+        let mut settled = Vec::new();
+        for delivery in batch? {
+            let id = id(&delivery.message);
+            *seen.entry(id.chars().next().unwrap()).or_default() += 1;
+            if id == "0-000" { open = Some(delivery) } else { settled.push(delivery) }
+        }
+        settle(settled).await?;
+    }
+    let stopped = seen[&'0'];
+    assert_eq!(seen[&'1'], 200, "the other partition stopped, too");
+    // What was laid ready when the last of them was settled comes on top.
+    assert!((AHEAD..=AHEAD + usize::from(PREFETCH) + 1).contains(&stopped), "it stopped after {stopped}");
+    assert_eq!(place.committed().await?.get(&0).copied().unwrap_or_default(), 0);
+    ack(open.unwrap()).await?;
+    let mut left = 200 - stopped;
+    while left > 0 {
+        let taken = take(&mut source, left.min(5)).await?;
+        left -= taken.len();
+        settle(taken).await?;
+    }
+    place.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+/// Whichever is looked at first.
+async fn partitions_take_turns_where_there_is_room_for_one_message() -> Done {
+    let place = Place::new(3).await?;
+    for partition in 0..3 {
+        place.send(partition, (0..300).map(|number| format!("{partition}-{number}"))).await?;
+    }
+    let mut source = narrow(&place).await?;
+    let (mut there, mut turns) = (BTreeSet::new(), BTreeMap::<String, usize>::new());
+    while turns.values().sum::<usize>() < 90 {
+        let delivery = take(&mut source, 1).await?.remove(0);
+        let partition = id(&delivery.message)[..1].to_owned();
+        there.insert(partition.clone());
+        // From when the first of each was fetched.
+        if there.len() == 3 {
+            *turns.entry(partition).or_default() += 1;
+        }
+        ack(delivery).await?;
+    }
+    assert!(turns.len() == 3 && turns.values().all(|turns| *turns >= 20), "{turns:?}");
+    drop(source);
+    Ok(())
+}

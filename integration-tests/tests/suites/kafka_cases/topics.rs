@@ -1,0 +1,303 @@
+//! Topics that change under a consumer, and brokers that are away.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::{Broker, BrokerError, Settled};
+use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_kafka::Config;
+
+use super::Done;
+use super::foreign;
+use super::member::{Business, Step, database, end, forget, start};
+use super::place::{Place, SHORT_SESSION, ack, broker, by, id, ids, take, take_all};
+
+trials! { "topics":
+    made_again_while_nobody_runs_with_fewer_messages,
+    made_again_while_nobody_runs_with_more_messages,
+    made_again_while_a_consumer_runs,
+    made_again_at_once_with_fewer_messages,
+    made_again_at_once_and_longer_than_before,
+    messages_deleted_below_the_committed_offset_are_not_missed,
+    messages_deleted_above_the_committed_offset_are_skipped,
+    a_partition_added_is_read_from_its_beginning,
+    no_broker_at_the_start,
+    a_silent_broker_at_the_start,
+    a_broker_silent_for_longer_than_everything,
+    a_broker_away_for_longer_than_everything,
+}
+
+async fn made_again_while_nobody_runs_with_fewer_messages() -> Done {
+    made_again_while_nobody_runs(4).await
+}
+
+async fn made_again_while_nobody_runs_with_more_messages() -> Done {
+    made_again_while_nobody_runs(30).await
+}
+
+async fn make_again(place: &Place) -> Done {
+    let topic = place.topic.clone();
+    place.server.operate(move |operator| operator.delete_topic(&topic)).await?;
+    create(place).await
+}
+
+async fn create(place: &Place) -> Done {
+    // The old one's files may be on their way out.
+    until("the topic is there again", PATIENCE, || async {
+        let topic = place.topic.clone();
+        let made = place.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
+        made.map_err(|error| error.to_string())
+    })
+    .await;
+    Ok(())
+}
+
+/// The broker forgets what groups committed in a topic that is deleted.
+async fn made_again_while_nobody_runs(messages: usize) -> Done {
+    let place = Place::new(1).await?;
+    place.send(0, ids(0..10)).await?;
+    let mut source = place.source(place.config()).await?;
+    for delivery in take(&mut source, 10).await? {
+        assert_eq!(ack(delivery).await?, Settled::Confirmed);
+    }
+    source.close().await?;
+    assert_eq!(place.committed().await?[&0], 10);
+    make_again(&place).await?;
+    until("the broker forgets the offset", PATIENCE, || async {
+        match place.committed().await.map_err(|error| error.to_string())?.get(&0) {
+            None => Ok(()),
+            known => Err(format!("{known:?}")),
+        }
+    })
+    .await;
+    place.send(0, ids(100..100 + messages)).await?;
+    let mut source = place.source(place.config()).await?;
+    let found = take(&mut source, messages).await?;
+    // A publisher that finds its topic gone tries again message by message, which need not keep the order.
+    let mut names: Vec<_> = found.iter().map(|found| id(&found.message)).collect();
+    names.sort();
+    assert_eq!(names, ids(100..100 + messages));
+    for delivery in found {
+        assert_eq!(ack(delivery).await?, Settled::Confirmed);
+    }
+    place.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+async fn made_again_while_a_consumer_runs() -> Done {
+    let (place, database) = (Place::new(1).await?, database().await?);
+    let business = Business::new(|_| Step::Apply);
+    place.send(0, ids(0..10)).await?;
+    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
+    let topic = place.topic.clone();
+    place.server.operate(move |operator| operator.delete_topic(&topic)).await?;
+    let health = member.health();
+    until_true("health says that the topic is missing", PATIENCE, || {
+        health.not_ready().iter().any(|complaint| complaint.part == "source")
+    })
+    .await;
+    create(&place).await?;
+    // More than the old one had: its offsets mean nothing here.
+    place.send(0, ids(100..130)).await?;
+    let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..130)).collect();
+    database.has_one_effect_each(&all, PATIENCE).await;
+    place.until_no_lag().await;
+    until_true("health is well again", PATIENCE, || health.is_ready()).await;
+    end(member).await?;
+    business.was_called_once_each(&all);
+    forget(database).await;
+    Ok(())
+}
+
+/// Before the consumer looks at the topic again. Its place is behind the end of the new one.
+async fn made_again_at_once_with_fewer_messages() -> Done {
+    let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..104)).collect();
+    made_again_at_once(4, &all).await
+}
+
+/// The client does not tell the new topic from the old one, and reads on where it was: what lies below is missed,
+/// unless it looked while the new one was still shorter. The book says so.
+async fn made_again_at_once_and_longer_than_before() -> Done {
+    let all: Vec<_> = ids(0..10).into_iter().chain(ids(110..130)).collect();
+    made_again_at_once(30, &all).await
+}
+
+async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
+    let (place, database) = (Place::new(1).await?, database().await?);
+    let business = Business::new(|_| Step::Apply);
+    place.send(0, ids(0..10)).await?;
+    let config = place.config().with_metadata_refresh(Duration::from_secs(600))?;
+    let member = start(&place, config, &database, &business, |consumer| consumer).await?;
+    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
+    place.until_no_lag().await;
+    make_again(&place).await?;
+    // In one request: the new topic is as long as it gets when it is looked at first.
+    let records = ids(100..100 + messages)
+        .iter()
+        .map(|id| foreign::named(id, 0, None, Some("new")))
+        .collect::<Vec<_>>();
+    foreign::does(&place, vec![foreign::send(&place.topic, &records)]).await?;
+    until("what is wanted is applied", PATIENCE, || async {
+        let effects = database.effects().await;
+        assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
+        match wanted.iter().find(|id| !effects.contains_key(*id)) {
+            None => Ok(()),
+            Some(missing) => Err(format!("{missing} is missing")),
+        }
+    })
+    .await;
+    place.until_no_lag().await;
+    end(member).await?;
+    forget(database).await;
+    Ok(())
+}
+
+async fn messages_deleted_below_the_committed_offset_are_not_missed() -> Done {
+    deleted(3, 5..20).await
+}
+
+/// By retention or by hand: they are nowhere any more. What is still there is handed out from the earliest on.
+async fn messages_deleted_above_the_committed_offset_are_skipped() -> Done {
+    deleted(12, 12..20).await
+}
+
+async fn deleted(before: i64, left: std::ops::Range<usize>) -> Done {
+    let place = Place::new(1).await?;
+    place.send(0, ids(0..20)).await?;
+    let mut source = place.source(place.config()).await?;
+    for delivery in take(&mut source, 20).await?.into_iter().take(5) {
+        assert_eq!(ack(delivery).await?, Settled::Confirmed);
+    }
+    source.close().await?;
+    let topic = place.topic.clone();
+    place.server.operate(move |operator| operator.delete_records(&topic, 0, before)).await?;
+    let mut source = place.source(place.config()).await?;
+    let found = take(&mut source, left.len()).await?;
+    assert_eq!(found.iter().map(|found| id(&found.message)).collect::<Vec<_>>(), ids(left));
+    for delivery in found {
+        assert_eq!(ack(delivery).await?, Settled::Confirmed);
+    }
+    place.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+async fn a_partition_added_is_read_from_its_beginning() -> Done {
+    let (place, database) = (Place::new(1).await?, database().await?);
+    let business = Business::new(|_| Step::Apply);
+    place.send(0, ids(0..5)).await?;
+    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    database.has_one_effect_each(&ids(0..5), PATIENCE).await;
+    let topic = place.topic.clone();
+    place.server.operate(move |operator| operator.add_partitions(&topic, 2)).await?;
+    // Another client: the publisher here may not know the partition for as long as the consumer.
+    let records = ids(5..10).iter().map(|id| foreign::named(id, 1, None, Some("new"))).collect::<Vec<_>>();
+    foreign::does(&place, vec![foreign::send(&place.topic, &records)]).await?;
+    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
+    place.until_no_lag().await;
+    end(member).await?;
+    business.was_called_once_each(&ids(0..10));
+    forget(database).await;
+    Ok(())
+}
+
+/// Twice the time for a request, on a busy machine.
+const BOUND: Duration = Duration::from_secs(60);
+
+/// In the short time that there is for a request, a busy machine may not answer at once.
+async fn connected(config: &Config) -> Arc<dyn Broker> {
+    until("a connection", PATIENCE, || async {
+        broker(config.clone()).await.map_err(|error| error.to_string())
+    })
+    .await
+}
+
+async fn no_broker_at_the_start() -> Done {
+    let place = Place::new(1).await?;
+    let way = place.server.way()?;
+    let known = connected(&by(&way)).await;
+    way.proxy().refuse();
+    way.proxy().cut();
+    let begun = Instant::now();
+    let connected = aftercommit_kafka::connect(by(&way)).await;
+    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "it connected");
+    let source = known.source(&place.subscription()).await;
+    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "it has a source");
+    assert!(begun.elapsed() < BOUND, "it took {:?}", begun.elapsed());
+    Ok(())
+}
+
+async fn a_silent_broker_at_the_start() -> Done {
+    let place = Place::new(1).await?;
+    let way = place.server.way()?;
+    let config = by(&way).with_request_timeout(Duration::from_secs(2))?;
+    let known = connected(&config).await;
+    way.proxy().blackhole();
+    let begun = Instant::now();
+    let connected = aftercommit_kafka::connect(config).await;
+    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "it connected");
+    let source = known.source(&place.subscription()).await;
+    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "it has a source");
+    assert!(begun.elapsed() < BOUND, "it took {:?}", begun.elapsed());
+    way.proxy().end_blackhole();
+    Ok(())
+}
+
+async fn a_broker_silent_for_longer_than_everything() -> Done {
+    away(
+        |way| way.proxy().blackhole(),
+        |way| {
+            way.proxy().end_blackhole();
+            Ok(())
+        },
+    )
+    .await
+}
+
+async fn a_broker_away_for_longer_than_everything() -> Done {
+    away(
+        |way| {
+            way.proxy().refuse();
+            way.proxy().cut();
+        },
+        |way| Ok(way.proxy().accept()?),
+    )
+    .await
+}
+
+/// Longer than the session and than the client tries to commit. Meanwhile handlers end, and more is published.
+async fn away(
+    go: fn(&crate::fixtures::kafka::server::Way),
+    come: fn(&crate::fixtures::kafka::server::Way) -> Done,
+) -> Done {
+    let (place, database) = (Place::new(2).await?, database().await?);
+    let way = place.server.way()?;
+    let business =
+        Business::new(|id| if id == "m007" { Step::Slow(Duration::from_secs(2)) } else { Step::Apply });
+    for partition in 0..2 {
+        place.send(partition, ids(partition as usize * 5..partition as usize * 5 + 5)).await?;
+    }
+    let config =
+        by(&way).with_session_timeout(SHORT_SESSION)?.with_request_timeout(Duration::from_secs(3))?;
+    let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.max_batch(1);
+    let member = start(&place, config, &database, &business, tune).await?;
+    business.until_called_for("m007").await;
+    go(&way);
+    place.send(0, ids(10..15)).await?;
+    tokio::time::sleep(SHORT_SESSION * 7).await;
+    until_true("health says it", PATIENCE, || !member.health().not_ready().is_empty()).await;
+    come(&way)?;
+    database.has_one_effect_each(&ids(0..15), PATIENCE).await;
+    place.until_no_lag().await;
+    let health = member.health();
+    until_true("health is well again", PATIENCE, || health.is_ready()).await;
+    end(member).await?;
+    business.was_called_once_each(&ids(0..15));
+    forget(database).await;
+    let mut source = place.source(place.config()).await?;
+    assert!(take_all(&mut source).await?.is_empty(), "something comes again");
+    source.close().await?;
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! Tests that are generated at run time, most of them once per broker.
+//!
+//! `cargo xtask test` runs each top-level group in a process of its own.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+#[macro_use]
+mod listed;
+
+mod crash_points;
+mod failures;
+mod fixtures;
+mod foreign_letters;
+mod kafka_cases;
+mod mortal_relays;
+mod outage;
+mod pulsar_cases;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use aftercommit_conformance::broker::BrokerFixture;
+use aftercommit_conformance::trial::{self, Trial};
+use aftercommit_integration_tests::suites::{self, under};
+use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_rabbitmq::QueueType;
+
+use fixtures::{kafka, memory, pulsar, rabbitmq, sqlqueue};
+
+fn main() -> ExitCode {
+    let rabbitmq = |queue_type| -> Arc<dyn BrokerFixture> { Arc::new(rabbitmq::Fixture { queue_type }) };
+    let groups = [
+        ("on_memory", inbox_and_relay(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() })),
+        ("on_sqlqueue", inbox_and_relay(sqlqueue::Fixture)),
+        ("on_rabbitmq", suites::trials(&rabbitmq(QueueType::Quorum), &rabbitmq(QueueType::Classic))),
+        ("on_kafka", inbox_and_relay(kafka::Fixture::default())),
+        ("on_pulsar", inbox_and_relay(pulsar::Fixture::default())),
+        ("crash_points", crash_points::trials()),
+        ("failures", failures::trials()),
+        ("foreign_letters", foreign_letters::trials()),
+        ("kafka_cases", kafka_cases::trials()),
+        ("mortal_relays", mortal_relays::trials()),
+        ("outage", outage::trials()),
+        ("pulsar_cases", pulsar_cases::trials()),
+    ];
+    trial::main(groups.into_iter().flat_map(|(name, trials)| under(name, trials)).collect(), trial::runtime)
+}
+
+fn inbox_and_relay(broker: impl BrokerFixture) -> Vec<Trial> {
+    let broker: Arc<dyn BrokerFixture> = Arc::new(broker);
+    suites::trials(&broker, &broker)
+}

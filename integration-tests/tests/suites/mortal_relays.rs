@@ -1,0 +1,238 @@
+//! Relays' processes that are killed at any step, or frozen past their leases and woken again, over PostgreSQL and each of two
+//! products. Whoever comes after them finishes their work; a consumer with an inbox applies each event once.
+
+use std::ops::Range;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::faults::{Fault, FaultyOutbox, Script, Seam, Side};
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::{BoxError, Broker, Destination, Message, Subscription};
+use aftercommit_inbox::{Consumer, Handled, Running, handler_fn, metric};
+use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::mortal::{BATCH, LEASE, relay};
+use aftercommit_integration_tests::processor::used_by;
+use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_outbox::Event;
+use futures_util::future::BoxFuture;
+use rustix::process::{Pid, Signal, WaitIdOptions, kill_process, waitid};
+use sqlx::postgres::PgConnection;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep, timeout};
+
+type Done = Result<(), BoxError>;
+
+const DEADLINE: Duration = Duration::from_secs(600);
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let mut trials = Vec::new();
+    for product in [Product::RabbitMq, Product::Kafka] {
+        let mut add = |name: &str, run: fn(World) -> BoxFuture<'static, Done>| {
+            let body = move || -> BoxFuture<'static, Done> {
+                Box::pin(async move { run(World::new(product).await?).await })
+            };
+            trials.push(Trial::new(name, DEADLINE, Arc::new(body)).under(product.name()));
+        };
+        add("killed_at_any_step_nothing_is_lost", |world| Box::pin(killed(world)));
+        add("frozen_past_its_lease_a_relay_changes_nothing", |world| Box::pin(frozen(world)));
+        if product == Product::RabbitMq {
+            add("without_its_broker_a_relay_is_idle_and_no_event_pays", |world| Box::pin(idle(world)));
+        }
+    }
+    trials
+}
+
+/// Each relay dies with a batch of its own, which is nobody else's until its lease has ended.
+async fn killed(world: World) -> Done {
+    const STEPS: [&str; 4] = ["claimed", "publishing", "published", "marked"];
+    let ids: Vec<_> = (0..STEPS.len() * BATCH).map(|number| format!("evt-{number:02}")).collect();
+    for ((step, batch), done) in STEPS.into_iter().zip(ids.chunks(BATCH)).zip(1..) {
+        let events: Result<Vec<_>, _> = batch.iter().map(|id| world.event(id)).collect();
+        world.database.append(&events?).await;
+        let status = ends(world.start("killed", step)?).await;
+        assert_eq!(status.signal(), Some(9), "{step}: it was to be killed and ended with {status}");
+        world.database.has_events(done * BATCH, "claims = 1").await;
+    }
+    // Only the last one came to that.
+    world.database.has_events(BATCH, "status = 'published'").await;
+
+    let consumer = world.consume().await?;
+    world.leases_end().await;
+    let heir = relay(world.database.inbox().outbox()).start(Arc::clone(&world.broker)).await?;
+    world.database.has_events(ids.len(), "status = 'published'").await;
+    heir.shut_down();
+    heir.ended().await?;
+    world.database.has_one_effect_each(&ids, PATIENCE).await;
+    // Those that were published and not marked left twice, under their own ids.
+    let twice = || Counted::install().of(&world.name, metric::MESSAGES, "duplicate") >= BATCH as u64;
+    until_true("what was sent twice is known", PATIENCE, twice).await;
+    world.strike(consumer).await
+}
+
+/// One is frozen before it publishes and one after. Woken, they publish, and are to write down what came of it: while their
+/// events are in the hands of a third.
+async fn frozen(world: World) -> Done {
+    let (mut events, mut good) = (Vec::new(), Vec::new());
+    for batch in 0..2 {
+        for number in 1..BATCH {
+            good.push(format!("evt-{batch}{number}"));
+            events.push(world.event(&good[good.len() - 1])?);
+        }
+        // For a relay it has failed, and that would be written down too.
+        let astray = Message::new("{}").with_id(format!("astray-{batch}"));
+        events.push(Event::new(Destination::new("aftercommit-missing"), astray)?);
+    }
+    world.database.append(&events).await;
+    let mut zombies = Vec::new();
+    for step in ["claimed", "published"] {
+        let zombie = world.start("frozen", step)?;
+        stops(&zombie).await;
+        zombies.push(zombie);
+    }
+    world.leases_end().await;
+    let script = Script::record().at(Seam::Complete, Side::Before, 0, Fault::Delay);
+    let outbox = FaultyOutbox::new(world.database.inbox().outbox(), script.clone());
+    let heir = relay(outbox).batch(events.len()).start(Arc::clone(&world.broker)).await?;
+    timeout(PATIENCE, script.delayed()).await?;
+
+    let before = world.rows().await?;
+    for zombie in zombies {
+        signal(&zombie, Signal::CONT);
+        let status = ends(zombie).await;
+        assert!(status.success(), "awake, it was to finish and ended with {status}");
+    }
+    assert_eq!(world.rows().await?, before, "they changed what was another's");
+    script.release();
+    world.database.has_events(good.len(), "status = 'published'").await;
+    world.database.has_events(2, "status = 'failed' AND attempts = 1").await;
+    heir.shut_down();
+    heir.ended().await?;
+    let consumer = world.consume().await?;
+    world.database.has_one_effect_each(&good, PATIENCE).await;
+    world.strike(consumer).await
+}
+
+/// Kafka's clients ask a broker for its address, and would pass by a proxy.
+async fn idle(world: World) -> Done {
+    const AWAY: Duration = Duration::from_secs(5);
+    let events = |range: Range<usize>| -> Result<Vec<_>, BoxError> {
+        range.map(|number| world.event(&format!("evt-{number:02}"))).collect()
+    };
+    let (proxy, url) = products::rabbitmq_by_proxy();
+    let relay = world.start_by(&url, &[])?;
+    world.database.append(&events(0..5)?).await;
+    world.database.has_events(5, "status = 'published'").await;
+    proxy.refuse();
+    proxy.cut();
+    world.database.append(&events(5..50)?).await;
+    let id = relay.id().expect("it runs");
+    let (since, used) = (Instant::now(), used_by(id));
+    sleep(AWAY).await;
+    let (took, used) = (since.elapsed(), used_by(id) - used);
+    assert!(used < took / 10, "it used {used:?} of a processor within {took:?}");
+    world.database.has_events(45, "status <> 'published' AND attempts = 0").await;
+    proxy.accept()?;
+    // For this relay one refusal is too many.
+    world.database.has_events(50, "status = 'published' AND attempts = 0").await;
+    drop(relay);
+    world.database.run(&format!("DROP SCHEMA {} CASCADE", world.database.schema())).await;
+    Ok(())
+}
+
+/// A source and a schema of one's own on the servers that all tests share.
+struct World {
+    product: Product,
+    name: String,
+    broker: Arc<dyn Broker>,
+    subscription: Subscription,
+    database: Database,
+}
+
+impl World {
+    async fn new(product: Product) -> Result<Self, BoxError> {
+        Counted::install();
+        let name = format!("mortal-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+        let broker = products::connect(&product.url(&name)).await.map_err(|error| {
+            format!("{error}\nIt is needed here: start it with `cargo xtask services up`")
+        })?;
+        let subscription = Subscription::new(&name, &name)?;
+        broker.declare(&subscription).await?;
+        let database = Database::create(&xtask::services::postgres::url()?, "mortal").await;
+        Ok(Self { product, name, broker, subscription, database })
+    }
+
+    fn event(&self, id: &str) -> Result<Event, BoxError> {
+        let to = self.product.destination(&self.subscription);
+        Ok(Event::new(to, Message::new("{}").with_id(id.to_owned()))?)
+    }
+
+    /// A relay's process.
+    fn start(&self, end: &str, step: &str) -> Result<Child, BoxError> {
+        self.start_by(&self.product.url(&self.name), &[end, step])
+    }
+
+    fn start_by(&self, broker: &str, end: &[&str]) -> Result<Child, BoxError> {
+        let mut mortal = Command::new(env!("CARGO_BIN_EXE_mortal"));
+        mortal.args([&*self.database.url(), self.database.schema(), broker]).args(end);
+        Ok(mortal.stdin(Stdio::null()).kill_on_drop(true).spawn()?)
+    }
+
+    async fn leases_end(&self) {
+        let passed = LEASE.as_secs() + 1;
+        let sql =
+            format!("UPDATE outbox_events SET locked_until = locked_until - interval '{passed} seconds'");
+        self.database.run(&sql).await;
+    }
+
+    /// All that there is of each event.
+    async fn rows(&self) -> Result<Vec<String>, BoxError> {
+        let sql = "SELECT event::text FROM outbox_events AS event ORDER BY position";
+        Ok(sqlx::query_scalar(sql).fetch_all(&mut self.database.connect().await).await?)
+    }
+
+    async fn consume(&self) -> Result<Running, BoxError> {
+        let handler = handler_fn(|db: &mut PgConnection, message: &Message| {
+            Box::pin(async move {
+                effect(db, &String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()), "").await?;
+                Ok(Handled::Applied)
+            })
+        });
+        let consumer = Consumer::new(self.database.inbox(), handler);
+        Ok(consumer.start(Arc::clone(&self.broker), self.subscription.clone()).await?)
+    }
+
+    async fn strike(&self, consumer: Running) -> Done {
+        consumer.shut_down();
+        consumer.ended().await?;
+        self.database.run(&format!("DROP SCHEMA {} CASCADE", self.database.schema())).await;
+        Ok(())
+    }
+}
+
+async fn ends(mut relay: Child) -> ExitStatus {
+    timeout(PATIENCE, relay.wait()).await.expect("it ends in time").unwrap()
+}
+
+fn pid(relay: &Child) -> Pid {
+    Pid::from_raw(i32::try_from(relay.id().expect("it runs")).unwrap()).unwrap()
+}
+
+fn signal(relay: &Child, signal: Signal) {
+    kill_process(pid(relay), signal).unwrap();
+}
+
+/// Waits until it has frozen itself.
+async fn stops(relay: &Child) {
+    let options =
+        WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+    let stops = || {
+        let status = waitid(rustix::process::WaitId::Pid(pid(relay)), options).unwrap();
+        assert!(status.as_ref().is_none_or(|status| status.stopped()), "it ended: {status:?}");
+        status.is_some()
+    };
+    until_true("it is frozen", PATIENCE, stops).await;
+}

@@ -1,0 +1,122 @@
+//! Topics and brokers that change while 2,000 messages go through two members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_pulsar::{Config, SubscriptionType};
+
+use super::Done;
+use super::member::{Business, Mortal, Step, database, end, forget, start};
+use super::place::{Place, id_of};
+use crate::fixtures::pulsar::server::Server;
+
+trials! { "changes":
+    a_topic_is_unloaded_under_2000_messages,
+    a_broker_is_killed_under_2000_messages,
+    partitions_are_added_under_2000_messages,
+    an_active_member_dies_under_2000_messages,
+}
+
+const KEYS: usize = 20;
+const EACH: usize = 100;
+
+/// Publishes and consumes at once, with what happens in the middle of it.
+async fn stream<F: Future<Output = Done>>(
+    place: &Place,
+    kind: SubscriptionType,
+    database: &Database,
+    happens: impl FnOnce() -> F,
+) -> Done {
+    let business = Business::new(|_| Step::Apply);
+    let config = || place.config().with_subscription_type(kind);
+    let one = start(place, config(), database, &business, |consumer| consumer).await?;
+    let two = start(place, config(), database, &business, |consumer| consumer).await?;
+    let meanwhile = async {
+        until("half of it is handled", PATIENCE * 3, || async {
+            let count = business.count();
+            if count >= KEYS * EACH / 2 { Ok(()) } else { Err(format!("{count} are")) }
+        })
+        .await;
+        happens().await
+    };
+    tokio::try_join!(place.send_by_key(KEYS, EACH), meanwhile)?;
+    let all: Vec<_> = (0..KEYS).flat_map(|key| (0..EACH).map(move |number| id_of(key, number))).collect();
+    database.has_one_effect_each(&all, PATIENCE * 3).await;
+    place.until_no_backlog().await;
+    end(one).await?;
+    end(two).await
+}
+
+/// What is applied of each key, in the order in which it was applied.
+async fn in_order(database: &Database) {
+    let mut conn = database.connect().await;
+    let ids: Vec<String> =
+        sqlx::query_scalar("SELECT message_id FROM effects ORDER BY at").fetch_all(&mut conn).await.unwrap();
+    let mut last: BTreeMap<&str, &str> = BTreeMap::new();
+    for id in &ids {
+        let (key, number) = id.split_once('-').unwrap();
+        let before = last.insert(key, number);
+        assert!(before.is_none_or(|before| before < number), "{id} was applied after {before:?}");
+    }
+}
+
+async fn a_topic_is_unloaded_under_2000_messages() -> Done {
+    let place = Place::new(Some(3)).await?.blocking_keys();
+    let unload = || async { place.operate(|operator, topic| operator.unload(topic)).await };
+    let database = database().await?;
+    stream(&place, SubscriptionType::KeyShared, &database, unload).await?;
+    in_order(&database).await;
+    forget(database).await;
+    Ok(())
+}
+
+async fn a_broker_is_killed_under_2000_messages() -> Done {
+    let server = Server::own().await?;
+    let place = Place::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
+    let kill = || async { server.does(|node| node.kill().and_then(|()| node.start_again())).await };
+    let database = database().await?;
+    stream(&place, SubscriptionType::KeyShared, &database, kill).await?;
+    in_order(&database).await;
+    forget(database).await;
+    Ok(())
+}
+
+/// A key may go to another partition then: there is no order to speak of.
+async fn partitions_are_added_under_2000_messages() -> Done {
+    let place = Place::new(Some(1)).await?;
+    let add = || async {
+        place.operate(|operator, topic| operator.add_partitions(topic, 4)).await?;
+        // Each has something to be read, however far the publishing has come.
+        place.repeat_first(4).await
+    };
+    let database = database().await?;
+    stream(&place, SubscriptionType::KeyShared, &database, add).await?;
+    for partition in 0..4 {
+        let name = format!("{}-partition-{partition}", place.topic);
+        let server = Arc::clone(&place.server);
+        let backlog = server.operate(move |operator| operator.stats(&name)).await?;
+        assert!(backlog["msgInCounter"].as_u64().unwrap() > 0, "nothing went through partition {partition}");
+    }
+    forget(database).await;
+    Ok(())
+}
+
+/// Each partition has one member that is sent its messages; the successor goes on where that one had come to.
+async fn an_active_member_dies_under_2000_messages() -> Done {
+    let kind = SubscriptionType::Failover;
+    let place = Arc::new(Place::new(Some(3)).await?.blocking_keys());
+    let (database, business) = (database().await?, Business::new(|_| Step::Apply));
+    let change = |config: Config| config.with_subscription_type(kind);
+    let mortal = Mortal::start(&place, change, &database, &business, |consumer| consumer).await?;
+    let die = || async {
+        until_true("it has a share", PATIENCE, || business.count() > 0).await;
+        mortal.kill();
+        Ok(())
+    };
+    stream(&place, kind, &database, die).await?;
+    in_order(&database).await;
+    forget(database).await;
+    Ok(())
+}

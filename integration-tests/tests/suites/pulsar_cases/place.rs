@@ -1,0 +1,157 @@
+//! A topic and a subscription of one's own, and what is seen of them from outside.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, Broker, Destination, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_pulsar::Config;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep};
+use xtask::services::pulsar::{Backlog, Operator};
+
+use crate::fixtures::pulsar::server::{Server, Way, with_time};
+
+/// Between two attempts, of which there are three.
+pub(crate) const BACKOFF: Duration = Duration::from_millis(400);
+
+pub(crate) struct Place {
+    pub(crate) server: Arc<Server>,
+    pub(crate) topic: String,
+    retry: RetryPolicy,
+}
+
+impl Place {
+    /// On the node that all share.
+    pub(crate) async fn new(partitions: Option<u32>) -> Result<Self, BoxError> {
+        Self::on(Server::shared().await?, partitions).await
+    }
+
+    pub(crate) async fn on(server: Arc<Server>, partitions: Option<u32>) -> Result<Self, BoxError> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        // Metrics are read by this name, so it differs from those of the Kafka cases in the same binary.
+        let topic = format!("p{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let place = Self { server, topic, retry: RetryPolicy::new([BACKOFF; 2])? };
+        place.operate(move |operator, topic| operator.create_topic(topic, partitions)).await?;
+        // The subscription, and the topic for dead letters.
+        broker(place.config()).await?.declare(&place.subscription()).await?;
+        Ok(place)
+    }
+
+    /// Without it, what a busy database sends back is overtaken by later messages of its key.
+    pub(crate) fn blocking_keys(mut self) -> Self {
+        self.retry = self.retry.blocking_keys();
+        self
+    }
+
+    /// Named like its topic, so that its figures are its own.
+    pub(crate) fn consumer(&self) -> &str {
+        &self.topic
+    }
+
+    pub(crate) fn subscription(&self) -> Subscription {
+        Subscription::new(&*self.topic, &*self.topic).expect("plain names").with_retry(self.retry.clone())
+    }
+
+    pub(crate) fn letters(&self) -> String {
+        format!("{0}.{0}.dead", self.topic)
+    }
+
+    /// The settings of a member without a proxy.
+    pub(crate) fn config(&self) -> Config {
+        at(&self.server.url())
+    }
+
+    pub(crate) async fn operate<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&Operator, &str) -> xtask::Result<T> + Send + 'static,
+    ) -> Result<T, BoxError> {
+        let topic = self.topic.clone();
+        self.server.operate(move |operator| act(operator, &topic)).await
+    }
+
+    /// Publishes these ids in this order, each as body and key `KEY-NUMBER` has; an answer that is unknown is tried again.
+    pub(crate) async fn send_by_key(&self, keys: usize, each: usize) -> Result<(), BoxError> {
+        let publisher = broker(self.config()).await?.publisher().await?;
+        let to = Destination::new(&self.topic);
+        let sending = (0..keys).map(|key| {
+            let (publisher, to) = (&publisher, &to);
+            async move {
+                for number in 0..each {
+                    let id = id_of(key, number);
+                    let message = Message::new(id.clone()).with_id(id).with_key(key.to_string());
+                    let deadline = Instant::now() + PATIENCE * 6;
+                    while let Err(error) = publisher.publish(Outgoing::new(to.clone(), message.clone())).await
+                    {
+                        if !error.is_retryable() || Instant::now() > deadline {
+                            return Err(error);
+                        }
+                        sleep(Duration::from_millis(50)).await;
+                    }
+                }
+                Ok(())
+            }
+        });
+        try_join_all(sending).await?;
+        Ok(())
+    }
+
+    /// Publishes the first message once more, to each of so many partitions.
+    pub(crate) async fn repeat_first(&self, partitions: u32) -> Result<(), BoxError> {
+        let publisher = broker(self.config()).await?.publisher().await?;
+        for partition in 0..partitions {
+            let to = Destination::new(&self.topic).with_routing_key(partition.to_string());
+            let id = id_of(0, 0);
+            let message = Message::new(id.clone()).with_id(id).with_key("0");
+            publisher.publish(Outgoing::new(to, message)).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn backlog(&self) -> Result<Backlog, BoxError> {
+        self.operate(|operator, topic| operator.backlog(topic, topic)).await
+    }
+
+    /// Waits until the broker knows of nothing that is not acknowledged.
+    pub(crate) async fn until_no_backlog(&self) {
+        self.until_entries(0).await;
+    }
+
+    pub(crate) async fn until_entries(&self, count: u64) {
+        until("the backlog", PATIENCE, || async {
+            match self.backlog().await {
+                Ok(backlog) if backlog.entries == count => Ok(()),
+                other => Err(format!("{other:?} instead of {count}")),
+            }
+        })
+        .await;
+    }
+}
+
+pub(crate) fn id_of(key: usize, number: usize) -> String {
+    format!("{key:02}-{number:04}")
+}
+
+/// The settings of a member behind a proxy.
+pub(crate) fn by(way: &Way) -> Config {
+    at(&way.url())
+}
+
+fn at(url: &str) -> Config {
+    Config::new(url)
+        .and_then(|config| with_time(config).with_partitions_refresh(Duration::from_millis(500)))
+        .expect("settings that are allowed")
+}
+
+pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BoxError> {
+    Ok(aftercommit_pulsar::connect(config).await?)
+}
+
+pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
+    range.map(|number| format!("m{number:04}")).collect()
+}
+
+pub(crate) fn id(message: &Message) -> String {
+    String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
+}

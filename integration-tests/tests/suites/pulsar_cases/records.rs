@@ -1,0 +1,123 @@
+//! H03 and H30: ids and bodies as other clients write them.
+
+use aftercommit_core::Message;
+use aftercommit_inbox::{Consumer, Handled, Router, typed};
+use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::database::effect;
+use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_sql::PgInbox;
+use serde_json::json;
+use sqlx::postgres::PgConnection;
+
+use super::Done;
+use super::foreign::{self, body, message, named, property, read, send, send_batches};
+use super::member::{Business, Step, database, end, forget, outcomes, start};
+use super::place::{Place, broker, ids};
+
+trials! { "records":
+    h03_missing_and_empty_ids_are_parked_and_collapse_nothing,
+    h30_what_nobody_can_read_is_parked_byte_exactly,
+}
+
+async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
+    let (place, database) = (Place::new(None).await?, database().await?);
+    let business = Business::new(|_| Step::Apply);
+    let nameless = [json!({}), json!({"messageId": ""}), json!({"messageId": "   "})];
+    let mut messages = Vec::new();
+    for (number, properties) in nameless.iter().enumerate() {
+        // Twice the same: two legitimate messages may look alike.
+        messages.extend([message(b"same", properties), message(b"same", properties)]);
+        messages.push(named(&format!("m{number:04}")));
+    }
+    let topic = &place.topic;
+    // Each alone, and all in one entry.
+    let steps = vec![send(topic, &messages), send_batches(topic, messages.len(), "LZ4", &messages)];
+    foreign::does(&place, steps).await?;
+    place.until_entries(10).await;
+    let member =
+        start(&place, place.config(), &database, &business, |consumer| consumer.max_batch(1)).await?;
+    place.until_no_backlog().await;
+    database.has_one_effect_each(&ids(0..3), PATIENCE).await;
+    end(member).await?;
+    assert_eq!((outcomes(&place, "parked"), outcomes(&place, "duplicate")), (12, 3));
+    let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    assert_eq!(letters.len(), 12);
+    for letter in &letters {
+        assert_eq!(body(letter), b"same");
+        assert_eq!(property(letter, "aftercommit-last-error"), Some("no message id"));
+    }
+    forget(database).await;
+    Ok(())
+}
+
+#[derive(serde::Deserialize)]
+struct Order {
+    #[serde(rename = "orderId")]
+    id: String,
+}
+
+/// Business that has to read its messages.
+fn reading() -> Router<PgInbox> {
+    let write = typed(|db: &mut PgConnection, order: &Order, message: &Message| {
+        let position = message.origin.position.as_deref().unwrap_or_default();
+        Box::pin(async move {
+            effect(db, &order.id, position).await?;
+            Ok(Handled::Applied)
+        })
+    });
+    Router::new().on("order.created", 1, write)
+}
+
+async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
+    let (place, database) = (Place::new(None).await?, database().await?);
+    let (known, version) = ("order.created", "1");
+    let bad: [(&[u8], &str, &str, &str); 8] = [
+        (b"\xff\xfe\x00", known, version, "does not decode"),
+        (b"{\"orderId\": ", known, version, "does not decode"),
+        (b"{\"orderId\": 7}", known, version, "does not decode"),
+        (b"\x00\x00\x00\x00\x07avro", known, version, "does not decode"),
+        // Compressed by its producer, of which nobody here knows.
+        (b"\x1f\x8b\x08\x00\x00", known, version, "does not decode"),
+        (b"", known, version, "the body is empty"),
+        (b"{\"orderId\": \"x\"}", "order.dreamt", version, "no handler for type"),
+        (b"{\"orderId\": \"x\"}", known, "2", "in version"),
+    ];
+    let envelope = |id: &str, event_type: &str, version: &str| json!({"messageId": id, "eventType": event_type, "schemaVersion": version, "content-encoding": "gzip"});
+    let mut messages: Vec<_> = bad
+        .iter()
+        .enumerate()
+        .map(|(number, (body, event_type, version, _))| {
+            message(body, &envelope(&format!("bad{number}"), event_type, version))
+        })
+        .collect();
+    messages.extend(
+        ids(0..6)
+            .iter()
+            .map(|id| message(json!({"orderId": id}).to_string().as_bytes(), &envelope(id, known, version))),
+    );
+    // An entry with both kinds.
+    foreign::does(&place, vec![send_batches(&place.topic, messages.len(), "ZSTD", &messages)]).await?;
+    place.until_entries(1).await;
+    Counted::install();
+    let consumer = Consumer::new(database.inbox(), reading());
+    let member = consumer.start(broker(place.config()).await?, place.subscription()).await?;
+    place.until_no_backlog().await;
+    database.has_one_effect_each(&ids(0..6), PATIENCE).await;
+    end(member).await?;
+    assert_eq!(
+        (outcomes(&place, "parked"), outcomes(&place, "retried")),
+        (8, 0),
+        "poison is not tried again"
+    );
+    let mut letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    letters.sort_by_key(|letter| property(letter, "messageId").map(str::to_owned));
+    assert_eq!(letters.len(), bad.len());
+    for (letter, (sent, _, _, reason)) in letters.iter().zip(bad) {
+        assert_eq!(body(letter), sent);
+        assert_eq!(property(letter, "content-encoding"), Some("gzip"));
+        let said = property(letter, "aftercommit-last-error").unwrap();
+        assert!(said.contains(reason), "{said}");
+    }
+    forget(database).await;
+    Ok(())
+}

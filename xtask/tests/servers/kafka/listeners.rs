@@ -1,0 +1,102 @@
+use std::net::TcpListener;
+
+use xtask::services::kafka::{Node, NodeOptions, Security, User};
+
+use super::client::python;
+
+/// Where the broker says that it is. The first handshake of a JVM that has just started may take long.
+#[track_caller]
+fn place(settings: &str) -> String {
+    ask(settings, 60).unwrap()
+}
+
+/// Takes all of its time, because the client tries again and again.
+#[track_caller]
+fn refused(settings: &str, why: &str) {
+    ask(settings, 5).expect_err(why);
+}
+
+fn ask(settings: &str, seconds: u8) -> Result<String, String> {
+    let program = format!(
+        "
+brokers = Producer(settings).list_topics(timeout={seconds}).brokers.values()
+print(*(f'{{broker.host}}:{{broker.port}}' for broker in brokers))
+"
+    );
+    python(settings, &program)
+}
+
+#[test]
+fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
+    let node = Node::start(NodeOptions { proxied: 3, ..NodeOptions::default() }).unwrap();
+    // Another node beside it.
+    let other = Node::start(NodeOptions::default()).unwrap();
+    assert_eq!(node.proxied().len(), 3);
+    for proxied in node.proxied() {
+        let there = place(&format!("bootstrap.servers=127.0.0.1:{}", proxied.port));
+        assert_eq!(there, format!("127.0.0.1:{}", proxied.advertised));
+        TcpListener::bind(("127.0.0.1", proxied.advertised)).expect("it is free for the proxy");
+    }
+    for node in [&node, &other] {
+        let there = place(&format!("bootstrap.servers={}", node.bootstrap()));
+        assert_eq!(there, node.bootstrap());
+    }
+}
+
+#[test]
+fn logins_and_certificates_are_looked_at() {
+    let all = [Security::Tls, Security::Sasl, Security::SaslTls];
+    let users = [User { name: "alice", password: "wonderland" }, User { name: "bob", password: "builder" }];
+    let node = Node::start(NodeOptions { secured: &all, users: &users, ..NodeOptions::default() }).unwrap();
+    let authority = node.certificates().unwrap().authority();
+    let trusting = format!("ssl.ca.location={}", authority.display());
+    let at = |security| node.secured(security).unwrap();
+
+    let tls = format!("bootstrap.servers={} security.protocol=ssl", at(Security::Tls));
+    assert_eq!(place(&format!("{tls} {trusting}")), at(Security::Tls));
+    let certified = node.certificates().unwrap();
+    let (certificate, key) = (certified.client_certificate(), certified.client_key());
+    let mutual = format!(
+        "{tls} {trusting} ssl.certificate.location={} ssl.key.location={}",
+        certificate.display(),
+        key.display()
+    );
+    place(&mutual);
+    refused(&tls, "an authority nobody trusts");
+    let other_name = tls.replace("localhost", "127.0.0.1");
+    let strict = "ssl.endpoint.identification.algorithm=https";
+    place(&format!("{tls} {trusting} {strict}"));
+    refused(&format!("{other_name} {trusting} {strict}"), "a name that is not in the certificate");
+
+    for (security, protocol) in [(Security::Sasl, "sasl_plaintext"), (Security::SaslTls, "sasl_ssl")] {
+        let login = |name: &str, password: &str| {
+            let how = format!("security.protocol={protocol} sasl.mechanisms=PLAIN {trusting}");
+            let who = format!("sasl.username={name} sasl.password={password}");
+            format!("bootstrap.servers={} {how} {who}", at(security))
+        };
+        assert_eq!(place(&login("alice", "wonderland")), at(security));
+        assert_eq!(place(&login("bob", "builder")), at(security));
+        refused(&login("alice", "builder"), "a wrong password");
+    }
+    for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
+        scram(&node, mechanism, "wonderland").unwrap();
+        let text = scram(&node, mechanism, "builder").unwrap_err().to_string();
+        assert!(text.contains("invalid credentials"), "{text}");
+    }
+}
+
+/// Alice logs in with Kafka's own client: that of Debian's Python (librdkafka 2.0) fails at SCRAM.
+fn scram(node: &Node, mechanism: &str, password: &str) -> xtask::Result<String> {
+    let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
+    let settings = format!(
+        "security.protocol=SASL_SSL\nsasl.mechanism={mechanism}\n\
+         sasl.jaas.config={module} required username=\"alice\" password=\"{password}\";\n\
+         ssl.truststore.type=PEM\nssl.truststore.location={}\n",
+        node.certificates().unwrap().authority().display()
+    );
+    let file = node.certificates().unwrap().authority().with_file_name("login.properties");
+    std::fs::write(&file, settings).unwrap();
+    let server = node.secured(Security::SaslTls).unwrap();
+    let list = ["--bootstrap-server", &server, "--command-config", file.to_str().unwrap(), "--list"];
+    node.tool("org.apache.kafka.tools.TopicCommand", &list)
+}

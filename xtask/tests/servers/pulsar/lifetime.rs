@@ -1,0 +1,99 @@
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
+
+use super::client::Client;
+use super::{PATIENCE, runs, until};
+
+#[test]
+fn a_node_keeps_messages_over_stop_and_kill_and_acknowledgements_over_a_stop() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let operator = node.operator();
+    operator.create_topic("kept", None).unwrap();
+    operator.create_subscription("kept", "s", Start::Earliest).unwrap();
+    let backlog = |operator: &Operator| operator.backlog("kept", "s").unwrap().entries;
+    let mut published = 0;
+    for graceful in [true, false] {
+        operator.publish("kept", &["m"; 10]).unwrap();
+        published += 10;
+        let mut client = Client::connect(node.port());
+        client.subscribe("kept", "s", "taker", 3);
+        // One by one: only the first mark in ten seconds is written down at once.
+        for _ in 0..3 {
+            let id = client.message();
+            client.ack("kept", &id);
+        }
+        let left = published - if graceful { 3 } else { 6 };
+        until("acknowledgements to count", || backlog(&operator) == left);
+        let before = node.pid().unwrap();
+        if graceful { node.stop() } else { node.kill() }.unwrap();
+        assert!(node.pid().is_none() && !runs(before));
+        let (start, patient) = (Instant::now(), node.operator().with_deadline(PATIENCE * 5));
+        let text = patient.backlog("kept", "s").unwrap_err().to_string();
+        assert!(text.contains(&node.admin_url()), "{text}");
+        assert!(start.elapsed() < PATIENCE, "a broker that is down is told at once");
+        node.start_again().unwrap();
+        let after = backlog(&operator);
+        assert!(after == left || (!graceful && after > left && after <= published), "{after}, not {left}");
+    }
+    let (last, port) = (node.pid().unwrap(), node.port());
+    drop(node);
+    assert!(!runs(last));
+    TcpListener::bind(("127.0.0.1", port)).unwrap();
+}
+
+#[test]
+fn a_frozen_node_answers_nobody_and_goes_on() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let operator = Operator::at(&node.admin_url(), None).with_deadline(Duration::from_secs(2));
+    node.freeze().unwrap();
+    let text = operator.topics("public/default").unwrap_err().to_string();
+    assert!(text.contains(&node.admin_url()), "{text}");
+    node.thaw().unwrap();
+    node.operator().topics("public/default").unwrap();
+    node.freeze().unwrap();
+    let last = node.pid().unwrap();
+    node.kill().unwrap();
+    assert!(!runs(last));
+    node.freeze().unwrap_err();
+}
+
+#[test]
+fn a_node_that_cannot_start_says_why() {
+    let wrong =
+        NodeOptions { extra_config: "retentionCheckIntervalInSeconds=never", ..NodeOptions::default() };
+    let text = Node::start(wrong).unwrap_err().to_string();
+    assert!(text.contains("retentionCheckIntervalInSeconds"), "{text}");
+}
+
+/// Runs itself as a second process, which is killed while it has a node.
+#[test]
+fn a_killed_test_leaves_no_process_and_no_folder() {
+    const NAME: &str = "pulsar::lifetime::a_killed_test_leaves_no_process_and_no_folder";
+    if std::env::var_os("XTASK_TEST_TO_BE_KILLED").is_some() {
+        let node = Node::start(NodeOptions::default()).unwrap();
+        println!("\nnode {}", node.pid().unwrap());
+        loop {
+            std::thread::park();
+        }
+    }
+    let mut child = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", NAME, "--nocapture"])
+        .env("XTASK_TEST_TO_BE_KILLED", "1")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let line = lines.map(Result::unwrap).find(|line| line.starts_with("node ")).unwrap();
+    let node: i32 = line.strip_prefix("node ").unwrap().parse().unwrap();
+    let folder = std::fs::read_link(format!("/proc/{node}/cwd")).unwrap();
+    assert!(runs(node) && Path::new(&folder).join("standalone.conf").exists());
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let gone = || !runs(node) && !folder.exists();
+    until(&format!("{node} and {} to go", folder.display()), gone);
+}

@@ -1,0 +1,19 @@
+use std::net::TcpListener;
+
+use xtask::services::pulsar::{Node, NodeOptions};
+
+use super::client::Client;
+
+#[test]
+fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
+    let node = Node::start(NodeOptions { proxied: 3, ..NodeOptions::default() }).unwrap();
+    node.operator().create_topic("topic", None).unwrap();
+    assert_eq!(node.proxied().len(), 3);
+    for proxied in node.proxied() {
+        let (there, _) = Client::connect(proxied.port).lookup("topic");
+        assert_eq!(there, format!("pulsar://127.0.0.1:{}", proxied.advertised));
+        TcpListener::bind(("127.0.0.1", proxied.advertised)).expect("it is free for the proxy");
+    }
+    let (there, tls) = Client::connect(node.port()).lookup("topic");
+    assert_eq!((there, tls), (format!("pulsar://127.0.0.1:{}", node.port()), String::new()));
+}

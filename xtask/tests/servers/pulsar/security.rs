@@ -1,0 +1,71 @@
+use std::process::{Command, Stdio};
+
+use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
+
+use super::client::{CONNECTED, Client, ERROR};
+
+#[test]
+fn tokens_and_certificates_are_looked_at() {
+    let node = Node::start(NodeOptions { tls: true, tokens: true, ..NodeOptions::default() }).unwrap();
+    let operator = node.operator();
+    operator.create_topic("topic", None).unwrap();
+    operator.create_subscription("topic", "s", Start::Earliest).unwrap();
+    operator.publish("topic", &["m"]).unwrap();
+    tokens(&node);
+    permissions(&node, &operator);
+    tls(&node);
+    node.stop().unwrap();
+    node.start_again().unwrap();
+    assert_eq!(operator.backlog("topic", "s").unwrap().entries, 0, "the granted one took it");
+}
+
+fn tokens(node: &Node) {
+    let answer = |token: Option<&str>| Client::try_connect(node.port(), token).1;
+    let good = node.token("operator").unwrap();
+    let wrong = format!("{}A", node.token("another").unwrap());
+    assert_eq!(answer(Some(&good)), CONNECTED);
+    assert_eq!([answer(None), answer(Some("none")), answer(Some(&wrong))], [ERROR; 3]);
+    for token in [None, Some(wrong.as_str())] {
+        let text = Operator::at(&node.admin_url(), token).topics("public/default").unwrap_err().to_string();
+        assert!(text.contains("401"), "{text}");
+    }
+}
+
+fn permissions(node: &Node, operator: &Operator) {
+    let token = node.token("guest").unwrap();
+    let guest = || Client::try_connect(node.port(), Some(&token)).0;
+    let refused = guest().try_lookup("topic").expect_err("a stranger");
+    assert!(refused.contains("uthorized") || refused.contains("permission"), "{refused}");
+    let by_rest = Operator::at(&node.admin_url(), Some(&token));
+    let text = by_rest.backlog("topic", "s").unwrap_err().to_string();
+    assert!(text.contains("403") || text.contains("401"), "{text}");
+    operator.grant("public/default", "guest", &["consume"]).unwrap();
+    let mut guest = guest();
+    let (plain, tls) = guest.try_lookup("topic").unwrap();
+    assert_eq!(plain, format!("pulsar://127.0.0.1:{}", node.port()));
+    assert!(node.tls_url().unwrap().starts_with(&format!("{tls}?")), "{tls}");
+    guest.subscribe("topic", "s", "guest", 1);
+    let id = guest.message();
+    guest.ack("topic", &id);
+    by_rest.create_topic("another", None).unwrap_err();
+}
+
+/// Both addresses show a certificate for `localhost` that the authority has signed.
+fn tls(node: &Node) {
+    let authority = node.certificates().unwrap().authority();
+    let url = node.tls_url().unwrap();
+    let (pulsar, admin) = url.split_once("?admin=").unwrap();
+    let hosts = [pulsar.trim_start_matches("pulsar+ssl://"), admin.trim_start_matches("https://")];
+    for host in hosts {
+        let shakes_hands = |with: &[&str]| {
+            let mut openssl = Command::new("openssl");
+            openssl.args(["s_client", "-connect", host, "-verify_return_error"]).args(with);
+            openssl.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+            openssl.status().unwrap().success()
+        };
+        let trusted = ["-CAfile", authority.to_str().unwrap()];
+        assert!(shakes_hands(&[&trusted[..], &["-verify_hostname", "localhost"]].concat()), "{host}");
+        assert!(!shakes_hands(&[&trusted[..], &["-verify_hostname", "elsewhere"]].concat()), "{host}");
+        assert!(!shakes_hands(&[]), "{host}: an authority nobody trusts");
+    }
+}
