@@ -2,7 +2,7 @@
 # The port is that of `cargo xtask services up`, where tests look by default. Without Docker use that.
 services:
   postgres:
-    image: postgres:15
+    image: postgres:18
     # A COMMIT that can vanish turns the promise into a loss: aftercommit refuses other settings at start.
     command: ["postgres", "-c", "fsync=on", "-c", "synchronous_commit=on", "-c", "max_connections=300"]
     ports:
@@ -14,7 +14,8 @@ services:
       POSTGRES_HOST_AUTH_METHOD: trust
       POSTGRES_INITDB_ARGS: "--encoding=UTF8 --locale=C.UTF-8"
     volumes:
-      - data:/var/lib/postgresql/data
+      # Named by major version: a server cannot open the data of another one.
+      - data-18:/var/lib/postgresql
     healthcheck:
       test: ["CMD", "pg_isready", "--username=aftercommit", "--dbname=aftercommit"]
       interval: 2s
@@ -23,4 +24,4 @@ services:
     shm_size: 256mb
 
 volumes:
-  data:
+  data-18:

@@ -2,7 +2,7 @@
 # The ports are those of `cargo xtask services up`, where tests look by default. Without Docker use that.
 services:
   rabbitmq:
-    image: rabbitmq:3.13-management
+    image: rabbitmq:4.2-management
     # Queues belong to a node's name: it must stay the same when the container is made anew.
     hostname: aftercommit
     ports:
@@ -12,7 +12,7 @@ services:
       RABBITMQ_DEFAULT_USER: guest
       RABBITMQ_DEFAULT_PASS: guest
     volumes:
-      - data:/var/lib/rabbitmq
+      - data-4:/var/lib/rabbitmq
     healthcheck:
       test: ["CMD", "rabbitmq-diagnostics", "-q", "check_port_connectivity"]
       interval: 5s
@@ -21,4 +21,4 @@ services:
     stop_grace_period: 1m
 
 volumes:
-  data:
+  data-4:

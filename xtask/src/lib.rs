@@ -18,9 +18,11 @@
 //!
 //! Everything here is blocking: call it from `spawn_blocking` where that matters.
 
+pub mod conda;
 mod error;
 pub mod ports;
 mod process;
+pub mod programs;
 pub mod python;
 pub mod services;
 mod wait;

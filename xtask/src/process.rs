@@ -115,10 +115,17 @@ impl Process {
     }
 }
 
+/// An account to run a server as.
+pub(crate) struct User {
+    pub(crate) name: &'static str,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+}
+
 /// A command for a long-running server: a session of its own, so that neither Ctrl-C nor the end of the terminal
 /// reaches it, and another user where the server refuses root. The pid stays that of the spawned child, because
 /// `setsid` and `setpriv` replace themselves.
-pub(crate) fn detached(program: impl AsRef<OsStr>, user: Option<&str>) -> Command {
+pub(crate) fn detached(program: impl AsRef<OsStr>, user: Option<&User>) -> Command {
     let mut command = Command::new("setsid");
     if let Some(user) = user {
         command.args(as_user(user));
@@ -128,7 +135,7 @@ pub(crate) fn detached(program: impl AsRef<OsStr>, user: Option<&str>) -> Comman
 }
 
 /// A command that runs to its end as another user.
-pub(crate) fn command(program: impl AsRef<OsStr>, user: Option<&str>) -> Command {
+pub(crate) fn command(program: impl AsRef<OsStr>, user: Option<&User>) -> Command {
     let Some(user) = user else {
         return Command::new(program);
     };
@@ -138,12 +145,12 @@ pub(crate) fn command(program: impl AsRef<OsStr>, user: Option<&str>) -> Command
     command
 }
 
-fn as_user(user: &str) -> [String; 5] {
+fn as_user(user: &User) -> [String; 5] {
     let owned = |s: &str| s.to_owned();
     [
         owned("setpriv"),
-        format!("--reuid={user}"),
-        format!("--regid={user}"),
+        format!("--reuid={}", user.uid),
+        format!("--regid={}", user.gid),
         owned("--init-groups"),
         owned("--reset-env"),
     ]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::error::{Doing, Error, Result};
-use crate::services::jars::{build, lock, programs};
+use crate::programs::{build, lock, programs};
 
 const PULSAR_CLIENT: &str = "pulsar-client==3.13.0";
 

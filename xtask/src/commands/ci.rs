@@ -1,9 +1,9 @@
 use std::process::Command;
 use std::time::Instant;
 
-use xtask::{Error, Result};
+use xtask::{Error, Result, conda};
 
-use super::cargo::{cargo, output};
+use super::cargo::{cargo, output, root};
 use super::failures::Failures;
 use super::totals::Totals;
 use super::{direction, facade, metadata, testing};
@@ -36,6 +36,14 @@ pub(crate) fn run() -> Result<bool> {
 const CLIPPY: &[&str] =
     &["clippy", "--quiet", "--workspace", "--all-targets", "--all-features", "--", "-D", "warnings"];
 const DOC: &[&str] = &["doc", "--quiet", "--workspace", "--all-features", "--no-deps"];
+
+/// A tool from conda-forge if setup installed it, else from `PATH`.
+fn tool(name: &str, args: &[&str]) -> Command {
+    let program = conda::TOOLS.prefix().map_or_else(|_| name.into(), |prefix| prefix.join("bin").join(name));
+    let mut command = Command::new(program);
+    command.args(args).current_dir(root());
+    command
+}
 
 fn named(feature: Option<&str>) -> &str {
     feature.unwrap_or("no feature")
@@ -71,7 +79,7 @@ impl Steps {
     /// Advisories come from a database that is fetched from elsewhere than the crates: where it cannot be had, that is
     /// said, and counted neither as passed nor as failed.
     fn deny(&mut self) {
-        if output(&mut cargo(&["deny", "--version"])).is_err() {
+        if output(&mut tool("cargo-deny", &["--version"])).is_err() {
             self.step("deny", || {
                 Err(Error::new("cargo-deny is not installed: run `cargo xtask setup --ci`"))
             });
@@ -79,11 +87,13 @@ impl Steps {
         }
         self.command(
             "deny: bans, licences, sources",
-            &mut cargo(&["deny", "check", "bans", "licenses", "sources"]),
+            &mut tool("cargo-deny", &["check", "bans", "licenses", "sources"]),
         );
-        match output(&mut cargo(&["deny", "fetch", "db"])) {
-            Ok(_) => self
-                .command("deny: advisories", &mut cargo(&["deny", "check", "--disable-fetch", "advisories"])),
+        match output(&mut tool("cargo-deny", &["fetch", "db"])) {
+            Ok(_) => self.command(
+                "deny: advisories",
+                &mut tool("cargo-deny", &["check", "--disable-fetch", "advisories"]),
+            ),
             Err(_) => {
                 println!("ci: {:40} NOT CHECKED: the advisory database cannot be fetched", "deny: advisories")
             }

@@ -5,7 +5,7 @@ use super::run;
 const COMMANDS: &[(&str, &str, &str)] = &[
     (
         "setup [--ci]",
-        "installs what is missing (Debian 12, as root); --ci: cargo-deny too",
+        "installs what is missing and prints the server versions; --ci: cargo-deny and actionlint too",
         "cargo xtask setup",
     ),
     (
@@ -51,6 +51,8 @@ const SOAK: &[(&str, &str, &str)] = &[
 
 const ENVIRONMENT: &str = "\
 Environment:
+  AFTERCOMMIT_SERVERS       conda-forge: RabbitMQ 4 and PostgreSQL 18 (the default with micromamba on PATH)
+                            debian: the system packages, RabbitMQ 3.10 and PostgreSQL 15 on Debian 12
   AFTERCOMMIT_PORT_BASE     ports are counted from here (25400): postgres +32, rabbitmq +72 (AMQP),
                             +73 (management), +74 (distribution), +75 (epmd), kafka +92, +93 (controller),
                             pulsar +94, +95 (REST), +96 (bookie)

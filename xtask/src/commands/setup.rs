@@ -1,14 +1,18 @@
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::thread;
 
-use xtask::{Error, Result, python, services};
+use xtask::programs::on_path;
+use xtask::services::Distribution;
+use xtask::{Error, Result, conda, python, services};
 
 use super::cargo::{cargo, could_not_start, succeeds};
 
 const CARGO_DENY: &str = "0.20.2";
+
+const NO_SETUP: &str = "`cargo test` runs the tests that need no server, without any setup.";
 
 /// `cargo xtask setup [--ci]`
 pub(crate) fn run(args: &[String]) -> Result<bool> {
@@ -17,6 +21,20 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         [ci] if ci == "--ci" => true,
         _ => return Err(Error::new("usage: cargo xtask setup [--ci]")),
     };
+    if !cfg!(target_os = "linux") {
+        return Err(Error::new(format!(
+            "the test servers need Linux: use a Debian 12 container or VM
+{NO_SETUP}"
+        )));
+    }
+    if Distribution::from_env()? == Distribution::CondaForge {
+        conda::SERVERS.install(&progress).map_err(|e| {
+            Error::new(format!(
+                "{e}
+To use Debian's packages instead, set AFTERCOMMIT_SERVERS=debian."
+            ))
+        })?;
+    }
     let needs = missing();
     if !needs.is_empty() {
         install_packages(&needs)?;
@@ -24,20 +42,23 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
             return Err(Error::new(format!("{} was installed and is still not usable", still.what)));
         }
     }
-    thread::scope(|scope| {
-        // One waits for downloads, the other for the compiler.
-        let deny = ci.then(|| scope.spawn(install_cargo_deny));
-        fetch()?;
-        deny.map_or(Ok(()), |deny| {
-            deny.join().unwrap_or_else(|_| Err(Error::new("the thread that installs cargo-deny panicked")))
-        })
-    })?;
+    fetch()?;
+    if ci {
+        install_tools()?;
+    }
+    for service in services::ALL {
+        println!("setup: {} {}", service.name(), service.version()?);
+    }
     Ok(true)
+}
+
+fn progress(text: &str) {
+    println!("setup: {text}");
 }
 
 /// What no package has.
 fn fetch() -> Result<()> {
-    python::fetch_pulsar_client(&|progress| println!("setup: {progress}"))?;
+    python::fetch_pulsar_client(&progress)?;
     for service in services::ALL {
         service.complete(&|progress| println!("setup: {}: {progress}", service.name()))?;
     }
@@ -51,23 +72,19 @@ struct Need {
     is_there: bool,
 }
 
-/// What is needed, each line told; the part that is not there is returned.
+/// The requirements that are not installed.
 fn missing() -> Vec<Need> {
     let need = |what, packages, is_there| Need { what, packages, is_there };
-    let tools = ["make", "pkg-config", "c++"].iter().all(|program| on_path(program).is_some());
+    let tools = ["make", "pkg-config", "c++"].iter().all(|program| on_path(program));
     let headers = Command::new("pkg-config").args(["--exists", "openssl", "zlib"]).status();
     let ours = [
-        need("C compiler", &["gcc", "libc6-dev"], on_path("cc").is_some()),
+        need("C compiler", &["gcc", "libc6-dev"], on_path("cc")),
         need(
-            "what Kafka's client library is built with",
+            "make, pkg-config, a C++ compiler, OpenSSL and zlib headers",
             &["make", "pkg-config", "g++", "libssl-dev", "zlib1g-dev"],
             tools && headers.is_ok_and(|status| status.success()),
         ),
-        need(
-            "what Pulsar's client library is built with",
-            &["protobuf-compiler"],
-            on_path("protoc").is_some(),
-        ),
+        need("protoc", &["protobuf-compiler"], on_path("protoc")),
         need("python3 with pika", &["python3", "python3-pika"], python::with_pika().is_ok()),
         need(
             "python3 with confluent_kafka",
@@ -75,7 +92,7 @@ fn missing() -> Vec<Need> {
             python::with_confluent_kafka().is_ok(),
         ),
         need(
-            "python3 with pip, or with what it fetches",
+            "python3 with pip",
             &["python3", "python3-pip"],
             python::with_pulsar_client().is_ok() || python::has_pip(),
         ),
@@ -85,25 +102,41 @@ fn missing() -> Vec<Need> {
         packages: s.packages(),
         is_there: s.is_installed(),
     });
-    let all: Vec<_> = ours.into_iter().chain(servers).collect();
-    for need in &all {
-        println!("setup: {}: {}", need.what, if need.is_there { "there" } else { "missing" });
+    ours.into_iter().chain(servers).filter(|need| !need.is_there).collect()
+}
+
+fn packages(needs: &[Need]) -> Vec<&'static str> {
+    let unique: BTreeSet<_> = needs.iter().flat_map(|need| need.packages).copied().collect();
+    unique.into_iter().collect()
+}
+
+/// What the user must do where setup cannot install system packages.
+fn instructions(needs: &[Need], has_apt: bool) -> String {
+    if has_apt {
+        return format!(
+            "cannot install system packages without root. Run this, then repeat the command:\n  \
+             sudo apt-get update && sudo apt-get install -y --no-install-recommends {}\n{NO_SETUP}",
+            packages(needs).join(" ")
+        );
     }
-    all.into_iter().filter(|need| !need.is_there).collect()
+    let list: String =
+        needs.iter().map(|need| format!("  {} (Debian: {})\n", need.what, need.packages.join(" "))).collect();
+    format!(
+        "cannot install system packages without apt-get. Install the equivalents of these Debian packages, then \
+         repeat the command:\n{list}\
+         With micromamba on PATH, setup installs RabbitMQ and PostgreSQL itself.\n\
+         For Python, run `pip install pika confluent-kafka` in a virtual environment and set AFTERCOMMIT_PYTHON to \
+         its interpreter.\n{NO_SETUP}"
+    )
 }
 
 fn install_packages(needs: &[Need]) -> Result<()> {
-    let packages: Vec<_> = needs.iter().flat_map(|need| need.packages).copied().collect();
-    let install = format!("apt-get install -y --no-install-recommends {}", packages.join(" "));
-    if on_path("apt-get").is_none() {
-        return Err(Error::new(format!(
-            "no apt-get here; what Debian installs with `{install}` must be there"
-        )));
+    let has_apt = on_path("apt-get");
+    if !has_apt || !is_root() {
+        return Err(Error::new(instructions(needs, has_apt)));
     }
-    if !is_root() {
-        return Err(Error::new(format!("not root; run as root: apt-get update && {install}")));
-    }
-    println!("setup: {install}");
+    let packages = packages(needs);
+    println!("setup: installing {} with apt-get", packages.join(" "));
     let _policy = NoAutostart::impose()?;
     apt_get(&["update", "-q"])?;
     let mut args = vec!["install", "-q", "-y", "--no-install-recommends", "-o", "Dpkg::Use-Pty=0"];
@@ -151,6 +184,10 @@ impl Drop for NoAutostart {
     }
 }
 
+fn install_tools() -> Result<()> {
+    if conda::TOOLS.is_available() { conda::TOOLS.install(&progress) } else { install_cargo_deny() }
+}
+
 /// Without optimisation, which makes it minutes faster to build and costs its runs a second.
 fn install_cargo_deny() -> Result<()> {
     let version = cargo(&["deny", "--version"]).stderr(Stdio::null()).output();
@@ -170,7 +207,27 @@ fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-fn on_path(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| Path::exists(file))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEEDS: [Need; 2] = [
+        Need { what: "protoc", packages: &["protobuf-compiler"], is_there: false },
+        Need { what: "kafka", packages: &["openjdk-17-jdk-headless", "maven"], is_there: false },
+    ];
+
+    #[test]
+    fn without_root_the_instructions_are_one_command() {
+        let text = instructions(&NEEDS, true);
+        let command = "sudo apt-get install -y --no-install-recommends maven openjdk-17-jdk-headless protobuf-compiler\n";
+        assert!(text.contains(command), "{text}");
+    }
+
+    #[test]
+    fn without_apt_the_instructions_list_each_requirement() {
+        let text = instructions(&NEEDS, false);
+        assert!(text.contains("  protoc (Debian: protobuf-compiler)\n"), "{text}");
+        assert!(text.contains("  kafka (Debian: openjdk-17-jdk-headless maven)\n"), "{text}");
+        assert!(text.contains("micromamba") && !text.contains("sudo"), "{text}");
+    }
 }

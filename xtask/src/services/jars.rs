@@ -1,6 +1,6 @@
 //! Servers that are no Debian packages but jars: fetched by Maven once, and kept between runs.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +10,7 @@ use rustix::process::Signal;
 
 use crate::error::{Doing, Error, Result};
 use crate::process::{detached, spawn, tail};
+use crate::programs::{build, lock, on_path, programs};
 use crate::wait::{self, Say};
 
 /// In the folder of the jars the marker of what was fetched.
@@ -114,20 +115,6 @@ impl Jars {
     }
 }
 
-/// `AFTERCOMMIT_PROGRAMS_DIR`, or a folder per user under `/var/tmp`: it outlives the servers' data.
-pub(crate) fn programs() -> Result<PathBuf> {
-    let uid = rustix::process::geteuid().as_raw();
-    let given = std::env::var_os("AFTERCOMMIT_PROGRAMS_DIR").filter(|folder| !folder.is_empty());
-    let folder =
-        given.map_or_else(|| PathBuf::from(format!("/var/tmp/aftercommit-programs-{uid}")), PathBuf::from);
-    std::path::absolute(&folder).doing(|| format!("resolving {}", folder.display()))
-}
-
-pub(crate) fn on_path(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).exists())
-}
-
 /// Options of a JVM that lives for seconds or minutes: a quick start counts more than a quick code.
 pub(crate) fn short_lived(heap: &str) -> Vec<String> {
     ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", heap].map(str::to_owned).to_vec()
@@ -144,30 +131,4 @@ pub(crate) fn with_classes(options: &[String], mut java: Command, home: &Path, c
     }
     java.arg("-cp").arg(classes);
     java
-}
-
-pub(crate) fn lock() -> Result<File> {
-    let programs = programs()?;
-    fs::create_dir_all(&programs).doing(|| format!("creating {}", programs.display()))?;
-    let file = programs.join("lock");
-    let lock = File::create(&file).doing(|| format!("creating {}", file.display()))?;
-    lock.lock().doing(|| format!("locking {}", file.display()))?;
-    Ok(lock)
-}
-
-/// Gives a folder its name only when it is complete, so that an interrupted run leaves nothing that looks like it.
-pub(crate) fn build(folder: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
-    let unfinished = folder.with_extension("unfinished");
-    remove(&unfinished)?;
-    fs::create_dir(&unfinished).doing(|| format!("creating {}", unfinished.display()))?;
-    fill(&unfinished)?;
-    remove(folder)?;
-    fs::rename(&unfinished, folder).doing(|| format!("renaming {}", unfinished.display()))
-}
-
-fn remove(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).doing(|| format!("removing {}", folder.display()))?;
-    }
-    Ok(())
 }

@@ -1,7 +1,8 @@
 //! Real servers, started natively: shared ones that stay up, and private nodes for one test.
 
 mod certificates;
-pub(crate) mod jars;
+mod distribution;
+mod jars;
 pub mod kafka;
 mod place;
 pub mod postgres;
@@ -11,5 +12,6 @@ pub mod pulsar;
 pub mod rabbitmq;
 mod shared;
 
+pub use distribution::Distribution;
 pub use place::Place;
 pub use shared::{ALL, Condition, Service, down, named, status, up, variables};

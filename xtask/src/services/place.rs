@@ -3,6 +3,7 @@ use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use super::Distribution;
 use crate::error::{Doing, Error, Result};
 
 /// Where one set of shared servers lives: a folder, and ports counted from a base.
@@ -23,6 +24,7 @@ use crate::error::{Doing, Error, Result};
 pub struct Place {
     folder: PathBuf,
     base: u16,
+    distribution: Distribution,
 }
 
 /// The highest offset that a server may use.
@@ -37,11 +39,11 @@ impl Place {
     ///
     /// # Errors
     ///
-    /// When the base is not a number between 1024 and 65435.
+    /// When the base is not a number between 1024 and 65435, or as [`Distribution::from_env`].
     pub fn from_env() -> Result<Self> {
         let base = env::var("AFTERCOMMIT_PORT_BASE").ok();
         let parent = env::var_os("AFTERCOMMIT_SERVICES_DIR").filter(|dir| !dir.is_empty());
-        Self::new(base.as_deref(), parent.map(PathBuf::from))
+        Ok(Self::new(base.as_deref(), parent.map(PathBuf::from))?.with(Distribution::from_env()?))
     }
 
     fn new(base: Option<&str>, parent: Option<PathBuf>) -> Result<Self> {
@@ -56,7 +58,24 @@ impl Place {
         let uid = rustix::process::geteuid().as_raw();
         let parent = parent.unwrap_or_else(|| PathBuf::from(format!("/var/tmp/aftercommit-services-{uid}")));
         let parent = std::path::absolute(&parent).doing(|| format!("resolving {}", parent.display()))?;
-        Ok(Self { folder: parent.join(base.to_string()), base })
+        Ok(Self { folder: parent.join(base.to_string()), base, distribution: Distribution::Debian })
+    }
+
+    /// Each distribution has its own folder, because a server cannot open the data of another major version.
+    fn with(&self, distribution: Distribution) -> Self {
+        let suffix = match distribution {
+            Distribution::CondaForge => "conda-forge",
+            Distribution::Debian => "",
+        };
+        Self { folder: self.folder.with_extension(suffix), base: self.base, distribution }
+    }
+
+    /// The servers of the other distribution, which use the same ports.
+    pub(crate) fn other_distribution(&self) -> Self {
+        self.with(match self.distribution {
+            Distribution::CondaForge => Distribution::Debian,
+            Distribution::Debian => Distribution::CondaForge,
+        })
     }
 
     /// The port at an offset from the base.
@@ -117,6 +136,15 @@ mod tests {
             assert!(text.contains(&format!("AFTERCOMMIT_PORT_BASE={wrong}")), "{text}");
         }
         Place::new(Some("65435"), None).unwrap();
+    }
+
+    #[test]
+    fn distributions_share_ports_but_not_data() {
+        let place = Place::new(None, None).unwrap();
+        let other = place.other_distribution();
+        assert_eq!(place.port(32), other.port(32));
+        assert_ne!(place.folder(), other.folder());
+        assert_eq!(place.folder(), other.other_distribution().folder());
     }
 
     #[test]

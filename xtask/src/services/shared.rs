@@ -14,6 +14,12 @@ pub trait Service: Sync {
     fn packages(&self) -> &'static [&'static str];
     /// Whether what the packages bring is on this machine.
     fn is_installed(&self) -> bool;
+    /// The installed version.
+    ///
+    /// # Errors
+    ///
+    /// When it is not installed.
+    fn version(&self) -> Result<String>;
     /// Brings what its packages do not; does nothing when that is there already.
     ///
     /// # Errors
@@ -96,7 +102,14 @@ pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
             println!("{name}: already running (pid {pid})");
             continue;
         }
-        println!("{name}: starting in {}", place.folder().join(name).display());
+        if service.stop(&place.other_distribution())? {
+            println!("{name}: stopped the server that was started with another AFTERCOMMIT_SERVERS");
+        }
+        println!(
+            "{name}: starting version {} in {}",
+            service.version()?,
+            place.folder().join(name).display()
+        );
         let start = Instant::now();
         service.start(place, &|progress| println!("{name}: {progress}"))?;
         println!("{name}: ready after {:.1} s", start.elapsed().as_secs_f64());
@@ -112,7 +125,8 @@ pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
 pub fn down(place: &Place, services: &[&dyn Service]) -> Result<()> {
     let _lock = place.lock()?;
     for service in services.iter().rev() {
-        let was = if service.stop(place)? { "stopped" } else { "was not running" };
+        let ran = service.stop(place)? | service.stop(&place.other_distribution())?;
+        let was = if ran { "stopped" } else { "was not running" };
         println!("{}: {was}", service.name());
     }
     Ok(())

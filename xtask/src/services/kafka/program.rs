@@ -7,6 +7,7 @@ use std::process::Command;
 
 use crate::error::{Doing, Result};
 use crate::process::run;
+use crate::programs::{build, lock, on_path, programs};
 use crate::services::jars::{self, Jars};
 use crate::wait::Say;
 
@@ -15,7 +16,7 @@ const OPERATOR: &str = include_str!("Operator.java");
 
 /// What the Debian packages bring.
 pub(crate) fn has_packages() -> bool {
-    jars::on_path("javac") && JARS.has_packages()
+    on_path("javac") && JARS.has_packages()
 }
 
 /// Fetches the jars and compiles what is ours, unless the very same are there.
@@ -38,14 +39,14 @@ pub(crate) fn operator(options: &[String], command: Command) -> Result<Command> 
 fn compile() -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     (JARS.pom, OPERATOR).hash(&mut hasher);
-    let folder = jars::programs()?.join(format!("kafka-operator-{:016x}", hasher.finish()));
+    let folder = programs()?.join(format!("kafka-operator-{:016x}", hasher.finish()));
     if folder.exists() {
         return Ok(folder);
     }
     let libs = JARS.home()?.join("libs/*");
-    let _lock = jars::lock()?;
+    let _lock = lock()?;
     if !folder.exists() {
-        jars::build(&folder, |unfinished| {
+        build(&folder, |unfinished| {
             let source = unfinished.join("Operator.java");
             fs::write(&source, OPERATOR).doing(|| format!("writing {}", source.display()))?;
             let mut javac = Command::new("javac");

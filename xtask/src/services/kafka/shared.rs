@@ -7,6 +7,7 @@ use super::node::{Node, NodeOptions};
 use super::program;
 use super::server::Server;
 use crate::error::Result;
+use crate::programs::version_in;
 use crate::services::{Condition, Place, Service};
 use crate::wait::Say;
 
@@ -83,6 +84,10 @@ impl Service for Shared {
     fn complete(&self, say: Say<'_>) -> Result<()> {
         program::fetch(say)?;
         program::JARS.archive(say, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
+    }
+
+    fn version(&self) -> Result<String> {
+        version_in(&program::JARS.installed()?.join("libs"), "kafka-tools")
     }
 
     fn condition(&self, place: &Place) -> Condition {

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::conda;
 use crate::error::{Doing, Error, Result};
 use crate::ports::must_be_free;
-use crate::process::{Process, command, detached, run, spawn, tail};
+use crate::process::{Process, User, command, detached, run, spawn, tail};
+use crate::services::Distribution;
 use crate::wait::{self, Say};
 
 /// One PostgreSQL server: a folder with its data, log and pid file, and a port.
@@ -73,17 +75,16 @@ impl Server {
         let programs = programs()?;
         let user = server_user()?;
         self.create_folder(user.as_ref())?;
-        let name = user.as_ref().map(|u| u.name);
         let data = self.folder.join("data");
         if !data.exists() {
             say("creating the data directory");
-            self.initialise(&programs, &data, name)?;
+            self.initialise(&programs, &data, user.as_ref())?;
         }
         end_sessions(&data, Duration::from_secs(5))?;
         remove_stale_lock(&data)?;
         let file = data.join("postgresql.conf");
         fs::write(&file, self.whole_config()).doing(|| format!("writing {}", file.display()))?;
-        let mut postgres = detached(programs.join("postgres"), name);
+        let mut postgres = detached(programs.join("postgres"), user.as_ref());
         postgres.arg("-D").arg(&data);
         let process = spawn(postgres, &self.log())?;
         process.record(&self.pid_file())?;
@@ -97,7 +98,7 @@ impl Server {
             return Ok(());
         };
         chown(&self.folder, Some(user.uid), Some(user.gid)).doing(what)?;
-        let mut test = command("test", Some(user.name));
+        let mut test = command("test", Some(user));
         test.arg("-x").arg(&self.folder);
         run(test).map(drop).map_err(|_| {
             Error::new(format!(
@@ -109,7 +110,7 @@ impl Server {
     }
 
     /// Under another name until it is complete, so that an interrupted run leaves nothing that looks like data.
-    fn initialise(&self, programs: &Path, data: &Path, user: Option<&str>) -> Result<()> {
+    fn initialise(&self, programs: &Path, data: &Path, user: Option<&User>) -> Result<()> {
         let unfinished = self.folder.join("data.unfinished");
         if unfinished.exists() {
             fs::remove_dir_all(&unfinished).doing(|| format!("removing {}", unfinished.display()))?;
@@ -188,8 +189,17 @@ fn remove_stale_lock(data: &Path) -> Result<()> {
     Process::forget(&data.join("postmaster.pid"))
 }
 
-/// The folder of the newest installed PostgreSQL's programs (Debian keeps them out of the path).
+pub(crate) fn version() -> Result<String> {
+    let mut postgres = Command::new(programs()?.join("postgres"));
+    postgres.arg("--version");
+    Ok(run(postgres)?.trim().trim_start_matches("postgres (PostgreSQL) ").to_owned())
+}
+
+/// The folder of PostgreSQL's programs. Debian keeps them out of `PATH`, in a folder per version; the newest is used.
 pub(crate) fn programs() -> Result<PathBuf> {
+    if Distribution::from_env()? == Distribution::CondaForge {
+        return Ok(conda::SERVERS.prefix()?.join("bin"));
+    }
     let version = |path: &Path| path.file_name().and_then(|n| n.to_str()).and_then(|n| n.parse::<u32>().ok());
     let debian = fs::read_dir("/usr/lib/postgresql")
         .into_iter()
@@ -206,25 +216,18 @@ pub(crate) fn programs() -> Result<PathBuf> {
         .ok_or_else(|| Error::new("PostgreSQL is not installed: run `cargo xtask setup`"))
 }
 
-struct User {
-    name: &'static str,
-    uid: u32,
-    gid: u32,
-}
-
-/// Who the server runs as: `postgres` when we are root, which it refuses; else ourselves.
+/// PostgreSQL refuses to run as root. The user `postgres` exists only where a system package created it.
 fn server_user() -> Result<Option<User>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
     }
     let accounts = fs::read_to_string("/etc/passwd").doing(|| "reading /etc/passwd".to_owned())?;
-    let numbers = accounts.lines().find_map(|line| {
-        let mut fields = line.strip_prefix("postgres:")?.split(':').skip(1);
-        Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
+    let user = ["postgres", "nobody"].into_iter().find_map(|name| {
+        let account = accounts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+        let mut fields = account.split(':').skip(1);
+        Some(User { name, uid: fields.next()?.parse().ok()?, gid: fields.next()?.parse().ok()? })
     });
-    let (uid, gid) =
-        numbers.ok_or_else(|| Error::new("there is no user postgres: run `cargo xtask setup`"))?;
-    Ok(Some(User { name: "postgres", uid, gid }))
+    user.map(Some).ok_or_else(|| Error::new("PostgreSQL cannot run as root: run `useradd --system postgres`"))
 }
 
 #[cfg(test)]

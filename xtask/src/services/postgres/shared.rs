@@ -44,6 +44,10 @@ impl Service for Shared {
         super::server::programs().is_ok()
     }
 
+    fn version(&self) -> Result<String> {
+        super::server::version()
+    }
+
     fn condition(&self, place: &Place) -> Condition {
         let server = server(place);
         let Some(process) = server.process() else {

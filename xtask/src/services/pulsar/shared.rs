@@ -4,6 +4,7 @@ use super::node::{Node, NodeOptions};
 use super::operator::Operator;
 use super::server::{Server, memory};
 use crate::error::{Error, Result};
+use crate::programs::version_in;
 use crate::services::{Condition, Place, Service};
 use crate::wait::Say;
 
@@ -77,6 +78,10 @@ impl Service for Shared {
     fn complete(&self, say: Say<'_>) -> Result<()> {
         JARS.fetch(say)?;
         JARS.archive(say, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
+    }
+
+    fn version(&self) -> Result<String> {
+        version_in(&JARS.installed()?.join("libs"), "pulsar-broker")
     }
 
     fn condition(&self, place: &Place) -> Condition {

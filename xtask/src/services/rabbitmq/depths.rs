@@ -79,7 +79,7 @@ const FROM: &str = "[{ip,{127,0,0,2}}]";
 impl Depths {
     pub(crate) fn of_node(server: &Server) -> Result<Self> {
         let mut erl = Command::new("erl");
-        server.environment(&mut erl);
+        server.environment(&mut erl)?;
         let mut child = erl
             .args(["-noshell", "-hidden", "-sname"])
             .arg(format!("depths-{}-{}@localhost", server.ports.amqp, std::process::id()))

@@ -3,6 +3,7 @@
 mod depths;
 mod node;
 mod probe;
+mod program;
 mod server;
 mod shared;
 

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::probe;
+use super::{probe, program};
 use crate::error::{Doing, Error, Result};
 use crate::ports::must_be_free;
 use crate::process::{Process, detached, run, spawn, tail};
 use crate::wait::{self, Say};
 
-/// Debian's wrappers in the path insist on the package's own user and folders; these scripts do not.
-const SCRIPTS: &str = "/usr/lib/rabbitmq/bin";
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -33,10 +31,6 @@ pub(crate) struct Server {
     pub(crate) ports: Ports,
     /// Lines for rabbitmq.conf, after ours.
     pub(crate) config: String,
-}
-
-pub(crate) fn is_installed() -> bool {
-    Path::new(SCRIPTS).join("rabbitmq-server").exists()
 }
 
 impl Server {
@@ -89,25 +83,23 @@ impl Server {
 
     /// Runs `rabbitmqctl` against this node and returns what it printed.
     pub(crate) fn ctl(&self, args: &[&str]) -> Result<String> {
-        let mut ctl = Command::new(Path::new(SCRIPTS).join("rabbitmqctl"));
-        self.environment(&mut ctl);
+        let mut ctl = Command::new(program::script("rabbitmqctl")?);
+        self.environment(&mut ctl)?;
         ctl.current_dir(&self.folder).args(args);
         run(ctl)
     }
 
     fn launch(&self) -> Result<Process> {
-        if !is_installed() {
-            return Err(Error::new("RabbitMQ is not installed: run `cargo xtask setup`"));
-        }
+        let script = program::script("rabbitmq-server")?;
         must_be_free(self.ports.amqp, "RabbitMQ, AMQP")?;
         must_be_free(self.ports.management, "RabbitMQ, management")?;
         must_be_free(self.ports.distribution, "RabbitMQ, Erlang distribution")?;
         self.write_files()?;
         self.start_epmd()?;
-        let mut server = detached(Path::new(SCRIPTS).join("rabbitmq-server"), None);
+        let mut server = detached(script, None);
         // Where a crash dump would land.
         server.current_dir(&self.folder);
-        self.environment(&mut server);
+        self.environment(&mut server)?;
         let process = spawn(server, &self.log())?;
         process.record(&self.pid_file())?;
         Ok(process)
@@ -120,6 +112,7 @@ impl Server {
         }
         must_be_free(self.ports.epmd, "RabbitMQ, epmd")?;
         let mut epmd = detached("epmd", None);
+        epmd.env("PATH", program::path()?);
         epmd.args(["-address", "127.0.0.1", "-port", &self.ports.epmd.to_string()]);
         let process = spawn(epmd, &self.folder.join("epmd.log"))?;
         process.record(&self.epmd_pid_file())?;
@@ -152,12 +145,13 @@ impl Server {
     }
 
     /// What the node and all its tools share.
-    pub(crate) fn environment(&self, command: &mut Command) {
+    pub(crate) fn environment(&self, command: &mut Command) -> Result<()> {
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_foreign(name.as_encoded_bytes())) {
             command.env_remove(name);
         }
         let path = |name: &str| self.folder.join(name);
         command
+            .env("PATH", program::path()?)
             .env("HOME", path("home"))
             .env("LC_ALL", "C.UTF-8")
             .env("ERL_EPMD_PORT", self.ports.epmd.to_string())
@@ -173,6 +167,7 @@ impl Server {
             .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}")
             // Makes the script replace itself by the Erlang machine, so that the pid we know is the broker's.
             .env("RUNNING_UNDER_SYSTEMD", "true");
+        Ok(())
     }
 
     pub(crate) fn log(&self) -> PathBuf {

@@ -63,7 +63,11 @@ impl Service for Shared {
     }
 
     fn is_installed(&self) -> bool {
-        super::server::is_installed()
+        super::program::script("rabbitmq-server").is_ok()
+    }
+
+    fn version(&self) -> Result<String> {
+        super::program::version()
     }
 
     fn condition(&self, place: &Place) -> Condition {

@@ -1,0 +1,70 @@
+//! The directory that setup installs into, and programs on `PATH`.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use crate::error::{Doing, Error, Result};
+
+/// `AFTERCOMMIT_PROGRAMS_DIR`, or a folder per user under `/var/tmp`: it outlives the servers' data.
+pub(crate) fn programs() -> Result<PathBuf> {
+    let uid = rustix::process::geteuid().as_raw();
+    let given = std::env::var_os("AFTERCOMMIT_PROGRAMS_DIR").filter(|folder| !folder.is_empty());
+    let folder =
+        given.map_or_else(|| PathBuf::from(format!("/var/tmp/aftercommit-programs-{uid}")), PathBuf::from);
+    std::path::absolute(&folder).doing(|| format!("resolving {}", folder.display()))
+}
+
+/// Whether a directory on `PATH` contains `program`.
+#[must_use]
+pub fn on_path(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|folder| folder.join(program).exists())
+}
+
+/// The value of `PATH` with `directory` in front.
+pub(crate) fn path_with(directory: &Path) -> OsString {
+    let mut path = directory.as_os_str().to_owned();
+    if let Some(rest) = std::env::var_os("PATH") {
+        path.push(":");
+        path.push(rest);
+    }
+    path
+}
+
+/// The version in the name of an entry of `directory`: `4.2.5` for `rabbit-4.2.5` or `rabbit-4.2.5.jar`.
+pub(crate) fn version_in(directory: &Path, name: &str) -> Result<String> {
+    let entries = fs::read_dir(directory).doing(|| format!("reading {}", directory.display()))?;
+    let version = entries.flatten().find_map(|entry| {
+        let file = entry.file_name().into_string().ok()?;
+        let version = file.strip_prefix(name)?.strip_prefix('-')?.trim_end_matches(".jar");
+        version.starts_with(|c: char| c.is_ascii_digit()).then(|| version.to_owned())
+    });
+    version.ok_or_else(|| Error::new(format!("{} contains no {name}: reinstall it", directory.display())))
+}
+
+pub(crate) fn lock() -> Result<File> {
+    let programs = programs()?;
+    fs::create_dir_all(&programs).doing(|| format!("creating {}", programs.display()))?;
+    let file = programs.join("lock");
+    let lock = File::create(&file).doing(|| format!("creating {}", file.display()))?;
+    lock.lock().doing(|| format!("locking {}", file.display()))?;
+    Ok(lock)
+}
+
+/// Gives a folder its name only when it is complete, so that an interrupted run leaves nothing that looks like it.
+pub(crate) fn build(folder: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    let unfinished = folder.with_extension("unfinished");
+    remove(&unfinished)?;
+    fs::create_dir(&unfinished).doing(|| format!("creating {}", unfinished.display()))?;
+    fill(&unfinished)?;
+    remove(folder)?;
+    fs::rename(&unfinished, folder).doing(|| format!("renaming {}", unfinished.display()))
+}
+
+pub(crate) fn remove(folder: &Path) -> Result<()> {
+    if folder.exists() {
+        fs::remove_dir_all(folder).doing(|| format!("removing {}", folder.display()))?;
+    }
+    Ok(())
+}
