@@ -1,35 +1,40 @@
 use std::process::Command;
 use std::time::Instant;
 
+use xtask::programs::on_path;
 use xtask::{Error, Result, conda};
 
 use super::cargo::{cargo, output, root};
 use super::failures::Failures;
+use super::testing::Selection;
 use super::totals::Totals;
 use super::{direction, facade, metadata, testing};
 
-/// `cargo xtask ci`: goes on after a failing step and lists all failures at the end.
+/// `cargo xtask ci [--full]`: the static checks, then `cargo xtask test`. It goes on after a failing step and lists all failures at the end.
 ///
 /// The order puts what takes seconds first; the features are those of all steps alike, so that cargo builds the
 /// dependencies once for checking and once for running.
-pub(crate) fn run() -> Result<bool> {
+pub(crate) fn run(args: &[String]) -> Result<bool> {
+    let full = match args {
+        [] => false,
+        [full] if full == "--full" => true,
+        _ => return Err(Error::new("usage: cargo xtask ci [--full]")),
+    };
     let mut steps = Steps::default();
     steps.command("fmt", &mut cargo(&["fmt", "--all", "--check"]));
     let packages = metadata::packages()?;
     steps.step("direction of dependencies", || complain(&direction::violations(&packages)));
     steps.step("no product's name in the core", || complain(&direction::mentions()?));
-    let features = facade::features(&packages)?;
-    let one_by_one = || std::iter::once(None).chain(features.iter().copied().map(Some));
-    for feature in one_by_one() {
-        steps.step(&format!("clients of {}", named(feature)), || facade::check_clients(feature));
+    for feature in facade::features(&packages)? {
+        steps.step(&format!("clients of {}", feature.unwrap_or("no feature")), || {
+            facade::check_clients(feature)
+        });
     }
     steps.deny();
+    steps.actionlint();
     steps.command("clippy", &mut cargo(CLIPPY));
     steps.command("doc", cargo(DOC).env("RUSTDOCFLAGS", "-D warnings"));
-    for feature in one_by_one() {
-        steps.step(&format!("facade with {}", named(feature)), || facade::build(feature));
-    }
-    steps.tests();
+    steps.tests(&Selection { full, ..Selection::default() });
     Ok(steps.close())
 }
 
@@ -45,10 +50,6 @@ fn tool(name: &str, args: &[&str]) -> Command {
     command
 }
 
-fn named(feature: Option<&str>) -> &str {
-    feature.unwrap_or("no feature")
-}
-
 fn complain(sentences: &[String]) -> Result<()> {
     if sentences.is_empty() { Ok(()) } else { Err(Error::new(sentences.join("\n"))) }
 }
@@ -56,7 +57,7 @@ fn complain(sentences: &[String]) -> Result<()> {
 #[derive(Default)]
 struct Steps {
     totals: Totals,
-    failures: Vec<String>,
+    failures: Failures,
 }
 
 impl Steps {
@@ -68,7 +69,7 @@ impl Steps {
         self.totals += Totals::one(result.is_ok());
         if let Err(e) = result {
             println!("{e}");
-            self.failures.push(name.to_owned());
+            self.failures.add(name, &e.to_string());
         }
     }
 
@@ -100,26 +101,28 @@ impl Steps {
         }
     }
 
-    fn tests(&mut self) {
-        println!("ci: tests");
-        let start = Instant::now();
-        let (totals, failures) = testing::test(&[]).unwrap_or_else(|e| {
-            println!("{e}");
-            (Totals::one(false), Failures::default())
-        });
-        print!("{failures}");
-        println!("ci: {:40} {totals}, {:.1} s", "tests", start.elapsed().as_secs_f64());
-        if !totals.is_good() {
-            self.failures.push("tests".to_owned());
+    /// Neither Debian 12 nor cargo has actionlint, so setup installs it only from conda-forge.
+    fn actionlint(&mut self) {
+        if conda::TOOLS.is_available() || on_path("actionlint") {
+            self.command("actionlint", &mut tool("actionlint", &[".github/workflows/ci.yml"]));
+        } else {
+            println!("ci: {:40} NOT CHECKED: install actionlint or micromamba", "actionlint");
         }
-        self.totals += totals;
+    }
+
+    fn tests(&mut self, selection: &Selection) {
+        match testing::test(selection) {
+            Ok((totals, failures)) => {
+                self.totals += totals;
+                self.failures.append(failures);
+            }
+            Err(e) => self.step("tests", || Err(e)),
+        }
     }
 
     fn close(self) -> bool {
-        for failure in &self.failures {
-            println!("ci: FAILED: {failure}");
-        }
+        self.failures.print();
         self.totals.close();
-        self.failures.is_empty()
+        self.totals.is_good()
     }
 }

@@ -28,11 +28,12 @@ fn clients_of(feature: &str) -> &'static [&'static str] {
     }
 }
 
-/// The facade's features, without `default`.
-pub(crate) fn features(packages: &[Package]) -> Result<Vec<&str>> {
+/// No feature, then each of the facade's features except `default`.
+pub(crate) fn features(packages: &[Package]) -> Result<Vec<Option<&str>>> {
     let facade = packages.iter().find(|p| p.name == FACADE);
     let facade = facade.ok_or_else(|| Error::new(format!("no package {FACADE} in this workspace")))?;
-    Ok(facade.features.iter().map(String::as_str).filter(|f| *f != "default").collect())
+    let features = facade.features.iter().map(String::as_str).filter(|f| *f != "default");
+    Ok(std::iter::once(None).chain(features.map(Some)).collect())
 }
 
 /// Checks the facade with one feature, or with none.

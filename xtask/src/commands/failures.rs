@@ -25,9 +25,30 @@ impl Failures {
             block.push(line.to_owned());
         }
     }
-}
 
-impl Failures {
+    /// Records a failure that no test harness reported.
+    pub(crate) fn add(&mut self, name: &str, output: &str) {
+        self.blocks.push(format!("---- {name} ----\n{output}").lines().map(str::to_owned).collect());
+    }
+
+    /// Turns the names of the tests into their ids.
+    pub(crate) fn qualify(&mut self, binary: &str) {
+        for heading in self.blocks.iter_mut().filter_map(|block| block.first_mut()) {
+            *heading = heading.replacen("---- ", &format!("---- {binary}::"), 1);
+        }
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let headings = self.blocks.iter().filter_map(|block| block.first());
+        headings.map(|heading| heading.trim_matches(['-', ' ']).trim_end_matches(" stdout"))
+    }
+
+    /// Prints the output of each failure, then all names together.
+    pub(crate) fn print(&self) {
+        print!("{self}");
+        self.names().for_each(|name| println!("FAILED: {name}"));
+    }
+
     pub(crate) fn append(&mut self, mut other: Self) {
         self.blocks.append(&mut other.blocks);
     }
@@ -41,7 +62,7 @@ impl fmt::Display for Failures {
                 if left_out == 0 || number < HEAD || number >= HEAD + left_out {
                     writeln!(f, "{line}")?;
                 } else if number == HEAD {
-                    writeln!(f, "[{left_out} lines are left out here: see above]")?;
+                    writeln!(f, "[{left_out} lines omitted: see above or target/test-output]")?;
                 }
             }
         }
@@ -73,8 +94,16 @@ mod tests {
         let shown: Vec<_> = shown.lines().collect();
         assert_eq!(shown.len(), HEAD + 1 + TAIL);
         assert_eq!(shown.first(), Some(&"---- b ----"));
-        assert_eq!(shown[HEAD], "[51 lines are left out here: see above]");
+        assert_eq!(shown[HEAD], "[51 lines omitted: see above or target/test-output]");
         assert_eq!(shown.last(), Some(&"99"));
+    }
+
+    #[test]
+    fn names_are_ids_with_either_harness() {
+        let mut failures = Failures::default();
+        ["---- a::b stdout ----", "why", "---- c ----"].into_iter().for_each(|line| failures.read(line));
+        failures.qualify("core/lib");
+        assert_eq!(failures.names().collect::<Vec<_>>(), ["core/lib::a::b", "core/lib::c"]);
     }
 
     #[test]

@@ -14,11 +14,16 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "cargo xtask services up postgres",
     ),
     (
-        "test [ARGS...]",
-        "setup, services up, then cargo test of everything; ARGS go to cargo test",
-        "cargo xtask test -p aftercommit-sql -- claim",
+        "test [--full] [--list] [FILTER...]",
+        "setup, services up, then the quick tier; --full: all tests; --list: print their ids; FILTER: part of an id",
+        "cargo xtask test --full kafka",
     ),
-    ("ci", "everything that must hold before a change lands, with a line per step", "cargo xtask ci"),
+    (
+        "test -p PACKAGE [ARGS...]",
+        "setup, services up, then cargo test with these arguments, regardless of tiers",
+        "cargo xtask test -p aftercommit-sql -- claim --nocapture",
+    ),
+    ("ci [--full]", "formatting, lints, docs and dependency checks, then the tests", "cargo xtask ci"),
     (
         "matrix",
         "runs all suites and the crash lab on every product with every database, and writes docs/matrix.md",

@@ -23,7 +23,7 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "setup" => setup::run(rest),
         "services" => servers::run(rest),
         "test" => testing::run(rest),
-        "ci" => ci::run(),
+        "ci" => ci::run(rest),
         "bench" => run::bench(rest),
         "matrix" => matrix::run(rest),
         "soak" => run::soak(rest),

@@ -32,10 +32,15 @@ fn is_given(service: &dyn Service, place: &Place) -> bool {
     false
 }
 
-/// Starts what the environment does not give, and tells `command` where everything is.
-pub(crate) fn provide(command: &mut Command) -> Result<()> {
+/// Starts the servers that the environment does not name, and returns the variables that locate all of them.
+pub(crate) fn start() -> Result<Vec<(&'static str, String)>> {
     let place = Place::from_env()?;
     services::up(&place, &ours(&place))?;
-    command.envs(services::variables(&place, services::ALL));
+    Ok(services::variables(&place, services::ALL))
+}
+
+/// Starts the servers for one command.
+pub(crate) fn provide(command: &mut Command) -> Result<()> {
+    command.envs(start()?);
     Ok(())
 }

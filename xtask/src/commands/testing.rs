@@ -1,88 +1,98 @@
+//! `cargo xtask test`
+
+mod binary;
+mod direct;
 mod job;
-mod whole;
+mod plan;
+mod scheduler;
+mod tiers;
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::io::Write as _;
+use std::time::Instant;
 
-use xtask::{Error, Result};
+use xtask::Result;
 
-use super::cargo::{cargo, could_not_start};
 use super::failures::Failures;
 use super::totals::Totals;
-use super::{servers, setup};
+use super::{facade, metadata, servers, setup};
+use binary::Binary;
+pub(crate) use tiers::Selection;
 
-/// `cargo xtask test [ARGS...]`
+/// `cargo xtask test [--full] [--list] [FILTER...]`, or with arguments for `cargo test`.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
+    let selection = (!direct::is_requested(args)).then(|| Selection::parse(args)).transpose()?;
     setup::run(&[])?;
-    let (totals, failures) = test(args)?;
+    let (totals, failures) = match selection {
+        Some(selection) if selection.list => return list(&selection).map(|()| true),
+        Some(selection) => test(&selection)?,
+        None => direct::test(args)?,
+    };
     println!("servers started here stay up: `cargo xtask services down` stops them");
-    print!("{failures}");
+    failures.print();
     totals.close();
     Ok(totals.is_good())
 }
 
-/// Starts the servers and runs the tests; how many passed and failed over all test binaries, and what failures said.
-pub(crate) fn test(args: &[String]) -> Result<(Totals, Failures)> {
-    if args.is_empty() {
-        return whole::test();
+/// Builds the tests, starts the servers and runs the selection.
+pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
+    let catalog = Catalog::build(selection)?;
+    let start = Instant::now();
+    let variables = servers::start()?;
+    let mut jobs = plan::jobs(&catalog.binaries, selection);
+    for job in &mut jobs {
+        job.command.envs(variables.iter().cloned());
     }
-    let mut command = cargo(&["test", "--no-fail-fast", "--all-features"]);
-    // Cargo would silently test everything when both are given.
-    if !names_packages(args) {
-        command.arg("--workspace");
+    let (mut totals, mut failures) = scheduler::run(jobs)?;
+    // After the jobs: the compiler would take both cores from tests with timeouts.
+    for (id, feature) in catalog.builds.iter().filter(|(id, _)| selection.includes(id)) {
+        let built = facade::build(feature.as_deref()).inspect_err(|e| failures.add(id, &e.to_string()));
+        let result = Totals::one(built.is_ok());
+        println!("tests: {id}: {result}");
+        totals += result;
     }
-    command.args(args);
-    servers::provide(&mut command)?;
-    count(&mut command)
-}
-
-fn names_packages(args: &[String]) -> bool {
-    let for_cargo = args.iter().take_while(|arg| *arg != "--");
-    for_cargo.into_iter().any(|arg| arg.starts_with("-p") || arg.starts_with("--package"))
-}
-
-fn count(command: &mut Command) -> Result<(Totals, Failures)> {
-    let mut child = command.stdout(Stdio::piped()).spawn().map_err(|e| could_not_start(command, &e))?;
-    let (mut totals, mut failures) = (Totals::default(), Failures::default());
-    if let Some(out) = child.stdout.take() {
-        for line in BufReader::new(out).split(b'\n') {
-            let line = line.map_err(|e| Error::new(format!("reading the tests' output: {e}")))?;
-            let line = String::from_utf8_lossy(&line);
-            println!("{line}");
-            totals += Totals::of_line(&line).unwrap_or_default();
-            failures.read(&line);
-        }
-    }
-    let status = child.wait().map_err(|e| Error::new(format!("waiting for cargo test: {e}")))?;
-    if !status.success() && totals.failed == 0 {
+    println!("tests: finished in {} s, not counting the build", start.elapsed().as_secs());
+    let omitted =
+        catalog.ids.iter().filter(|id| selection.passes_filters(id) && !selection.includes(id)).count();
+    if omitted > 0 {
         println!(
-            "cargo test failed ({status}) without a failed test: a build error, or a test binary that died"
+            "tests: this was the quick tier; `cargo xtask test --full [FILTER]` runs {omitted} more tests"
         );
-        totals += Totals::one(false);
     }
     Ok((totals, failures))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn words(line: &str) -> Vec<String> {
-        line.split(' ').map(str::to_owned).collect()
+fn list(selection: &Selection) -> Result<()> {
+    for id in Catalog::build(selection)?.ids.iter().filter(|id| selection.includes(id)) {
+        // A reader such as `head` may close the pipe.
+        if writeln!(std::io::stdout(), "{id}").is_err() {
+            break;
+        }
     }
+    Ok(())
+}
 
-    #[test]
-    fn the_workspace_is_tested_unless_a_package_is_named() {
-        assert!(names_packages(&words("-p aftercommit-sql")));
-        assert!(names_packages(&words("--lib --package=aftercommit-sql")));
-        assert!(!names_packages(&words("--lib -- -p")));
-    }
+/// The tests of both tiers.
+struct Catalog {
+    binaries: Vec<Binary>,
+    /// The id of each build of the facade, and its only feature.
+    builds: Vec<(String, Option<String>)>,
+    ids: Vec<String>,
+}
 
-    #[test]
-    fn a_run_that_dies_without_a_failed_test_counts_as_failed() {
-        let totals = |script: &str| count(Command::new("sh").args(["-c", script])).unwrap().0;
-        let passed = "echo 'test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out'";
-        assert_eq!(totals(passed), Totals { passed: 2, failed: 0, skipped: 0 });
-        assert_eq!(totals(&format!("{passed}; exit 101")), Totals { passed: 2, failed: 1, skipped: 0 });
+impl Catalog {
+    fn build(selection: &Selection) -> Result<Self> {
+        let binaries = binary::build()?;
+        let builds: Vec<_> = facade::features(&metadata::packages()?)?
+            .into_iter()
+            .map(|feature| {
+                (format!("aftercommit/features::{}", feature.unwrap_or("none")), feature.map(str::to_owned))
+            })
+            .collect();
+        let tests = binaries.iter().flat_map(|binary| binary.tests.iter().map(|test| binary.id(test)));
+        let ids: Vec<_> =
+            tests.chain([plan::DOCTESTS.to_owned()]).chain(builds.iter().map(|(id, _)| id.clone())).collect();
+        tiers::check_patterns(&ids)?;
+        selection.check(&ids)?;
+        Ok(Self { binaries, builds, ids })
     }
 }

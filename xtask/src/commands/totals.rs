@@ -34,7 +34,7 @@ impl Totals {
     pub(crate) fn close(self) {
         if self.skipped > 0 {
             println!(
-                "{} tests are about what a product declares not to have: each says so above",
+                "{} tests do not apply to their broker or database; the test output gives each reason",
                 self.skipped
             );
         }

@@ -4,7 +4,6 @@ use std::process::{Command, ExitStatus};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
 use xtask::{Error, Result};
 
 use crate::commands::cargo::could_not_start;
@@ -24,33 +23,12 @@ pub(super) struct Job {
 
 /// What came of a job.
 pub(super) struct Outcome {
-    pub(super) output: String,
     pub(super) totals: Totals,
     pub(super) failures: Failures,
     pub(super) took: Duration,
 }
 
 impl Job {
-    /// The test binary that a line of cargo's messages speaks of.
-    pub(super) fn of_message(line: &str) -> Option<Self> {
-        let message: Value = serde_json::from_str(line).ok()?;
-        if message["reason"] != "compiler-artifact" || message["profile"]["test"] != true {
-            return None;
-        }
-        let program = message["executable"].as_str()?;
-        let folder = Path::new(message["manifest_path"].as_str()?).parent()?;
-        let target = &message["target"];
-        let name = format!(
-            "{} {} {}",
-            folder.file_name()?.display(),
-            target["kind"][0].as_str()?,
-            target["name"].as_str()?
-        );
-        let mut command = Command::new(program);
-        command.current_dir(folder).env("CARGO_MANIFEST_DIR", folder);
-        Some(Self { name, command })
-    }
-
     /// Runs it to its end with its output in a file of this folder, which can be looked at meanwhile.
     pub(super) fn run(mut self, folder: &Path) -> Result<Outcome> {
         let start = Instant::now();
@@ -77,16 +55,16 @@ impl Job {
             }
         };
         let output = fs::read(&log).map_err(|e| Error::new(format!("reading {}: {e}", log.display())))?;
-        Ok(Outcome::of(String::from_utf8_lossy(&output).into_owned(), status, start.elapsed()))
+        Ok(Outcome::of(&self.name, &String::from_utf8_lossy(&output), status, start.elapsed()))
     }
 }
 
 fn log(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{}.log", name.replace([' ', '/'], "-")))
+    folder.join(format!("{}.log", name.replace("::", "-").replace([' ', '/'], "-")))
 }
 
 impl Outcome {
-    fn of(mut output: String, status: ExitStatus, took: Duration) -> Self {
+    fn of(job: &str, output: &str, status: ExitStatus, took: Duration) -> Self {
         let (mut totals, mut failures) = (Totals::default(), Failures::default());
         let mut has_result = false;
         for line in output.lines() {
@@ -96,11 +74,13 @@ impl Outcome {
             }
             failures.read(line);
         }
+        failures.qualify(job.split_once("::").map_or(job, |(binary, _)| binary));
         if totals.failed == 0 && (!status.success() || !has_result) {
-            output.push_str(&format!("it ended ({status}) without a failed test: it died\n"));
+            failures
+                .add(job, &format!("{output}\nthe process ended ({status}) without reporting a failed test"));
             totals += Totals::one(false);
         }
-        Self { output, totals, failures, took }
+        Self { totals, failures, took }
     }
 }
 
@@ -136,18 +116,11 @@ mod tests {
     }
 
     #[test]
-    fn test_binaries_are_read_from_cargo_s_messages() {
-        let message = |test: bool, executable: &str| {
-            format!(
-                r#"{{"reason":"compiler-artifact","manifest_path":"/w/crates/a/Cargo.toml","target":{{"kind":["test"],"name":"claims"}},"profile":{{"test":{test}}},"executable":{executable}}}"#
-            )
-        };
-        let job = Job::of_message(&message(true, "\"/w/target/claims-1\"")).unwrap();
-        assert_eq!(job.name, "a test claims");
-        assert_eq!(job.command.get_program(), "/w/target/claims-1");
-        assert_eq!(job.command.get_current_dir(), Some(Path::new("/w/crates/a")));
-        assert!(Job::of_message(&message(false, "\"/w/target/example\"")).is_none());
-        assert!(Job::of_message(&message(true, "null")).is_none());
-        assert!(Job::of_message("   Compiling a").is_none());
+    fn the_output_of_a_binary_that_dies_is_kept_for_the_summary() {
+        let status = Command::new("false").status().unwrap();
+        let outcome = Outcome::of("core/lib", "stack overflow", status, Duration::ZERO);
+        let summary = outcome.failures.to_string();
+        assert!(summary.contains("core/lib") && summary.contains("stack overflow"), "{summary}");
+        assert_eq!(outcome.failures.names().collect::<Vec<_>>(), ["core/lib"]);
     }
 }

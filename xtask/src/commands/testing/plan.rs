@@ -1,0 +1,51 @@
+//! Divides the selected tests into jobs, one process each.
+
+use std::collections::BTreeMap;
+
+use super::binary::{Binary, WORKSPACE};
+use super::job::Job;
+use super::tiers::Selection;
+use crate::commands::cargo::cargo;
+
+/// The id of all documentation tests together.
+pub(super) const DOCTESTS: &str = "workspace/doctests";
+
+/// Tests at a time in a job on the standard harness. They mostly wait for servers and processes.
+const THREADS: &str = "4";
+
+/// Binaries with a job per top-level module, so that a module's private servers stop when it is done.
+const SPLIT: [&str; 2] = ["integration-tests/suites", "integration-tests/scenarios"];
+
+/// The longest jobs start first, or one of them would run alone at the end.
+const LONG: [&str; 6] = ["crash_points", "/databases", "/program", "::on_", "/conformance", "/broker"];
+
+pub(super) fn jobs(binaries: &[Binary], selection: &Selection) -> Vec<Job> {
+    let mut jobs: Vec<_> = binaries.iter().flat_map(|binary| jobs_of(binary, selection)).collect();
+    if selection.includes(DOCTESTS) {
+        let mut command = cargo(&["test", "--doc", "--no-fail-fast"]);
+        command.args(WORKSPACE);
+        jobs.push(Job { name: DOCTESTS.to_owned(), command });
+    }
+    jobs.sort_by_key(|job| LONG.iter().position(|part| job.name.contains(part)).unwrap_or(LONG.len()));
+    jobs
+}
+
+fn jobs_of(binary: &Binary, selection: &Selection) -> impl Iterator<Item = Job> {
+    let mut groups = BTreeMap::<String, Vec<&str>>::new();
+    for test in binary.tests.iter().filter(|test| selection.includes(&binary.id(test))) {
+        let name = match test.split_once("::") {
+            Some((module, _)) if SPLIT.contains(&binary.name.as_str()) => binary.id(module),
+            _ => binary.name.clone(),
+        };
+        groups.entry(name).or_default().push(test);
+    }
+    groups.into_iter().map(|(name, tests)| {
+        let mut command = binary.command();
+        command.env("RUST_TEST_THREADS", THREADS).arg("--exact");
+        // libtest-mimic takes only one filter, but any number of exclusions.
+        for other in binary.tests.iter().filter(|test| !tests.contains(&test.as_str())) {
+            command.args(["--skip", other]);
+        }
+        Job { name, command }
+    })
+}
