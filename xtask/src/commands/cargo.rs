@@ -21,6 +21,24 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
     cargo
 }
 
+/// `cargo test` for the whole workspace with all features. With other features, cargo would compile the dependencies
+/// again.
+///
+/// The workspace is compiled through clippy where it is installed. Type checking is most of the build time, and a
+/// separate `cargo clippy` would repeat it.
+pub(crate) fn cargo_test(args: &[&str]) -> Command {
+    let mut command = cargo(&["test", "--workspace", "--all-features"]);
+    if has_clippy() {
+        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    }
+    command.args(args);
+    command
+}
+
+pub(crate) fn has_clippy() -> bool {
+    output(Command::new("clippy-driver").arg("--version")).is_ok()
+}
+
 /// Runs the command to its end, its output on ours; whether it succeeded.
 pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
     let status = command.status().map_err(|e| could_not_start(command, &e))?;

@@ -8,7 +8,7 @@ use super::cargo::{cargo, output, root};
 use super::failures::Failures;
 use super::testing::Selection;
 use super::totals::Totals;
-use super::{direction, facade, metadata, testing};
+use super::{direction, facade, lints, metadata, testing};
 
 /// `cargo xtask ci [--full]`: the static checks, then `cargo xtask test`. It goes on after a failing step and lists all failures at the end.
 ///
@@ -32,14 +32,12 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     }
     steps.deny();
     steps.actionlint();
-    steps.command("clippy", &mut cargo(CLIPPY));
+    steps.step("build and clippy", lints::check);
     steps.command("doc", cargo(DOC).env("RUSTDOCFLAGS", "-D warnings"));
     steps.tests(&Selection { full, ..Selection::default() });
     Ok(steps.close())
 }
 
-const CLIPPY: &[&str] =
-    &["clippy", "--quiet", "--workspace", "--all-targets", "--all-features", "--", "-D", "warnings"];
 const DOC: &[&str] = &["doc", "--quiet", "--workspace", "--all-features", "--no-deps"];
 
 /// A tool from conda-forge if setup installed it, else from `PATH`.

@@ -6,6 +6,7 @@ mod direction;
 mod facade;
 mod failures;
 mod help;
+mod lints;
 mod matrix;
 mod metadata;
 mod run;

@@ -95,6 +95,9 @@ impl Jars {
         fs::write(&pom, self.pom).doing(|| format!("writing {}", pom.display()))?;
         say(&format!("fetching the jars with Maven (log: {})", log.display()));
         let mut mvn = detached("mvn", None);
+        if std::env::var_os("MAVEN_OPTS").is_none() {
+            mvn.env("MAVEN_OPTS", short_lived("-Xmx1g").join(" "));
+        }
         // Without the strictness a jar that is not what its checksum says is a warning.
         mvn.args(["--batch-mode", "--strict-checksums", GOAL, "-DincludeScope=runtime"]);
         mvn.arg("--file").arg(&pom).arg(format!("-DoutputDirectory={}", folder.join("libs").display()));

@@ -6,10 +6,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use xtask::{Error, Result};
 
-use crate::commands::cargo::{cargo, output};
-
-/// The same for every selection of tests: with other features, cargo would compile the dependencies again.
-pub(super) const WORKSPACE: [&str; 2] = ["--workspace", "--all-features"];
+use crate::commands::cargo::{cargo_test, output};
 
 #[derive(Debug)]
 pub(super) struct Binary {
@@ -21,8 +18,8 @@ pub(super) struct Binary {
 }
 
 pub(super) fn build() -> Result<Vec<Binary>> {
-    let mut build = cargo(&["test", "--no-run", "--message-format=json-render-diagnostics"]);
-    let messages = output(build.args(WORKSPACE).stderr(Stdio::inherit()))
+    let mut build = cargo_test(&["--no-run", "--message-format=json-render-diagnostics"]);
+    let messages = output(build.stderr(Stdio::inherit()))
         .map_err(|_| Error::new("failed to build the tests: see the compiler's messages above"))?;
     let mut binaries: Vec<_> = messages.lines().filter_map(Binary::of_message).collect();
     binaries.sort_by(|a, b| a.name.cmp(&b.name));

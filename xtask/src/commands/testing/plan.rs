@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::binary::{Binary, WORKSPACE};
+use super::binary::Binary;
 use super::job::Job;
 use super::tiers::Selection;
-use crate::commands::cargo::cargo;
+use crate::commands::cargo::cargo_test;
 
 /// The id of all documentation tests together.
 pub(super) const DOCTESTS: &str = "workspace/doctests";
@@ -22,8 +22,7 @@ const LONG: [&str; 6] = ["crash_points", "/databases", "/program", "::on_", "/co
 pub(super) fn jobs(binaries: &[Binary], selection: &Selection) -> Vec<Job> {
     let mut jobs: Vec<_> = binaries.iter().flat_map(|binary| jobs_of(binary, selection)).collect();
     if selection.includes(DOCTESTS) {
-        let mut command = cargo(&["test", "--doc", "--no-fail-fast"]);
-        command.args(WORKSPACE);
+        let command = cargo_test(&["--doc", "--no-fail-fast"]);
         jobs.push(Job { name: DOCTESTS.to_owned(), command });
     }
     jobs.sort_by_key(|job| LONG.iter().position(|part| job.name.contains(part)).unwrap_or(LONG.len()));
