@@ -133,4 +133,30 @@ mod on_servers {
         assert_eq!(database.count("inbox_messages"), Some(20));
         assert_eq!(host.left_in("shipping"), 0, "everything is confirmed");
     }
+
+    /// Publishes 200 orders and resends the first 50 of them. The last message is a new order.
+    const PIKA: &str = r#"
+import json, sys, pika
+channel = pika.BlockingConnection(pika.URLParameters(sys.argv[1].split("?")[0])).channel()
+channel.confirm_delivery()
+for n in [*range(100), *range(50), *range(100, 200)]:
+    properties = pika.BasicProperties(message_id=f"event-{n}", delivery_mode=2)
+    body = json.dumps({"orderId": f"order-{n}"})
+    channel.basic_publish("orders.events", "order.created", body, properties, mandatory=True)
+channel.connection.close()
+"#;
+
+    #[test]
+    fn the_readme_consumer_applies_each_order_from_pika_once() {
+        let (host, database) = (VirtualHost::new(), Database::new());
+        let environment = [("BROKER_URL", host.url()), ("DATABASE_URL", database.url())];
+        let consumer = Background::start("consumer", &[], &environment);
+        until("the consumer's binding", || host.is_bound("shipping"));
+        let mut python = std::process::Command::new(xtask::python::with_pika().unwrap());
+        assert!(python.args(["-c", PIKA, &host.url()]).status().unwrap().success());
+        until("200 orders", || database.count("(SELECT DISTINCT order_id FROM parcels) orders") == Some(200));
+        consumer.end("TERM");
+        assert_eq!((database.count("parcels"), database.count("inbox_messages")), (Some(200), Some(200)));
+        assert_eq!(host.left_in("shipping"), 0, "every message is acknowledged");
+    }
 }
