@@ -4,16 +4,15 @@ use std::time::Instant;
 use xtask::programs::on_path;
 use xtask::{Error, Result, conda};
 
-use super::cargo::{cargo, output, root};
+use super::cargo::{cargo, cargo_test, output, root};
 use super::failures::Failures;
 use super::testing::Selection;
 use super::totals::Totals;
 use super::{direction, facade, lints, metadata, testing};
 
-/// `cargo xtask ci [--full]`: the static checks, then `cargo xtask test`. It goes on after a failing step and lists all failures at the end.
+/// `cargo xtask ci [--full]`: the static checks, quickest first, then `cargo xtask test`.
 ///
-/// The order puts what takes seconds first; the features are those of all steps alike, so that cargo builds the
-/// dependencies once for checking and once for running.
+/// It continues after a failed step and lists all failures at the end. Lints, docs and tests share one build.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     let full = match args {
         [] => false,
@@ -33,12 +32,14 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     steps.deny();
     steps.actionlint();
     steps.step("build and clippy", lints::check);
-    steps.command("doc", cargo(DOC).env("RUSTDOCFLAGS", "-D warnings"));
+    steps.command(
+        "doc",
+        cargo_test(&["--doc", "--quiet", "--no-fail-fast"])
+            .env("RUSTDOC", root().join("xtask/rustdoc-check")),
+    );
     steps.tests(&Selection { full, ..Selection::default() });
     Ok(steps.close())
 }
-
-const DOC: &[&str] = &["doc", "--quiet", "--workspace", "--all-features", "--no-deps"];
 
 /// A tool from conda-forge if setup installed it, else from `PATH`.
 fn tool(name: &str, args: &[&str]) -> Command {
