@@ -83,7 +83,8 @@ async fn h18_the_quick_ones_go_on_beside_a_slow_one<S: InboxStore>(scene: Scene<
     let slow = Arc::clone(&permits);
     let probe =
         scene.probe(move |call| if call.id == "slow" { Step::Wait(Arc::clone(&slow)) } else { Step::Apply });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(5));
+    // The slow handler spans three lost sessions, which on Kafka take about as long as the default handler timeout.
+    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(5).deadline(None));
     let player = scene.start(cast).await?;
     scene.send(message("slow")).await?;
     scene.within("the handler runs", until(|| !probe.calls().is_empty())).await?;

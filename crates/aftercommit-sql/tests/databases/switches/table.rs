@@ -80,6 +80,9 @@ impl<B: Copy + Debug + Sync> Table<B> {
 
     /// Mostly waiting for disks and deadlines, so on more threads than there are processors.
     fn run(&self, trials: fn(B) -> Vec<Trial>) -> Red {
+        // Several tables at once starve the tests that have a short timeout.
+        static ONE_TABLE: Mutex<()> = Mutex::new(());
+        let _guard = ONE_TABLE.lock();
         let (next, found) = (AtomicUsize::new(0), Mutex::new(Red::new()));
         std::thread::scope(|scope| {
             for _ in 0..6 {
