@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use aftercommit_conformance::poll::Pacer;
+use tokio::time::Instant;
 
 /// How long anything may take before a test fails.
 pub const PATIENCE: Duration = Duration::from_secs(120);
@@ -22,12 +23,13 @@ pub async fn until<T, F: Future<Output = Result<T, String>>>(
     mut ask: impl FnMut() -> F,
 ) -> T {
     let end = Instant::now() + limit;
+    let mut pacer = Pacer::start();
     loop {
         match ask().await {
             Ok(answer) => return answer,
             Err(last) => assert!(Instant::now() < end, "{what}: not within {limit:?}: {last}"),
         }
-        sleep(Duration::from_millis(20)).await;
+        pacer.pause().await;
     }
 }
 

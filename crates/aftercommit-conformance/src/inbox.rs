@@ -19,7 +19,7 @@ mod tally;
 mod trials;
 
 pub use books::{Books, Effect, Ledger};
-pub(crate) use scene::{ensure, id, pause, tick, until};
+pub(crate) use scene::{ensure, id, tick, until};
 pub(crate) use tally::Tally;
 
 use std::process::ExitCode;

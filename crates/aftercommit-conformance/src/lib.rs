@@ -20,6 +20,7 @@
 //! | [`faults`] | decorators that crash, fail or lose an answer at a chosen call |
 //! | [`inbox`] | the trials that the consumer core must pass on a product with a database |
 //! | [`outbox`] | the trials that an [`OutboxStore`](aftercommit_outbox::OutboxStore) must pass |
+//! | [`poll`] | pacing for a loop that polls a server |
 //! | [`proxy`] | a TCP proxy that breaks connections on command |
 //! | [`relay`] | the trials that the relay must pass on a product with a database |
 //! | [`store`] | the trials that an [`InboxStore`](aftercommit_inbox::InboxStore) must pass |
@@ -28,6 +29,7 @@ pub mod broker;
 pub mod faults;
 pub mod inbox;
 pub mod outbox;
+pub mod poll;
 pub mod proxy;
 pub mod relay;
 pub mod store;

@@ -10,6 +10,7 @@ use aftercommit_sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, Pg
 use aftercommit_sql::sqlx::{self, AssertSqlSafe, ConnectOptions as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use async_trait::async_trait;
+use tokio::sync::Mutex;
 
 /// The shared server (`AFTERCOMMIT_POSTGRES_URL`, or the one of `cargo xtask services up`), with a
 /// new schema for each trial, dropped at its end.
@@ -28,15 +29,17 @@ impl Books for PostgresBooks {
         let server = PgConnectOptions::from_str(&xtask::services::postgres::url()?)
             .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
         let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
-        let ledger = PgLedger { server, schema };
-        let mut db = ledger.connect().await?;
+        let place = format!("{}:{}", server.get_host(), server.get_port());
+        let mut db = server.connect().await.map_err(|error| {
+            format!("PostgreSQL at {place} cannot be reached ({error}): run `cargo xtask services up`")
+        })?;
         let sql = format!(
             "CREATE SCHEMA {schema}; CREATE TABLE {schema}.effects \
              (number bigserial, consumer text NOT NULL, id bytea NOT NULL, note text NOT NULL); \
-             CREATE TABLE {schema}.taken (one integer PRIMARY KEY); INSERT INTO {schema}.taken VALUES (1)",
-            schema = ledger.schema
+             CREATE TABLE {schema}.taken (one integer PRIMARY KEY); INSERT INTO {schema}.taken VALUES (1)"
         );
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
+        let ledger = PgLedger { server, schema, observer: Mutex::new(db) };
         ledger.store().await?.migrate().await?;
         Ok(Arc::new(ledger))
     }
@@ -45,16 +48,11 @@ impl Books for PostgresBooks {
 struct PgLedger {
     server: PgConnectOptions,
     schema: String,
+    /// Kept open because tests poll, and the server starts a process for each connection.
+    observer: Mutex<PgConnection>,
 }
 
 impl PgLedger {
-    async fn connect(&self) -> Result<PgConnection, BoxError> {
-        let place = format!("{}:{}", self.server.get_host(), self.server.get_port());
-        self.server.connect().await.map_err(|error| {
-            format!("PostgreSQL at {place} cannot be reached ({error}): run `cargo xtask services up`").into()
-        })
-    }
-
     fn pool(&self) -> PgPool {
         // Handlers find their own tables by the schema.
         let server = self.server.clone().options([("search_path", self.schema.as_str())]);
@@ -101,24 +99,24 @@ impl Ledger<PgInbox> for PgLedger {
     async fn effects(&self) -> Result<Vec<Effect>, BoxError> {
         let sql = self.fill("SELECT consumer, id, note FROM {schema}.effects ORDER BY number");
         let rows: Vec<(String, Vec<u8>, String)> =
-            sqlx::query_as(sql).fetch_all(&mut self.connect().await?).await?;
+            sqlx::query_as(sql).fetch_all(&mut *self.observer.lock().await).await?;
         Ok(rows.into_iter().map(|(consumer, id, note)| Effect { consumer, id, note }).collect())
     }
 
     async fn handled(&self) -> Result<Vec<(String, String)>, BoxError> {
         let sql = self.fill("SELECT consumer_name, message_id FROM {schema}.inbox_messages");
-        Ok(sqlx::query_as(sql).fetch_all(&mut self.connect().await?).await?)
+        Ok(sqlx::query_as(sql).fetch_all(&mut *self.observer.lock().await).await?)
     }
 
     async fn failures(&self) -> Result<u64, BoxError> {
         let sql = self.fill("SELECT coalesce(sum(failures), 0)::bigint FROM {schema}.inbox_attempts");
-        let sum: i64 = sqlx::query_scalar(sql).fetch_one(&mut self.connect().await?).await?;
+        let sum: i64 = sqlx::query_scalar(sql).fetch_one(&mut *self.observer.lock().await).await?;
         Ok(u64::try_from(sum)?)
     }
 
     async fn strike(&self) -> Result<(), BoxError> {
         let sql = self.fill("DROP SCHEMA {schema} CASCADE");
-        sqlx::raw_sql(sql).execute(&mut self.connect().await?).await?;
+        sqlx::raw_sql(sql).execute(&mut *self.observer.lock().await).await?;
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ use aftercommit_core::{
 };
 
 use super::stage::{Depth, Stage};
+use crate::poll::Pacer;
 
 /// Fails the trial unless the condition holds.
 macro_rules! ensure {
@@ -177,12 +178,13 @@ impl Scene {
     async fn until_within(&self, total: RangeInclusive<u64>) -> Result<(), BoxError> {
         let mut last = Depth::default();
         let reached = tokio::time::timeout(self.stage.patience(), async {
+            let mut pacer = Pacer::start();
             loop {
                 last = self.depth().await?;
                 if total.contains(&last.total()) {
                     return Ok::<_, BoxError>(());
                 }
-                pause().await;
+                pacer.pause().await;
             }
         });
         match reached.await {

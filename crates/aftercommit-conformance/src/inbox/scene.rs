@@ -20,6 +20,7 @@ use super::probe::{Call, Many, Probe, Single, Step, name_of};
 use super::tally::Tally;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
+use crate::poll::Pacer;
 
 /// Fails the trial unless the condition holds.
 macro_rules! ensure {
@@ -190,12 +191,13 @@ impl<S: InboxStore> Scene<S> {
     async fn until_within(&self, total: RangeInclusive<u64>) -> Result<u64, BoxError> {
         let mut last = Depth::default();
         let looking = async {
+            let mut pacer = Pacer::start();
             loop {
                 last = self.depth().await?;
                 if total.contains(&last.total()) {
                     return Ok::<_, BoxError>(last.total());
                 }
-                pause().await;
+                pacer.pause().await;
             }
         };
         match tokio::time::timeout(self.stage.patience(), looking).await {
@@ -207,8 +209,9 @@ impl<S: InboxStore> Scene<S> {
     /// Waits until the effects are so many or more.
     pub(crate) async fn until_effects(&self, count: usize) -> Done {
         let looking = async {
+            let mut pacer = Pacer::start();
             while self.ledger.effects().await?.len() < count {
-                pause().await;
+                pacer.pause().await;
             }
             Ok::<_, BoxError>(())
         };

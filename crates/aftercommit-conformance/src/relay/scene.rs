@@ -10,8 +10,9 @@ use tokio::task::JoinHandle;
 
 use crate::broker::Stage;
 pub(crate) use crate::inbox::ensure;
-use crate::inbox::{Tally, id, pause, tick};
+use crate::inbox::{Tally, id, tick};
 use crate::outbox::{OutboxStage, Row};
+use crate::poll::Pacer;
 
 pub(crate) type Done = Result<(), BoxError>;
 
@@ -92,12 +93,13 @@ impl<S: OutboxStore> Scene<S> {
     pub(crate) async fn until_all(&self, what: &str, holds: impl Fn(&Row) -> bool + Send) -> Done {
         let mut other = None;
         let looking = async {
+            let mut pacer = Pacer::start();
             loop {
                 other = self.database.rows().await?.into_iter().find(|row| !holds(row));
                 if other.is_none() {
                     return Ok::<_, BoxError>(());
                 }
-                pause().await;
+                pacer.pause().await;
             }
         };
         self.within(what, looking).await.map_err(|error| format!("{error}; there is {other:?}"))?

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use aftercommit_conformance::faults::{FaultyBroker, FaultyHandler, FaultyStore, Script};
 use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{BoxError, Broker, Failure, Message};
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore};
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::world::{BAD, CONSUMER, POISON, WOBBLY, World};
 
@@ -77,6 +78,7 @@ async fn done<B: Books>(
     running: &JoinHandle<impl Send>,
 ) -> Result<End, BoxError> {
     let (mut points, mut since) = (0, Instant::now());
+    let mut pacer = Pacer::start();
     while since.elapsed() < IDLE || !script.has_struck() {
         let has_ended = running.is_finished();
         let now = script.trace().len();
@@ -90,7 +92,7 @@ async fn done<B: Books>(
         if now != points {
             (points, since) = (now, Instant::now());
         }
-        sleep(Duration::from_millis(20)).await;
+        pacer.pause().await;
     }
     Ok(End::Stopped)
 }

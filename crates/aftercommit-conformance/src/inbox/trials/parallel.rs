@@ -10,7 +10,8 @@ use aftercommit_inbox::{InboxStore, Outcome, metric};
 
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Player, Scene, ensure, id, ids, message, pause, until};
+use crate::inbox::scene::{Done, Player, Scene, ensure, id, ids, message, until};
+use crate::poll::Pacer;
 
 super::cases! { "parallel":
     h04_two_instances_share_one_identity [SharedSource],
@@ -176,9 +177,10 @@ async fn h16_handlers_never_exceed_the_lanes<S: InboxStore>(scene: Scene<S>) -> 
         scene.start_on(cast, scene.stage.connect().await?, scene.subscription.clone().with_prefetch(24)?);
     let player = player.await?;
     let mut most_out = 0;
+    let mut pacer = Pacer::start();
     while scene.depth().await?.total() > 0 {
         most_out = most_out.max(scene.depth().await?.unsettled);
-        pause().await;
+        pacer.pause().await;
     }
     scene.stop(player).await?;
     ensure!(probe.most_busy() <= 3, "{} handlers at once on 3 lanes", probe.most_busy());
