@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use url::Url;
 
-fn call(method: &str, path: &str, body: Option<&Value>) -> u16 {
+fn call(method: &str, path: &str, body: Option<&Value>) -> ureq::http::Response<ureq::Body> {
     let mut url = Url::parse(&xtask::services::rabbitmq::management_url().unwrap()).unwrap();
     let login = base64::Engine::encode(
         &base64::prelude::BASE64_STANDARD,
@@ -19,12 +19,18 @@ fn call(method: &str, path: &str, body: Option<&Value>) -> u16 {
         .header("content-type", "application/json")
         .body(body.map(Value::to_string).unwrap_or_default())
         .unwrap();
-    agent.run(request).unwrap().status().as_u16()
+    agent.run(request).unwrap()
 }
 
 fn must(method: &str, path: &str, body: Option<&Value>) {
-    let status = call(method, path, body);
+    let status = call(method, path, body).status().as_u16();
     assert!((200..300).contains(&status), "{method} {path} answered {status}");
+}
+
+pub(crate) fn major_version() -> u32 {
+    let overview: Value =
+        serde_json::from_reader(call("GET", "overview", None).into_body().into_reader()).unwrap();
+    overview["rabbitmq_version"].as_str().unwrap().split('.').next().unwrap().parse().unwrap()
 }
 
 pub(crate) fn put(path: &str, body: &Value) {

@@ -176,7 +176,12 @@ async fn a_limit_that_rejects_publishes_is_accepted_and_nacks_what_is_too_much()
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", unique("full")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());
-    let arguments = json!({ "x-queue-type": "quorum", "x-max-length": 10, "x-overflow": "reject-publish" });
+    let mut arguments =
+        json!({ "x-queue-type": "quorum", "x-max-length": 10, "x-overflow": "reject-publish" });
+    if management::major_version() >= 4 {
+        // The default delivery limit of 20 drops messages, which the check refuses.
+        arguments["x-delivery-limit"] = (-1).into();
+    }
     management::queue(&subscription.source, &arguments);
     let findings = broker.check(&subscription).await.unwrap();
     let own = format!("queue {}.tester.", subscription.source);
