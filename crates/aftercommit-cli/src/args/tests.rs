@@ -51,9 +51,10 @@ fn the_commands_of_the_book_are_understood() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let pages = ["README.md", "docs/lab.md", "docs/operating.md", "docs/outbox.md"];
     let pages = pages.map(|page| std::fs::read_to_string(root.join(page)).unwrap());
-    // Built by the reader, or already there.
+    // Built by the reader, or already there. The dependency line of a manifest is no command.
     let ours = |line: &&str| {
         ["cargo run -p aftercommit-cli ", "aftercommit "].iter().any(|start| line.starts_with(start))
+            && !line.starts_with("aftercommit = ")
     };
     let commands: Vec<_> = pages.iter().flat_map(|page| page.lines()).filter(ours).collect();
     assert!(commands.len() >= 9, "only {commands:?}: are they still written like this?");
