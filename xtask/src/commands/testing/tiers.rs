@@ -43,7 +43,7 @@ impl Selection {
     }
 
     fn is_in_tier(&self, id: &str) -> bool {
-        self.full || !patterns().any(|pattern| matches(pattern, id))
+        self.full || is_quick(FULL_TIER, id)
     }
 
     /// Refuses a filter that selects nothing, so that a misspelt one cannot pass.
@@ -65,16 +65,22 @@ impl Selection {
 
 /// Refuses a pattern that matches nothing, so that a renamed test cannot change its tier unnoticed.
 pub(super) fn check_patterns(ids: &[String]) -> Result<()> {
-    match patterns().find(|pattern| !ids.iter().any(|id| matches(pattern, id))) {
-        Some(stale) => Err(Error::new(format!(
+    match rules(FULL_TIER).find(|(pattern, _)| !ids.iter().any(|id| matches(pattern, id))) {
+        Some((stale, _)) => Err(Error::new(format!(
             "xtask/full-tier.txt: no test matches {stale}: correct or remove the line"
         ))),
         None => Ok(()),
     }
 }
 
-fn patterns() -> impl Iterator<Item = &'static str> {
-    FULL_TIER.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+/// Each pattern, and whether it keeps its tests in the quick tier.
+fn rules(text: &str) -> impl DoubleEndedIterator<Item = (&str, bool)> {
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(|line| line.strip_prefix('!').map_or((line, false), |pattern| (pattern, true)))
+}
+
+fn is_quick(text: &str, id: &str) -> bool {
+    rules(text).rfind(|(pattern, _)| matches(pattern, id)).is_none_or(|(_, quick)| quick)
 }
 
 /// Whether `id` contains `pattern`, in which `*` stands for any text.
@@ -109,6 +115,15 @@ mod tests {
     }
 
     #[test]
+    fn the_last_matching_line_decides() {
+        let text = "# comment\r\n\r\na::\r\n!a::b\r\n::slow \r\n";
+        assert_eq!(
+            ["x::y", "a::c", "a::b", "a::b::slow"].map(|id| is_quick(text, id)),
+            [true, false, true, false]
+        );
+    }
+
+    #[test]
     fn arguments_that_select_nothing_are_refused() {
         let check = |line| parse(line)?.check(&[QUICK.to_owned(), FULL.to_owned()]);
         check("--full soak").unwrap();
@@ -124,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_pattern_without_a_test_is_refused() {
-        let mut ids: Vec<_> = patterns().map(str::to_owned).collect();
+        let mut ids: Vec<_> = rules(FULL_TIER).map(|(pattern, _)| pattern.to_owned()).collect();
         check_patterns(&ids).unwrap();
         let removed = ids.pop().unwrap();
         assert!(check_patterns(&ids).unwrap_err().to_string().contains(&removed));
