@@ -23,16 +23,12 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     };
     if !cfg!(target_os = "linux") {
         return Err(Error::new(format!(
-            "the test servers need Linux: use a Debian 12 container or VM
-{NO_SETUP}"
+            "the test servers need Linux: use a Debian 12 container or VM\n{NO_SETUP}"
         )));
     }
     if Distribution::from_env()? == Distribution::CondaForge {
         conda::SERVERS.install(&progress).map_err(|e| {
-            Error::new(format!(
-                "{e}
-To use Debian's packages instead, set AFTERCOMMIT_SERVERS=debian."
-            ))
+            Error::new(format!("{e}\nTo use Debian's packages instead, set AFTERCOMMIT_SERVERS=debian."))
         })?;
     }
     let needs = missing();
@@ -59,10 +55,9 @@ fn progress(text: &str) {
 /// What no package has.
 fn fetch() -> Result<()> {
     python::fetch_pulsar_client(&progress)?;
-    for service in services::ALL {
-        service.complete(&|progress| println!("setup: {}: {progress}", service.name()))?;
-    }
-    Ok(())
+    services::in_parallel(services::ALL, |service| {
+        service.complete(&|progress| println!("setup: {}: {progress}", service.name()))
+    })
 }
 
 #[derive(Clone, Copy)]

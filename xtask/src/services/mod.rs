@@ -14,4 +14,4 @@ mod shared;
 
 pub use distribution::Distribution;
 pub use place::Place;
-pub use shared::{ALL, Condition, Service, down, named, status, up, variables};
+pub use shared::{ALL, Condition, Service, down, in_parallel, named, status, up, variables};

@@ -1,5 +1,8 @@
 //! The shared servers: up, down, status.
 
+use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+use std::thread;
 use std::time::Instant;
 
 use super::{Place, kafka, postgres, pulsar, rabbitmq};
@@ -66,7 +69,7 @@ pub enum Condition {
     Stopped,
 }
 
-/// All servers there are, in the order of starting.
+/// All shared servers.
 pub const ALL: &[&dyn Service] = &[&postgres::Shared, &rabbitmq::Shared, &kafka::Shared, &pulsar::Shared];
 
 /// The services with these names; all when none is named.
@@ -93,14 +96,14 @@ fn one(name: &str) -> Result<&'static dyn Service> {
 ///
 /// # Errors
 ///
-/// As [`Service::start`]; the first failure ends it.
+/// As [`Service::start`]. The other services still start.
 pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
     let _lock = place.lock()?;
-    for service in services {
+    in_parallel(services, |service| {
         let name = service.name();
         if let Condition::Ready { pid } = service.condition(place) {
             println!("{name}: already running (pid {pid})");
-            continue;
+            return Ok(());
         }
         if service.stop(&place.other_distribution())? {
             println!("{name}: stopped the server that was started with another AFTERCOMMIT_SERVERS");
@@ -113,8 +116,27 @@ pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
         let start = Instant::now();
         service.start(place, &|progress| println!("{name}: {progress}"))?;
         println!("{name}: ready after {:.1} s", start.elapsed().as_secs_f64());
-    }
-    Ok(())
+        Ok(())
+    })
+}
+
+/// Runs `work` once for each distinct service, each on its own thread, and waits for all of them.
+///
+/// # Errors
+///
+/// The errors of all services for which `work` failed.
+pub fn in_parallel(
+    services: &[&dyn Service],
+    work: impl Fn(&dyn Service) -> Result<()> + Sync,
+) -> Result<()> {
+    // A service named twice on the command line must not start twice in one data directory.
+    let distinct: BTreeMap<_, _> = services.iter().map(|service| (service.name(), *service)).collect();
+    let errors: Vec<_> = thread::scope(|scope| {
+        let threads: Vec<_> = distinct.values().map(|service| scope.spawn(|| work(*service))).collect();
+        let results = threads.into_iter().map(|thread| thread.join().unwrap_or_else(|e| resume_unwind(e)));
+        results.filter_map(Result::err).map(|e| e.to_string()).collect()
+    });
+    if errors.is_empty() { Ok(()) } else { Err(Error::new(errors.join("\n"))) }
 }
 
 /// Stops the services, the last one first.
@@ -158,4 +180,19 @@ pub fn status(place: &Place, services: &[&dyn Service]) -> bool {
 pub fn variables(place: &Place, services: &[&dyn Service]) -> Vec<(&'static str, String)> {
     let kept = |(name, default): (&'static str, String)| (name, std::env::var(name).unwrap_or(default));
     services.iter().flat_map(|s| s.variables(place)).map(kept).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_service_runs_once_and_every_failure_is_reported() {
+        let services = named(&["kafka", "postgres", "pulsar", "kafka"].map(str::to_owned)).unwrap();
+        let result = in_parallel(&services, |service| match service.name() {
+            "postgres" => Ok(()),
+            name => Err(Error::new(format!("{name} failed"))),
+        });
+        assert_eq!(result.unwrap_err().to_string(), "kafka failed\npulsar failed");
+    }
 }
