@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage, as_text};
+use aftercommit_conformance::poll::Pacer;
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{
     BoxError, Broker, Destination, HeaderValue, Headers, Hint, Message, Outgoing, PublishError, Subscription,
@@ -259,13 +260,14 @@ impl Stage for PulsarStage {
         let names: HashSet<_> = before.iter().map(|(name, _)| name).collect();
         let mut now = HashSet::new();
         let looking = async {
+            let mut pacer = Pacer::start();
             loop {
                 now = self.members().await?;
                 let anew = now.iter().filter(|member| !before.contains(*member));
                 if anew.filter(|(name, _)| names.contains(name)).count() == names.len() {
                     return Ok(());
                 }
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                pacer.pause().await;
             }
         };
         let looked = tokio::time::timeout(self.patience(), looking).await;

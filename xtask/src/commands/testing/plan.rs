@@ -17,7 +17,17 @@ const THREADS: &str = "4";
 const SPLIT: [&str; 2] = ["integration-tests/suites", "integration-tests/scenarios"];
 
 /// The longest jobs start first, or one of them would run alone at the end.
-const LONG: [&str; 6] = ["crash_points", "/databases", "/program", "::on_", "/conformance", "/broker"];
+const LONG: &[&str] = &[
+    "crash_points",
+    "/databases",
+    "/program",
+    "::on_",
+    "/conformance",
+    "/broker",
+    "::failures",
+    DOCTESTS,
+    "sqlqueue/",
+];
 
 pub(super) fn jobs(binaries: &[Binary], selection: &Selection) -> Vec<Job> {
     let mut jobs: Vec<_> = binaries.iter().flat_map(|binary| jobs_of(binary, selection)).collect();
