@@ -36,14 +36,15 @@ pub(crate) struct Serializable;
 #[async_trait]
 impl StoreFixture<PgInbox> for Serializable {
     async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
-        let mut stage = Stage::new(&xtask::services::postgres::url()?).await?;
-        stage.server = stage.server().options([("default_transaction_isolation", "serializable")]);
-        Ok(Arc::new(stage))
+        Ok(Arc::new(Stage::new(&xtask::services::postgres::url()?).await?.serializable()))
     }
 }
 
 pub(crate) struct Stage {
     server: PgConnectOptions,
+    /// For the fixture's own queries. They do not follow the store's isolation level: at SERIALIZABLE, PostgreSQL can
+    /// abort even a single SELECT.
+    observer: PgConnectOptions,
     schema: String,
     proxies: Mutex<Vec<Proxy>>,
 }
@@ -53,12 +54,19 @@ impl Stage {
         let schema = super::name();
         // The server says by this name which connections are the stage's.
         let server = PgConnectOptions::from_str(url)?.application_name(&schema);
-        let stage = Self { server, schema, proxies: Mutex::default() };
+        let observer = server.clone().application_name("looking");
+        let stage = Self { server, observer, schema, proxies: Mutex::default() };
         let tables = "CREATE SCHEMA {s}; CREATE TABLE {s}.parents (id integer PRIMARY KEY); \
             CREATE TABLE {s}.effects (value text NOT NULL, \
             parent integer REFERENCES {s}.parents DEFERRABLE INITIALLY DEFERRED)";
         stage.outside(tables).await?;
         Ok(stage)
+    }
+
+    /// Makes SERIALIZABLE the default isolation level of the stores under test.
+    pub(crate) fn serializable(mut self) -> Self {
+        self.server = self.server().options([("default_transaction_isolation", "serializable")]);
+        self
     }
 
     pub(crate) fn options(&self) -> PgInboxOptions {
@@ -79,7 +87,7 @@ impl Stage {
 
     /// A connection of its own that is not counted as the stage's.
     pub(crate) async fn look(&self) -> Result<PgConnection, BoxError> {
-        let looking = self.server.clone().application_name("looking").connect().await;
+        let looking = self.observer.connect().await;
         looking.map_err(|error| format!("PostgreSQL is not there ({error}): cargo xtask services up").into())
     }
 

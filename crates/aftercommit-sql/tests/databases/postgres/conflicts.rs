@@ -5,15 +5,26 @@ use std::time::Duration;
 use aftercommit_conformance::store::StoreStage;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{billing, goes_on, id, shared, store, store_at};
+use super::{billing, goes_on, id, shared, store};
 use crate::stage::postgres::claimed;
+
+#[tokio::test]
+async fn the_fixture_reads_at_read_committed_while_the_store_is_serializable() {
+    let stage = shared().await.serializable();
+    let store = store(&stage, stage.options()).await;
+    let mut session = claimed(&store, "1").await.unwrap();
+    let isolation = || sqlx::query_scalar::<_, String>("SHOW transaction_isolation");
+    assert_eq!(isolation().fetch_one(session.connection()).await.unwrap(), "serializable");
+    assert_eq!(isolation().fetch_one(&mut stage.look().await.unwrap()).await.unwrap(), "read committed");
+    drop(session);
+    stage.strike().await.unwrap();
+}
 
 /// H07: raised by COMMIT itself, after the proof.
 #[tokio::test]
 async fn h07_a_serialization_failure_at_commit_is_a_conflict() {
-    let stage = shared().await;
-    let serializable = stage.server().options([("default_transaction_isolation", "serializable")]);
-    let store = store_at(&stage, serializable, stage.options()).await;
+    let stage = shared().await.serializable();
+    let store = store(&stage, stage.options()).await;
     stage.outside("CREATE TABLE {s}.hot (owner integer, amount integer)").await.unwrap();
     let read = format!("SELECT count(*) FROM {}.hot", stage.schema());
     let write = format!("INSERT INTO {}.hot VALUES (1, 1)", stage.schema());
@@ -38,11 +49,10 @@ async fn h07_a_serialization_failure_at_commit_is_a_conflict() {
 /// Counters are counted whatever isolation the application prefers.
 #[tokio::test]
 async fn counting_has_no_conflicts_where_everything_is_serializable() {
-    let stage = shared().await;
-    let serializable = stage.server().options([("default_transaction_isolation", "serializable")]);
+    let stage = shared().await.serializable();
     // For the others' commits on a busy machine.
     let patient = stage.options().lock_timeout(Duration::from_secs(60)).unwrap();
-    let store = store_at(&stage, serializable, patient).await;
+    let store = store(&stage, patient).await;
     let lane = async || {
         let mut session = store.open().await.unwrap();
         for _ in 0..50 {
