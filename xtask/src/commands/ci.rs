@@ -32,13 +32,23 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     steps.deny();
     steps.actionlint();
     steps.step("build and clippy", lints::check);
-    steps.command(
-        "doc",
-        cargo_test(&["--doc", "--quiet", "--no-fail-fast"])
-            .env("RUSTDOC", root().join("xtask/rustdoc-check")),
-    );
+    steps.step("doc", check_docs);
     steps.tests(&Selection { full, ..Selection::default() });
     Ok(steps.close())
+}
+
+/// Builds each library's documentation, one per core, and fails on any warning.
+fn check_docs() -> Result<()> {
+    const IN_PARALLEL: &str = r#"printf '%s\0' "$@" | xargs -0 -n 1 -P "$(nproc)" bash -c"#;
+    let commands =
+        output(cargo_test(&["--doc", "--quiet"]).env("RUSTDOC", root().join("xtask/rustdoc-check")))?;
+    if commands.trim().is_empty() {
+        return Err(Error::new(
+            "xtask/rustdoc-check printed no command: check that cargo passes on its output",
+        ));
+    }
+    output(Command::new("bash").args(["-c", IN_PARALLEL, "bash"]).args(commands.lines()).current_dir(root()))
+        .map(drop)
 }
 
 /// A tool from conda-forge if setup installed it, else from `PATH`.
