@@ -291,7 +291,7 @@ pub(crate) struct MigrateArgs {
     /// The database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<String>,
-    /// The schema of the tables, made if it is missing (PostgreSQL; `public` if nothing is said)
+    /// The schema of the tables, made if it is missing (PostgreSQL; default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
 }

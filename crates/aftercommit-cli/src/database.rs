@@ -77,10 +77,18 @@ pub(crate) fn has_no_schemas(schema: Option<&str>) -> Result<(), LabError> {
     }
 }
 
+/// The default options, with the schema of `--schema` if that is given.
+#[cfg(feature = "postgres")]
+pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, LabError> {
+    Ok(match schema {
+        Some(schema) => PgInboxOptions::default().schema(schema)?,
+        None => PgInboxOptions::default(),
+    })
+}
+
 #[cfg(feature = "postgres")]
 async fn postgres(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, LabError> {
-    let options = PgInboxOptions::default().allow_unsafe_commit(true).statement_timeout(PATIENCE)?;
-    let options = options.schema(schema.unwrap_or("public"))?;
+    let options = postgres_options(schema)?.allow_unsafe_commit(true).statement_timeout(PATIENCE)?;
     let inbox = PgInbox::connect_with(url, options).await;
     inbox
         .map(Database::Server)

@@ -57,18 +57,22 @@ pub(crate) fn check(url: &str) -> Result<(), LabError> {
 
 #[cfg(feature = "postgres")]
 async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
+    use aftercommit::sql::PgInbox;
     use aftercommit::sql::sqlx::{self, AssertSqlSafe};
-    use aftercommit::sql::{PgInbox, PgInboxOptions};
 
-    let schema = args.schema.as_deref().unwrap_or("public");
-    let options = PgInboxOptions::default().schema(schema)?;
+    let options = crate::database::postgres_options(args.schema.as_deref())?;
+    let unreachable = |error: StoreError| failed(error, "the database", SCHEMA);
+    let store = PgInbox::connect_with(url, options).await.map_err(unreachable)?;
+    let schema = store.schema().await.map_err(unreachable)?;
     let failed = |error: StoreError| failed(error, &format!("the schema {schema}"), SCHEMA);
-    let store = PgInbox::connect_with(url, options).await.map_err(failed)?;
-    let table = format!("\"{schema}\".inbox_schema_versions");
-    let is_there = format!("SELECT to_regclass('{table}') IS NOT NULL");
+    let table = format!("\"{}\".inbox_schema_versions", schema.replace('"', "\"\""));
     let versions = format!("SELECT max(version) FROM {table}");
     let version = async || -> Result<Option<i32>, sqlx::Error> {
-        if !sqlx::query_scalar(AssertSqlSafe(&*is_there)).fetch_one(store.pool()).await? {
+        if !sqlx::query_scalar("SELECT to_regclass($1) IS NOT NULL")
+            .bind(&table)
+            .fetch_one(store.pool())
+            .await?
+        {
             return Ok(None);
         }
         sqlx::query_scalar(AssertSqlSafe(&*versions)).fetch_one(store.pool()).await

@@ -121,8 +121,8 @@ async fn postgres(
     broker: Arc<dyn Broker>,
     stop: &CancellationToken,
 ) -> Result<(), LabError> {
-    use aftercommit::sql::{PgInbox, PgInboxOptions};
-    let options = PgInboxOptions::default().schema(args.schema.as_deref().unwrap_or("public"))?;
+    use aftercommit::sql::PgInbox;
+    let options = crate::database::postgres_options(args.schema.as_deref())?;
     let inbox = PgInbox::connect_with(url, options).await;
     let inbox = inbox.map_err(LabError::doing("connecting to the database"))?;
     relay(args, inbox.outbox(), broker, stop).await

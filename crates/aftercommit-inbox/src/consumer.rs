@@ -34,17 +34,17 @@ impl<S: InboxStore> std::fmt::Debug for Consumer<S> {
 }
 
 impl<S: InboxStore> Consumer<S> {
-    /// A consumer that handles messages one by one (several share a transaction when they are there
-    /// at the same time).
+    /// A consumer that handles each message in its own transaction. See [`max_batch`](Self::max_batch) to share one.
     #[must_use]
     pub fn new(store: S, handler: impl Handler<S>) -> Self {
         Self::with(store, Work::Single(Arc::new(handler)))
     }
 
-    /// A consumer that handles many messages with one call.
+    /// A consumer that handles up to 50 messages with one call, in one transaction. [`max_batch`](Self::max_batch) changes
+    /// the number and describes what the messages share.
     #[must_use]
     pub fn batch(store: S, handler: impl BatchHandler<S>) -> Self {
-        Self::with(store, Work::Batch(Arc::new(handler)))
+        Self::with(store, Work::Batch(Arc::new(handler))).max_batch(50)
     }
 
     fn with(store: S, work: Work<S>) -> Self {
@@ -60,7 +60,17 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// The most messages of one transaction. Default: 50. With 1, each has a transaction of its own.
+    /// The maximum number of messages per transaction. Default: 1, or 50 for [`Consumer::batch`].
+    ///
+    /// The messages of a batch share everything that lasts until the end of a transaction: `SET LOCAL` and
+    /// `set_config(…, true)`, locks, `now()`, deferred constraints and each other's uncommitted writes. Do not batch
+    /// handlers that rely on having these to themselves.
+    ///
+    /// When a handler fails, the batch is rolled back and its handlers run again. A message spends an attempt only if it
+    /// fails in a transaction of its own.
+    ///
+    /// A batch commits early after 100 ms and at shutdown. A deadlock, a serialization failure or a lock wait of
+    /// [`BATCH_LOCK_TIMEOUT`](crate::store::BATCH_LOCK_TIMEOUT) reduces the batch size, which then recovers gradually.
     #[must_use]
     pub const fn max_batch(mut self, messages: usize) -> Self {
         self.settings.max_batch = messages;
@@ -138,8 +148,8 @@ impl<S: InboxStore> Consumer<S> {
         crate::start::start(self, broker, subscription).await
     }
 
-    /// Starts and runs until `until` is ready, then shuts down gracefully: takes no more, finishes
-    /// what is open, settles it, and gives back what was not started.
+    /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,
+    /// commits and acknowledges finished work, and releases the other messages for redelivery.
     ///
     /// # Errors
     /// [`ConsumerError`], from the start, from the run, or because the shutdown took too long.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use aftercommit_core::{backoff, chain};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::job::Job;
+use crate::job::{Failed, Job};
 use crate::lane::Lane;
 use crate::rounds::{Group, Rounds};
 use crate::store::{Fault, InboxStore, StoreError};
@@ -16,8 +17,8 @@ impl<S: InboxStore> Lane<S> {
     /// settled before the next one begins, so that a slow neighbour withholds nobody's confirmation.
     pub(crate) async fn decide(&mut self, jobs: Vec<Job>) {
         let mut rounds = Rounds::new(jobs);
-        while let Some(mut group) = rounds.next() {
-            if self.gave_up {
+        while let Some(mut group) = rounds.next(self.batch_size.get()) {
+            if self.stop.is_cancelled() {
                 rounds.stop(group);
                 break;
             }
@@ -26,19 +27,24 @@ impl<S: InboxStore> Lane<S> {
                 continue;
             }
             self.busy.touch();
+            let started = Instant::now();
             match self.transact(&group).await {
                 Ended::Committed { verdicts, wrote } => {
                     self.is_back();
                     if wrote {
-                        self.metrics.committed(group.jobs.len());
+                        self.metrics.committed(verdicts.len());
+                        self.batch_size.committed(verdicts.len(), started.elapsed());
                     }
                     rounds.close(group, verdicts);
                 }
-                Ended::Failed { job, failed, .. } => {
+                Ended::Failed { job, failed, slow } => {
+                    if slow {
+                        self.batch_size.contended(group.jobs.len());
+                    }
                     // The connection is gone with the call; if no other can be had, it may have been
                     // the database's doing, and no attempt is charged for that.
                     match self.seated().await {
-                        Ok(()) => rounds.after_failure(group, job, failed, self.work.is_batch()),
+                        Ok(()) => rounds.after_failure(group, job, failed),
                         Err(error) => self.after_fault(&mut rounds, group, error, false).await,
                     }
                 }
@@ -72,13 +78,9 @@ impl<S: InboxStore> Lane<S> {
             consumer: &self.consumer,
             deadline: self.settings.deadline,
             busy: &self.busy,
-            keys_block: self.blocked.is_some(),
+            stop: &self.stop,
         };
-        if group.apart {
-            transaction.apart(&mut self.seat, &group.jobs).await
-        } else {
-            transaction.together(&mut self.seat, &group.jobs).await
-        }
+        transaction.run(&mut self.seat, &group.jobs).await
     }
 
     /// `handled`: whether a handler ran before, which may have brought the database to say so.
@@ -87,13 +89,16 @@ impl<S: InboxStore> Lane<S> {
         match error.fault() {
             Fault::Conflict => {
                 tracing::debug!(error = %chain(&error), reruns = group.reruns, "the transaction conflicted");
+                self.batch_size.contended(group.jobs.len());
                 if after_a_moment(&self.stop, group.reruns).await {
                     rounds.after_conflict(group, handled, &error);
                 } else {
                     rounds.stop(group);
                 }
             }
-            Fault::Aborted | Fault::Refused => rounds.blame(group, &error),
+            Fault::Aborted | Fault::Refused => {
+                rounds.after_failure(group, None, Failed::transient(chain(&error)))
+            }
             Fault::Unavailable | Fault::Full | Fault::Unknown | Fault::Unsafe | Fault::Schema => {
                 if error.fault() == Fault::Unknown {
                     group.after_unknown_commit();

@@ -4,8 +4,10 @@ use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use aftercommit_core::identity::Resolved;
+use aftercommit_core::identity::{IdError, Resolved};
 use aftercommit_core::{Delivery, Failure, FailureClass, IdPolicy, Message, MessageId};
+
+use crate::made_up;
 
 /// All deliveries of one id in a batch. The first is handled, the others share its fate.
 #[derive(Debug)]
@@ -13,8 +15,8 @@ pub(crate) struct Job {
     pub(crate) id: MessageId,
     pub(crate) message: Arc<Message>,
     pub(crate) deliveries: Vec<Delivery>,
-    /// Why its handler cannot read it, if it cannot.
-    pub(crate) unreadable: Option<Failed>,
+    /// For a message without an id: see [`made_up::counter_key`].
+    pub(crate) made_up_key: Option<MessageId>,
 }
 
 /// What is known about a job after its transaction.
@@ -28,14 +30,17 @@ pub(crate) enum Verdict {
     Failed(Failed),
     /// The database refused to serialize it again and again: given back without an attempt.
     Busy,
-    /// Not begun, because a message of its key failed before it and keys block.
-    Behind,
     /// Not decided, because the consumer stops or the delivery is no longer ours: given back without
     /// an attempt.
     Stopped,
 }
 
 impl Job {
+    /// The id under which its failures and starts are counted.
+    pub(crate) fn counter_key(&self) -> &MessageId {
+        self.made_up_key.as_ref().unwrap_or(&self.id)
+    }
+
     /// Whether none of its deliveries is ours any more: the broker hands it out anew.
     pub(crate) fn is_lost(&self) -> bool {
         self.deliveries.iter().all(Delivery::is_lost)
@@ -74,12 +79,8 @@ pub(crate) struct Sorted {
     pub(crate) made_up: usize,
 }
 
-/// Sorts a batch. The same id twice becomes one job: the first delivery counts, and is read.
-pub(crate) fn sort(
-    deliveries: Vec<Delivery>,
-    policy: &IdPolicy,
-    read: impl Fn(&Delivery) -> Result<(), Failed>,
-) -> Sorted {
+/// Sorts a batch. The same id twice becomes one job: the first delivery counts.
+pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy) -> Sorted {
     let mut sorted = Sorted::default();
     let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
     for delivery in deliveries {
@@ -87,12 +88,8 @@ pub(crate) fn sort(
             sorted.lost += 1;
             continue;
         }
-        let id = match policy.resolve(&delivery.message) {
-            Ok(Resolved::Own(id)) => id,
-            Ok(Resolved::MakeUp) => {
-                sorted.made_up += 1;
-                delivery.message.stand_in_id(made_up_id).clone()
-            }
+        let (id, made_up_key) = match identify(&delivery, policy) {
+            Ok(ids) => ids,
             Err(error) => {
                 let failed = Failed { class: FailureClass::Poison, error: error.to_string() };
                 sorted.nameless.push((delivery, failed));
@@ -105,10 +102,20 @@ pub(crate) fn sort(
         }
         known.insert(id.clone(), sorted.jobs.len());
         let message = Arc::clone(&delivery.message);
-        let unreadable = read(&delivery).err();
-        sorted.jobs.push(Job { id, message, deliveries: vec![delivery], unreadable });
+        sorted.made_up += usize::from(made_up_key.is_some());
+        sorted.jobs.push(Job { id, message, deliveries: vec![delivery], made_up_key });
     }
     sorted
+}
+
+/// The id to claim and, if that is made up, the key of the message's counters.
+fn identify(delivery: &Delivery, policy: &IdPolicy) -> Result<(MessageId, Option<MessageId>), IdError> {
+    Ok(match policy.resolve(&delivery.message)? {
+        Resolved::Own(id) => (id, None),
+        Resolved::MakeUp => {
+            (made_up::random_id()?, Some(made_up::counter_key(&delivery.message, delivery.redelivered)?))
+        }
+    })
 }
 
 /// Decodes a message. A panic is a failure, too.
@@ -132,9 +139,4 @@ pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("no text")
-}
-
-#[expect(clippy::expect_used, reason = "a prefix and a UUID are 44 bytes of ASCII")]
-fn made_up_id() -> MessageId {
-    MessageId::new(format!("made-up-{}", uuid::Uuid::new_v4())).expect("a valid id")
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, MessageId, Next, Redelivery};
+use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, Next, Redelivery};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -24,7 +24,6 @@ impl<S: InboxStore> Lane<S> {
     /// ended.
     pub(crate) async fn conclude(&mut self, decided: Vec<(Job, Verdict)>) {
         let mut actions = Vec::with_capacity(decided.len());
-        // In the order of the batch: who stands behind another one comes after it.
         let mut failures = Vec::new();
         for (job, verdict) in decided {
             match verdict {
@@ -35,16 +34,11 @@ impl<S: InboxStore> Lane<S> {
                 }
                 Verdict::Busy => self.give_back(job, Redelivery::After(BUSY_DELAY), &mut actions),
                 Verdict::Stopped => self.give_back(job, Redelivery::Now, &mut actions),
-                Verdict::Failed(failed) => failures.push((job, Some(failed))),
-                Verdict::Behind => failures.push((job, None)),
+                Verdict::Failed(failed) => failures.push((job, failed)),
             }
         }
         self.settler.submit(actions);
         for (job, failed) in failures {
-            let Some(failed) = failed else {
-                self.stand_behind(job);
-                continue;
-            };
             let mut actions = Vec::new();
             self.fail(job, failed, &mut actions).await;
             self.settler.submit(actions);
@@ -54,7 +48,8 @@ impl<S: InboxStore> Lane<S> {
     /// A message that its handler cannot read. One that the inbox knows is a duplicate whatever
     /// today's code thinks of its body: what is done is never parked.
     pub(crate) async fn recall(&mut self, job: Job, failed: Failed) {
-        let known = self.ask(&job).await;
+        let Some(job) = self.in_order(vec![job]).pop() else { return };
+        let known = if self.stop.is_cancelled() { None } else { self.ask(&job).await };
         let verdict = match known {
             Some(true) => Verdict::Duplicate,
             Some(false) => Verdict::Failed(failed),
@@ -90,7 +85,6 @@ impl<S: InboxStore> Lane<S> {
         if job.deliveries.is_empty() {
             return;
         }
-        self.gave_up |= matches!(until, Until::Stopped);
         job.deliveries.iter().for_each(|_| self.metrics.outcome(Outcome::Retried));
         let given_back = self.keep_in_line(job, until).into_iter();
         actions.extend(given_back.map(|delivery| (delivery, Action::GiveBack(when))));
@@ -103,7 +97,7 @@ impl<S: InboxStore> Lane<S> {
         match self.retry.next(failed.class, failures.count) {
             Next::After(delay) => {
                 tracing::warn!(
-                    consumer = %self.consumer, message_id = %job.id, attempt = failures.count,
+                    consumer = %self.consumer, message_id = %job.counter_key(), attempt = failures.count,
                     class = failed.class.as_str(), error = %failed.error, delay = ?delay,
                     blocks_key = self.keeps_order(&job), "failed; comes again"
                 );
@@ -125,13 +119,14 @@ impl<S: InboxStore> Lane<S> {
 
     fn park(&mut self, job: Job, failed: Failed, failures: Failures, actions: &mut Vec<(Delivery, Action)>) {
         tracing::error!(
-            consumer = %self.consumer, message_id = %job.id, attempts = failures.count,
+            consumer = %self.consumer, message_id = %job.counter_key(), attempts = failures.count,
             class = failed.class.as_str(), error = %failed.error, "failed for good; goes to the dead letters"
         );
         let diagnostics = self.diagnostics(&job, failed, failures);
         let parking = self.until_parked(&job);
+        let key = job.counter_key().clone();
         for delivery in job.deliveries {
-            let (diagnostics, id, parking) = (diagnostics.clone(), Some(job.id.clone()), parking.clone());
+            let (diagnostics, id, parking) = (diagnostics.clone(), Some(key.clone()), parking.clone());
             actions.push((delivery, Action::Park { diagnostics, id, parking }));
         }
     }
@@ -153,7 +148,7 @@ impl<S: InboxStore> Lane<S> {
 
     fn diagnostics(&self, job: &Job, failed: Failed, failures: Failures) -> Diagnostics {
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), failed.class, failed.error);
-        diagnostics.message_id = Some(job.id.as_str().to_owned());
+        diagnostics.message_id = Some(job.counter_key().as_str().to_owned());
         diagnostics.attempts = failures.count;
         diagnostics.first_failed_at = Some(failures.first_at);
         diagnostics.last_failed_at = Some(failures.last_at);
@@ -192,28 +187,22 @@ impl<S: InboxStore> Lane<S> {
 
     /// Counts a failure. `None`: the consumer stops, and the message is given back without.
     async fn count(&mut self, job: &Job, error: &str) -> Option<Failures> {
-        self.persist(&job.id, error, |session, consumer, id, error| {
+        self.persist(&(job.counter_key(), error), |session, consumer, (id, error)| {
             session.record_failure(consumer, id, error)
         })
         .await
     }
 
-    /// Counts a start. `None`: the consumer stops.
-    pub(crate) async fn count_start(&mut self, job: &Job) -> Option<u32> {
-        self.persist(&job.id, "", |session, consumer, id, _| session.record_start(consumer, id)).await
-    }
-
-    /// Forgets the starts of a message that has ended. If the consumer stops first, one is counted too many.
-    pub(crate) async fn forget_starts(&mut self, id: &MessageId) {
-        self.persist(id, "", |session, consumer, id, _| session.forget_starts(consumer, id)).await;
-    }
-
     /// Makes a counter's call until it is answered. `None`: the consumer stops.
-    async fn persist<T: Send>(&mut self, id: &MessageId, error: &str, call: Count<S, T>) -> Option<T> {
+    pub(crate) async fn persist<A: Sync + ?Sized, T: Send>(
+        &mut self,
+        arguments: &A,
+        call: Count<S, A, T>,
+    ) -> Option<T> {
         let mut conflicts = 0;
         loop {
             let counted = match self.seated().await {
-                Ok(()) => self.try_count(id, error, call).await,
+                Ok(()) => self.try_count(arguments, call).await,
                 Err(error) => Err(error),
             };
             match counted {
@@ -236,16 +225,15 @@ impl<S: InboxStore> Lane<S> {
         after_a_moment(&self.stop, *conflicts).await
     }
 
-    async fn try_count<T: Send>(
+    async fn try_count<A: Sync + ?Sized, T: Send>(
         &mut self,
-        id: &MessageId,
-        error: &str,
-        call: Count<S, T>,
+        arguments: &A,
+        call: Count<S, A, T>,
     ) -> Result<T, StoreError> {
         let Some(mut session) = self.seat.take() else {
             return Err(StoreError::new(Fault::Unavailable, "no connection"));
         };
-        match call(&mut session, &self.consumer, id, error).await {
+        match call(&mut session, &self.consumer, arguments).await {
             Ok(answer) => {
                 self.seat = Some(session);
                 Ok(answer)
@@ -258,12 +246,11 @@ impl<S: InboxStore> Lane<S> {
     }
 }
 
-/// A call of the store's counters, with the text of an error for those that take one.
-type Count<S, T> = for<'a> fn(
+/// A call of the store's counters.
+type Count<S, A, T> = for<'a> fn(
     &'a mut <S as InboxStore>::Session,
     &'a ConsumerName,
-    &'a MessageId,
-    &'a str,
+    &'a A,
 ) -> BoxFuture<'a, Result<T, StoreError>>;
 
 /// Up to a tenth less, so that messages that failed together do not come back together.

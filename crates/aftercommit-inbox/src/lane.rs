@@ -6,6 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, backoff, chain};
 use tokio_util::sync::CancellationToken;
 
+use crate::batch_size::BatchSize;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::health::Busy;
@@ -14,7 +15,7 @@ use crate::measures::Measures;
 use crate::pause::{Gate, Paused};
 use crate::settings::Settings;
 use crate::settle::Settler;
-use crate::store::{InboxStore, StoreError};
+use crate::store::{InboxStore, Session, StoreError};
 use crate::work::Work;
 
 /// One connection and everything a batch needs on its way through it.
@@ -45,37 +46,50 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) busy: Busy,
     /// What the current batch leaves in line. `None` where keys do not block.
     pub(crate) blocked: Option<Blocked>,
-    /// The consumer stops, and a message was given back undecided. Nothing is begun any more: it could be of the same key.
-    pub(crate) gave_up: bool,
+    pub(crate) batch_size: Arc<BatchSize>,
+    /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.
+    pub(crate) lookahead: usize,
 }
 
 impl<S: InboxStore> Lane<S> {
     /// Works until the dispatch is closed. Nobody aborts this future: what is in a transaction is
     /// finished.
     pub(crate) async fn run(mut self) {
-        loop {
-            let taken = self.dispatch.take(self.index, self.settings.max_batch, self.settings.max_wait).await;
-            let Some(deliveries) = taken else { return };
+        while let Some(deliveries) = self.take().await {
             let _busy = self.busy.enter();
             self.process(deliveries).await;
             // Nothing is known against the database any more: the next batch shall find out.
             self.paused = None;
-            if self.gave_up {
+            if self.stop.is_cancelled() {
                 return;
             }
         }
     }
 
+    /// Waits for deliveries, and drops the session when it expires.
+    async fn take(&mut self) -> Option<Vec<Delivery>> {
+        let max = self.batch_size.get().max(self.lookahead);
+        let mut take = std::pin::pin!(self.dispatch.take(self.index, max, self.settings.max_wait));
+        if let Some(expiry) = self.seat.as_ref().and_then(Session::expires_at) {
+            if std::time::Instant::now() < expiry
+                && let Ok(taken) = tokio::time::timeout_at(expiry.into(), &mut take).await
+            {
+                return taken;
+            }
+            self.seat = None;
+        }
+        take.await
+    }
+
     async fn process(&mut self, deliveries: Vec<Delivery>) {
-        let mut sorted =
-            job::sort(deliveries, &self.settings.ids, |delivery| self.read_unsuspected(delivery));
+        let mut sorted = job::sort(deliveries, &self.settings.ids);
         self.metrics.sorted(&sorted);
         let begun = self.dispatch.begin(&mut sorted);
         let nameless = std::mem::take(&mut sorted.nameless);
         self.settler.submit(nameless.into_iter().map(|nameless| self.judge_nameless(nameless)).collect());
         if !sorted.jobs.is_empty() {
             let started = tokio::time::Instant::now();
-            self.decide_apart(sorted.jobs).await;
+            self.process_jobs(sorted.jobs).await;
             self.metrics.decided(started.elapsed());
         }
         if let Some(lines) = self.blocked.as_mut().filter(|lines| !lines.is_empty()) {

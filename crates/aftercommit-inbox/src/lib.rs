@@ -11,8 +11,9 @@
 //!   nothing of it exists.
 //! - Only [`evidence`] tells a broker "done": a commit, a duplicate, or a confirmed dead letter.
 //! - [`DeadLetters`] is for what was given up: looking at it, sending it to its consumer again, throwing it away.
-//! - The same core runs one message or fifty in a transaction; the promise per message is the same.
+//! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 
+mod batch_size;
 mod consumer;
 mod decide;
 mod dispatch;
@@ -24,6 +25,7 @@ mod job;
 mod judge;
 mod lane;
 pub mod letters;
+mod made_up;
 mod measures;
 mod order;
 mod outcome;

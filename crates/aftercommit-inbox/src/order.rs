@@ -24,16 +24,10 @@ impl<S: InboxStore> Lane<S> {
         let Some(blocked) = self.blocked.as_ref().filter(|blocked| !blocked.is_empty()) else { return jobs };
         let (behind, free): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| blocked.has(&job.message));
         for job in behind {
-            self.stand_behind(job);
+            // Its key is blocked, so all of its deliveries are kept.
+            let _none = self.keep_in_line(job, Until::Due(Instant::now()));
         }
         free
-    }
-
-    /// Puts a job in line that was not begun because one before it failed. Where that turned out to be handled already, the key
-    /// goes on with the next batch.
-    pub(crate) fn stand_behind(&mut self, job: Job) {
-        // Whoever stands behind another one has a key, and is here because keys block.
-        let _none = self.keep_in_line(job, Until::Due(Instant::now()));
     }
 
     /// Blocks the key of a job that is to come again, with its deliveries first in line. Where keys do not block, or it has none,

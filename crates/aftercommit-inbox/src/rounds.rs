@@ -5,14 +5,7 @@ use std::collections::VecDeque;
 use aftercommit_core::chain;
 
 use crate::job::{Failed, Job, Verdict};
-use crate::store::{Fault, StoreError};
-
-/// The most messages in a transaction with savepoints: PostgreSQL keeps 64 of them cheaply.
-const MOST_APART: usize = 50;
-
-/// How often a transaction of several messages is run again after a conflict before it is halved:
-/// the smaller it is, the less it can conflict with.
-const RERUNS_BEFORE_HALVING: u32 = 4;
+use crate::store::StoreError;
 
 /// How often one message alone is run again after a conflict over its claim before it is given back, so that a lane
 /// is never caught in one conflict for good.
@@ -26,11 +19,10 @@ const MOST_HANDLED_RERUNS: u32 = 48;
 /// one; alone, before it counts as the message's failure: there are statements that end the connection each time.
 const MOST_AWAY: u32 = 3;
 
-/// Jobs that go through one transaction together, and how.
+/// Jobs that go through one transaction together.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) jobs: Vec<Job>,
-    pub(crate) apart: bool,
     pub(crate) reruns: u32,
     away: u32,
     /// A COMMIT of these jobs was not answered: what is a duplicate now was committed by us.
@@ -39,12 +31,12 @@ pub(crate) struct Group {
 
 impl Group {
     const fn together(jobs: Vec<Job>) -> Self {
-        Self { jobs, apart: false, reruns: 0, away: 0, unknown: false }
+        Self { jobs, reruns: 0, away: 0, unknown: false }
     }
 
     /// Jobs of this group in a smaller one.
-    const fn part(&self, jobs: Vec<Job>, apart: bool) -> Self {
-        Self { jobs, apart, reruns: 0, away: self.away, unknown: self.unknown }
+    const fn part(&self, jobs: Vec<Job>) -> Self {
+        Self { jobs, reruns: 0, away: self.away, unknown: self.unknown }
     }
 
     pub(crate) fn after_unknown_commit(&mut self) {
@@ -65,13 +57,13 @@ impl Rounds {
         Self { todo, done: Vec::new() }
     }
 
-    /// The next group. Jobs whose deliveries are no longer ours are not run: the broker hands them
+    /// The next group, of at most `limit` jobs. Jobs whose deliveries are no longer ours are not run: the broker hands them
     /// out anew, perhaps to somebody who waits for our claim.
-    pub(crate) fn next(&mut self) -> Option<Group> {
+    pub(crate) fn next(&mut self, limit: usize) -> Option<Group> {
         while let Some(mut group) = self.todo.pop_front() {
-            let (lost, ours) = std::mem::take(&mut group.jobs).into_iter().partition(Job::is_lost);
-            self.done.extend(Vec::into_iter(lost).map(|job| (job, Verdict::Stopped)));
-            group.jobs = ours;
+            self.postpone(&mut group, limit);
+            let lost = group.jobs.extract_if(.., |job| job.is_lost());
+            self.done.extend(lost.map(|job| (job, Verdict::Stopped)));
             if !group.jobs.is_empty() {
                 return Some(group);
             }
@@ -88,7 +80,17 @@ impl Rounds {
         self.todo.push_front(group);
     }
 
-    pub(crate) fn close(&mut self, group: Group, verdicts: Vec<Verdict>) {
+    /// Moves the jobs from index `from` on into a group of their own, at the front of the queue.
+    fn postpone(&mut self, group: &mut Group, from: usize) {
+        if from < group.jobs.len() {
+            let rest = group.jobs.split_off(from);
+            self.todo.push_front(group.part(rest));
+        }
+    }
+
+    /// Records the verdicts of the group's first jobs. The other jobs run next.
+    pub(crate) fn close(&mut self, mut group: Group, verdicts: Vec<Verdict>) {
+        self.postpone(&mut group, verdicts.len());
         for (job, verdict) in group.jobs.into_iter().zip(verdicts) {
             let verdict = match verdict {
                 Verdict::Duplicate if group.unknown => Verdict::Applied,
@@ -105,10 +107,11 @@ impl Rounds {
         self.done.extend(jobs.into_iter().map(|job| (job, Verdict::Stopped)));
     }
 
-    /// The transaction conflicted: again, then smaller, in the end given back, or failed if a handler had run.
+    /// The transaction conflicted: a batch is split. One message runs again; in the end it is released, or fails if its
+    /// handler had run.
     pub(crate) fn after_conflict(&mut self, mut group: Group, handled: bool, error: &StoreError) {
         group.reruns += 1;
-        if group.jobs.len() > 1 && group.reruns > RERUNS_BEFORE_HALVING {
+        if group.jobs.len() > 1 {
             self.halve(group);
         } else if handled && group.reruns > MOST_HANDLED_RERUNS {
             let verdicts =
@@ -146,64 +149,30 @@ impl Rounds {
         }
     }
 
-    /// A handler failed and nothing was committed: one message alone has its verdict, a batch is
-    /// taken apart.
-    pub(crate) fn after_failure(
-        &mut self,
-        mut group: Group,
-        job: Option<usize>,
-        failed: Failed,
-        batch: bool,
-    ) {
+    /// The transaction failed and nothing was committed; `job` is the one whose handler failed, if that is known.
+    ///
+    /// Only a message that was alone is charged. In a batch, an earlier handler may have caused the failure.
+    pub(crate) fn after_failure(&mut self, mut group: Group, job: Option<usize>, failed: Failed) {
         if group.jobs.len() == 1 {
             self.close(group, vec![Verdict::Failed(failed)]);
-        } else if batch {
-            self.halve(group);
-        } else if group.apart {
-            // The call cost the connection: that message has its verdict, the others go on.
-            match job.filter(|&index| index < group.jobs.len()) {
-                Some(index) => {
-                    self.done.push((group.jobs.remove(index), Verdict::Failed(failed)));
-                    self.again(group);
-                }
-                None => self.singly(group),
+        } else if let Some(index) = job {
+            for from in [index + 1, index, 0] {
+                self.postpone(&mut group, from);
             }
         } else {
-            self.split(group, MOST_APART, true);
-        }
-    }
-
-    /// The transaction was broken or refused and nobody knows by which message.
-    pub(crate) fn blame(&mut self, group: Group, error: &StoreError) {
-        debug_assert!(matches!(error.fault(), Fault::Aborted | Fault::Refused));
-        if group.jobs.len() == 1 {
-            let failed = Failed::transient(chain(error));
-            self.close(group, vec![Verdict::Failed(failed)]);
-        } else if group.apart {
-            self.singly(group);
-        } else {
             self.halve(group);
         }
     }
 
-    fn halve(&mut self, group: Group) {
-        let half = group.jobs.len().div_ceil(2);
-        self.split(group, half, false);
-    }
-
-    fn singly(&mut self, group: Group) {
-        self.split(group, 1, false);
-    }
-
-    fn split(&mut self, mut group: Group, size: usize, apart: bool) {
-        let mut jobs = std::mem::take(&mut group.jobs);
-        let mut parts = Vec::new();
-        while !jobs.is_empty() {
-            let rest = jobs.split_off(size.min(jobs.len()));
-            parts.push(group.part(std::mem::replace(&mut jobs, rest), apart));
+    fn halve(&mut self, mut group: Group) {
+        for from in [group.jobs.len().div_ceil(2), 0] {
+            self.postpone(&mut group, from);
         }
-        for part in parts.into_iter().rev() {
-            self.todo.push_front(part);
+    }
+
+    fn singly(&mut self, mut group: Group) {
+        for from in (0..group.jobs.len()).rev() {
+            self.postpone(&mut group, from);
         }
     }
 }

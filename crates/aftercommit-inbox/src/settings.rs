@@ -21,7 +21,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             lanes: None,
-            max_batch: 50,
+            max_batch: 1,
             max_wait: Duration::ZERO,
             deadline: Some(Duration::from_secs(60)),
             shutdown: Duration::from_secs(30),
@@ -34,6 +34,10 @@ impl Default for Settings {
 
 /// The most lanes that are chosen without being asked for.
 const DEFAULT_LANES: usize = 4;
+
+/// The minimum default prefetch per lane. It covers the broker's round trip and retries that wait in the client. With
+/// handlers at the default deadline of 60 s, the last message still finishes within RabbitMQ's 30-minute timeout.
+const PREFETCH_PER_LANE: usize = 25;
 
 /// The longest that a batch may be told to wait.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
@@ -75,10 +79,8 @@ impl Settings {
             });
         }
         let least = lanes.saturating_mul(self.max_batch);
-        let prefetch = match prefetch {
-            Some(given) => given,
-            None => u16::try_from(least.saturating_mul(2)).unwrap_or(u16::MAX),
-        };
+        let default = least.saturating_mul(2).max(lanes.saturating_mul(PREFETCH_PER_LANE));
+        let prefetch = prefetch.unwrap_or_else(|| u16::try_from(default).unwrap_or(u16::MAX));
         if usize::from(prefetch) < least {
             return Err(ConfigError::TooSmall {
                 what: "prefetch",
@@ -116,7 +118,10 @@ mod tests {
     #[test]
     fn prefetch_follows_lanes_and_batch() {
         let settings = Settings { lanes: Some(3), max_batch: 10, ..Settings::default() };
-        assert_eq!(settings.sizes(8, None), Ok(Sizes { lanes: 3, prefetch: 60 }));
+        assert_eq!(settings.sizes(8, None), Ok(Sizes { lanes: 3, prefetch: 75 }));
+        assert_eq!(Settings::default().sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 100 }));
+        let batched = Settings { max_batch: 50, ..Settings::default() };
+        assert_eq!(batched.sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 400 }));
         assert_eq!(settings.sizes(8, Some(30)), Ok(Sizes { lanes: 3, prefetch: 30 }));
         assert!(matches!(settings.sizes(8, Some(29)), Err(ConfigError::TooSmall { least: 30, .. })));
         assert!(matches!(settings.sizes(2, None), Err(ConfigError::TooLarge { most: 2, .. })));

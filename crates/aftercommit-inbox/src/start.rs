@@ -10,6 +10,7 @@ use aftercommit_core::{
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::batch_size::BatchSize;
 use crate::consumer::Consumer;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
@@ -76,6 +77,7 @@ pub(crate) async fn start<S: InboxStore>(
         ended: ended.clone(),
     };
 
+    let batch_size = Arc::new(BatchSize::new(settings.max_batch));
     let settings = Arc::new(settings);
     let lanes = TaskTracker::new();
     let died = Died::new(stop.clone());
@@ -103,7 +105,8 @@ pub(crate) async fn start<S: InboxStore>(
             settler: settler.clone(),
             busy,
             blocked: retry.blocks_keys().then(Blocked::default),
-            gave_up: false,
+            batch_size: Arc::clone(&batch_size),
+            lookahead: 0,
         };
         ready.push(lane);
     }

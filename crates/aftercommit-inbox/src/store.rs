@@ -1,11 +1,16 @@
 //! What a database must do for the consumer core.
 
 use std::error::Error;
+use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 pub use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
+
+/// How long a handler may wait for a lock in a transaction of several messages. Batches can deadlock where single
+/// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
+pub const BATCH_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A database that remembers what was handled, in the same transaction as the handler's writes.
 ///
@@ -66,6 +71,8 @@ pub trait InboxStore: Send + Sync + 'static {
 /// [`connection`](Self::connection), possibly each inside [`savepoint`](Self::savepoint) …
 /// [`release`](Self::release) or [`rollback_to`](Self::rollback_to) → [`prove`](Self::prove) →
 /// [`commit`](Self::commit); or [`rollback`](Self::rollback) at any point after `begin`.
+/// The consumer uses the combined calls [`begin_and_claim`](Self::begin_and_claim) and
+/// [`prove_and_commit`](Self::prove_and_commit). A session that wraps another should forward the provided methods too.
 /// The counters are used outside a transaction only; each is its own commit.
 ///
 /// # Cancel safety
@@ -103,6 +110,37 @@ pub trait Session: Send {
     /// Not cancel safe, see the trait.
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError>;
 
+    /// [`begin`](Self::begin) and [`claim`](Self::claim), for a transaction in which handlers will run.
+    ///
+    /// With several ids, an implementation should refuse a handler's own COMMIT, which would store the claims of
+    /// unhandled messages, and limit handlers' lock waits to [`BATCH_LOCK_TIMEOUT`].
+    ///
+    /// # Errors
+    /// Those of the two calls.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see the trait.
+    async fn begin_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.begin().await?;
+        self.claim(consumer, ids).await
+    }
+
+    /// Called between two handlers of a batch. If the first ended the transaction, the second's writes would commit
+    /// without a claim. A store that cannot refuse such writes checks the transaction here.
+    ///
+    /// # Errors
+    /// [`Fault::Aborted`] when the transaction has ended or failed.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see the trait.
+    async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// The connection for the handler, inside the transaction. Nested `begin` makes savepoints.
     fn connection(&mut self) -> &mut Self::Connection;
 
@@ -134,8 +172,8 @@ pub trait Session: Send {
     /// Not cancel safe, see the trait.
     async fn rollback_to(&mut self) -> Result<(), StoreError>;
 
-    /// Gives up claims of this transaction whose handlers failed: a kept claim would swallow the
-    /// retry.
+    /// Gives up claims of this transaction whose messages were not handled: a committed claim would make
+    /// them duplicates.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -166,10 +204,26 @@ pub trait Session: Send {
     /// Not cancel safe, see the trait.
     async fn commit(&mut self) -> Result<(), StoreError>;
 
+    /// [`prove`](Self::prove) and [`commit`](Self::commit), in one round trip where the database allows it.
+    ///
+    /// # Errors
+    /// Those of the two calls.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see the trait.
+    async fn prove_and_commit(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.prove(consumer, ids).await?;
+        self.commit().await
+    }
+
     /// Ends the transaction without its writes.
     ///
     /// # Errors
-    /// [`StoreError`]: discard the session.
+    /// [`StoreError`]: discard the session. [`Fault::Aborted`] when a handler had already ended the transaction.
     ///
     /// # Cancel safety
     /// Not cancel safe, see the trait.
@@ -208,6 +262,43 @@ pub trait Session: Send {
     /// Not cancel safe, see the trait.
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
 
+    /// Records a first start for each of `ids` (sorted, distinct) that has none, in one commit. Returns `true` for those
+    /// and leaves the others unchanged.
+    ///
+    /// The default records nothing, so the consumer handles every redelivered message in isolation.
+    ///
+    /// # Errors
+    /// [`StoreError`]: not recorded, or unknown.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see the trait.
+    async fn record_first_starts(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        let _ = consumer;
+        Ok(vec![false; ids.len()])
+    }
+
+    /// [`forget_starts`](Self::forget_starts) for several messages.
+    ///
+    /// # Errors
+    /// [`StoreError`]: not all forgotten, or unknown.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see the trait.
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        for id in ids {
+            self.forget_starts(consumer, id).await?;
+        }
+        Ok(())
+    }
+
     /// Forgets failures and starts of a message: after a confirmed parking or a replay.
     ///
     /// # Errors
@@ -216,6 +307,11 @@ pub trait Session: Send {
     /// # Cancel safety
     /// Not cancel safe, see the trait.
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
+
+    /// When the consumer should replace this session, so that the pool's maximum lifetime applies to it. Default: never.
+    fn expires_at(&self) -> Option<Instant> {
+        None
+    }
 
     /// Closes the connection instead of giving it back. The server rolls back what was open.
     fn discard(self);

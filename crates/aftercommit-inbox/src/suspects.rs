@@ -1,113 +1,168 @@
-//! Messages that may have killed a process.
+//! Crash-loop detection.
 //!
-//! A message that ends its process leaves no failure behind, and comes again. So starts are counted, each in a commit of its
-//! own before the handler sees it. To cost nothing where nothing is wrong, only those of *suspects* are: messages that were
-//! handed out before and may have been begun. Suspects begin one after the other in the whole process, so that a death is
-//! charged to the one that caused it, not to its neighbours.
+//! A message that kills its process leaves no failure behind and is redelivered. Each crash makes the next try more careful:
+//!
+//! 1. A first delivery costs nothing extra.
+//! 2. A redelivered message is a *suspect*. A start is recorded before it is handled and forgotten afterwards, for many
+//!    suspects at once. They run at full speed, in parallel and in batches.
+//! 3. A suspect that still has a start was in a lane during another crash. It runs in isolation: only one such message at a
+//!    time in the process, so that further crashes are charged to their cause. At the limit it is dead-lettered.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, FailureClass, Message, Redelivered};
+use aftercommit_core::{FailureClass, MessageId, Redelivered, chain};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::job::{Failed, Job, Verdict, decode_caught};
 use crate::lane::Lane;
-use crate::store::InboxStore;
+use crate::store::{InboxStore, Session as _};
+use crate::transaction::BATCH_BUDGET;
 
-/// What kills its process does so soon. A suspect that runs for longer than this is no reason for others to wait.
-const ALONE: Duration = Duration::from_secs(1);
+/// The maximum number of messages that a lane takes at once in order to record their starts together.
+const MAX_LOOKAHEAD: usize = 32;
 
-/// The turn of one suspect in this process, whichever consumer it belongs to.
+/// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
+const MAX_TURN: Duration = Duration::from_secs(60);
+
+/// Held by the isolated message of this process, whichever consumer it belongs to.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// Takes the turn, until the answer is dropped or [`ALONE`] has passed.
+/// Takes the turn, until the guard is dropped or [`MAX_TURN`] has passed.
 async fn turn() -> DropGuard {
     let turn = TURN.lock().await;
     let done = CancellationToken::new();
     let ended = done.clone();
     tokio::spawn(async move {
-        let _ = tokio::time::timeout(ALONE, ended.cancelled()).await;
+        let _ = tokio::time::timeout(MAX_TURN, ended.cancelled()).await;
         drop(turn);
     });
     done.drop_guard()
 }
 
 impl<S: InboxStore> Lane<S> {
-    /// Decides on a batch: what is suspected one by one, the rest together, and in the end what cannot be read. The order of
-    /// the batch is kept otherwise, and where keys block it is kept for all of them.
-    pub(crate) async fn decide_apart(&mut self, jobs: Vec<Job>) {
+    /// Decides on the jobs, with a start on record for each suspect meanwhile.
+    pub(crate) async fn process_jobs(&mut self, jobs: Vec<Job>) {
+        let (began, taken) = (Instant::now(), jobs.len());
+        let started = self.record_first_starts(&jobs).await;
+        let _guard = (!started.is_empty()).then(|| self.forget_at_shutdown(started.clone()));
+        self.decide_in_order(jobs, &started).await;
+        self.forget_starts(&started).await;
+        // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
+        let look_ahead =
+            started.len() == taken && began.elapsed() < BATCH_BUDGET && self.settings.max_wait.is_zero();
+        self.lookahead = if look_ahead { (taken * 2).min(MAX_LOOKAHEAD) } else { 0 };
+    }
+
+    /// Isolates the suspects that are not in `started`. Messages that fail to decode go last unless their key blocks, so
+    /// that they do not split a batch.
+    async fn decide_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
         let mut together = Vec::with_capacity(jobs.len());
         let mut unreadable = Vec::new();
         for job in jobs {
-            if job.unreadable.is_some() && !self.keeps_order(&job) {
-                unreadable.push(job);
-            } else if job.unreadable.is_some() || self.suspects(&job) {
+            if self.is_suspect(&job) && started.binary_search(job.counter_key()).is_err() {
                 self.decide(std::mem::take(&mut together)).await;
-                self.decide_alone(job).await;
-            } else {
-                together.push(job);
+                self.isolate(job).await;
+                continue;
+            }
+            match self.decode(&job) {
+                Ok(()) => together.push(job),
+                Err(failed) if self.keeps_order(&job) => {
+                    self.decide(std::mem::take(&mut together)).await;
+                    self.recall(job, failed).await;
+                }
+                Err(failed) => unreadable.push((job, failed)),
             }
         }
         self.decide(together).await;
-        for job in unreadable {
-            self.decide_alone(job).await;
+        for (job, failed) in unreadable {
+            self.recall(job, failed).await;
         }
     }
 
-    async fn decide_alone(&mut self, job: Job) {
-        let Some(mut job) = self.in_order(vec![job]).pop() else { return };
-        if self.gave_up {
-            return self.conclude(vec![(job, Verdict::Stopped)]).await;
-        }
-        match job.unreadable.take() {
-            Some(failed) => self.recall(job, failed).await,
-            None => self.decide_suspect(job).await,
-        }
-    }
-
-    fn suspects(&self, job: &Job) -> bool {
-        job.deliveries.first().is_some_and(|delivery| self.is_suspect(delivery))
-    }
-
-    const fn is_suspect(&self, delivery: &Delivery) -> bool {
-        match delivery.redelivered {
+    fn is_suspect(&self, job: &Job) -> bool {
+        job.deliveries.first().is_some_and(|delivery| match delivery.redelivered {
             Redelivered::No => false,
             Redelivered::Yes => true,
-            // Of a source that never says, nothing follows from that.
+            // Some sources report every delivery as unknown.
             Redelivered::Unknown => self.knows_suspects,
-        }
+        })
     }
 
-    /// Has the handler read a message. A suspect's turn comes later: reading, too, can end a process.
-    pub(crate) fn read_unsuspected(&self, delivery: &Delivery) -> Result<(), Failed> {
-        if self.is_suspect(delivery) { Ok(()) } else { self.read(&delivery.message) }
+    /// Decoding can kill the process too, so a suspect's start must be recorded first.
+    fn decode(&self, job: &Job) -> Result<(), Failed> {
+        decode_caught(&job.message, |message| self.work.decode(message))
     }
 
-    fn read(&self, message: &Message) -> Result<(), Failed> {
-        decode_caught(message, |message| self.work.decode(message))
-    }
-
-    async fn decide_suspect(&mut self, job: Job) {
-        let _turn = turn().await;
-        let id = job.id.clone();
-        match self.count_start(&job).await {
-            None => self.conclude(vec![(job, Verdict::Stopped)]).await,
-            // Handled already: nothing is begun.
-            Some(0) => self.conclude(vec![(job, Verdict::Duplicate)]).await,
+    async fn isolate(&mut self, job: Job) {
+        let Some(job) = self.in_order(vec![job]).pop() else { return };
+        let Some(_turn) = self.stop.run_until_cancelled(turn()).await else {
+            return self.conclude(vec![(job, Verdict::Stopped)]).await;
+        };
+        let key = job.counter_key().clone();
+        match self.persist(&key, |session, consumer, key| session.record_start(consumer, key)).await {
+            None => return self.conclude(vec![(job, Verdict::Stopped)]).await,
+            Some(0) if job.made_up_key.is_none() => self.conclude(vec![(job, Verdict::Duplicate)]).await,
             Some(starts) if starts > self.retry.starts() => {
                 let error = format!("its process ended {starts} times while it was handled");
-                self.conclude(vec![(job, Verdict::Failed(Failed { class: FailureClass::Crash, error }))])
-                    .await;
+                let failed = Failed { class: FailureClass::Crash, error };
+                return self.conclude(vec![(job, Verdict::Failed(failed))]).await;
             }
             Some(_) => {
-                match self.read(&job.message) {
+                let _guard = self.forget_at_shutdown(vec![key.clone()]);
+                match self.decode(&job) {
                     Ok(()) => self.decide(vec![job]).await,
                     Err(failed) => self.recall(job, failed).await,
                 }
-                // It ended, however: what is counted are starts without an end.
-                self.forget_starts(&id).await;
             }
         }
+        self.forget_starts(&[key]).await;
+    }
+
+    /// Returns the sorted keys of the suspects that had no start on record.
+    async fn record_first_starts(&mut self, jobs: &[Job]) -> Vec<MessageId> {
+        let mut keys: Vec<_> = jobs.iter().filter(|job| self.is_suspect(job)).map(Job::counter_key).collect();
+        // The last permitted start must be isolated, or a crash would dead-letter the other suspects too.
+        if keys.is_empty() || self.retry.starts() == 1 {
+            return Vec::new();
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        let first =
+            self.persist(&keys, |session, consumer, keys| session.record_first_starts(consumer, keys)).await;
+        keys.into_iter()
+            .zip(first.unwrap_or_default())
+            .filter(|(_, first)| *first)
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    async fn forget_starts(&mut self, keys: &[MessageId]) {
+        if !keys.is_empty() {
+            let keys = Vec::from_iter(keys);
+            self.persist(&keys, |session, consumer, keys| session.forget_starts_of(consumer, keys)).await;
+        }
+    }
+
+    /// Until the guard is dropped, a shutdown forgets these starts at once, on another connection. The process may exit
+    /// before a slow handler returns, and that is not a crash.
+    fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
+        let (store, consumer, stop) = (Arc::clone(&self.store), self.consumer.clone(), self.stop.clone());
+        let done = CancellationToken::new();
+        let guard = done.clone().drop_guard();
+        tokio::spawn(async move {
+            let open = async {
+                stop.cancelled().await;
+                store.open().await
+            };
+            let Some(session) = done.run_until_cancelled(open).await else { return };
+            let forget = async { session?.forget_starts_of(&consumer, &Vec::from_iter(&keys)).await };
+            if let Err(error) = forget.await {
+                tracing::warn!(%consumer, error = %chain(&error), "failed to reset the crash count of messages in flight");
+            }
+        });
+        guard
     }
 }

@@ -1,25 +1,29 @@
 //! One transaction: claim, handle, prove, commit. What follows from its end is decided in
 //! [`rounds`](crate::rounds).
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Failure, FailureClass, Message, MessageId};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::handler::Handled;
 use crate::health::Busy;
 use crate::job::{Failed, Job, Verdict};
-use crate::store::{Fault, InboxStore, Session, StoreError};
+use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError};
 use crate::work::{Broken, Work};
+
+/// After this long a batch starts no further handler and commits, so that it releases its locks.
+pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
 
 /// How a transaction ended. In every case but `Committed` nothing of it is in the database, except
 /// that [`Fault::Unknown`] means that nobody knows.
 pub(crate) enum Ended {
-    /// Committed, or ended with nothing to commit; a verdict per job, in order.
+    /// Committed, or ended with nothing to commit. The verdicts belong to the first jobs; the other jobs were not started.
     Committed { verdicts: Vec<Verdict>, wrote: bool },
-    /// A handler failed; the index is of its job, where that is known.
-    /// `cut`: in the middle of a call, so that the connection was closed.
-    Failed { job: Option<usize>, failed: Failed, cut: bool },
+    /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
+    /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
+    Failed { job: Option<usize>, failed: Failed, slow: bool },
     /// A handler says, or met an error that says, that our own infrastructure is away.
     Away { stated: bool, error: StoreError },
     /// The database, in a statement of ours or a conflict in one of the handler's. `handled`: after a handler ran, so
@@ -34,144 +38,87 @@ pub(crate) struct Transaction<'a, S: InboxStore> {
     pub(crate) consumer: &'a ConsumerName,
     pub(crate) deadline: Option<Duration>,
     pub(crate) busy: &'a Busy,
-    /// Whether messages behind one of their key that failed are not begun.
-    pub(crate) keys_block: bool,
+    pub(crate) stop: &'a CancellationToken,
 }
 
 impl<S: InboxStore> Transaction<'_, S> {
-    /// The first pass: one claim, all handlers, one proof, one commit, no savepoints. Any failure
-    /// undoes everything.
-    pub(crate) async fn together(&self, seat: &mut Option<S::Session>, jobs: &[Job]) -> Ended {
+    /// Runs the transaction. Any failure rolls all of it back.
+    pub(crate) async fn run(&self, seat: &mut Option<S::Session>, jobs: &[Job]) -> Ended {
         let Some(mut session) = seat.take() else { return no_session() };
-        match self.try_together(&mut session, jobs).await {
-            Ok((verdicts, wrote)) => {
+        match self.try_run(&mut session, jobs).await {
+            Ok(ended) => {
                 *seat = Some(session);
-                Ended::Committed { verdicts, wrote }
+                ended
             }
             Err(stop) => self.end(seat, session, stop).await,
         }
     }
 
-    async fn try_together(
+    async fn try_run(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Ended, Stop> {
+        let claimed = self.claim(session, jobs).await.map_err(Stop::Claim)?;
+        let handled = self.handle(session, jobs, &claimed).await?;
+        let (done, not_started) = claimed.split_at(handled.len());
+        if done.is_empty() {
+            session.rollback().await.map_err(Stop::Claim)?;
+        } else {
+            if !not_started.is_empty() {
+                session.unclaim(self.consumer, &sorted_ids(jobs, not_started)).await?;
+            }
+            session.prove_and_commit(self.consumer, &sorted_ids(jobs, done)).await?;
+        }
+        let decided = not_started.first().copied().unwrap_or(jobs.len());
+        let mut verdicts: Vec<Verdict> = (0..decided).map(|_| Verdict::Duplicate).collect();
+        for (&index, handled) in done.iter().zip(handled) {
+            verdicts[index] = verdict(handled);
+        }
+        Ok(Ended::Committed { verdicts, wrote: !done.is_empty() })
+    }
+
+    /// Returns the indexes of the jobs that are not duplicates, in ascending order.
+    async fn claim(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Vec<usize>, StoreError> {
+        // Sorted, because two batches with the same ids in different orders would deadlock.
+        let mut order: Vec<usize> = (0..jobs.len()).collect();
+        order.sort_unstable_by_key(|&index| &jobs[index].id);
+        let ids: Vec<&MessageId> = order.iter().map(|&index| &jobs[index].id).collect();
+        let fresh = claim(session, self.consumer, &ids).await?;
+        let mut claimed: Vec<usize> =
+            order.into_iter().zip(fresh).filter_map(|(index, fresh)| fresh.then_some(index)).collect();
+        claimed.sort_unstable();
+        Ok(claimed)
+    }
+
+    /// Handles the claimed jobs in order, until the time budget is spent or a shutdown begins.
+    async fn handle(
         &self,
         session: &mut S::Session,
         jobs: &[Job],
-    ) -> Result<(Vec<Verdict>, bool), Stop> {
-        let fresh = self.claim(session, jobs).await.map_err(Stop::Claim)?;
-        let ours: Vec<usize> = (0..jobs.len()).filter(|&index| fresh[index]).collect();
-        let mut verdicts: Vec<Verdict> = jobs.iter().map(|_| Verdict::Duplicate).collect();
-        if ours.is_empty() {
-            session.rollback().await.map_err(Stop::Claim)?;
-            return Ok((verdicts, false));
-        }
-        let messages: Vec<&Message> = ours.iter().map(|&index| &*jobs[index].message).collect();
-        let handled = self
-            .work
-            .call(session.connection(), &messages, self.deadline, self.busy)
-            .await
-            .map_err(|broken| Stop::from_call(broken, |index| ours[index]))?;
-        for (&index, handled) in ours.iter().zip(handled) {
-            verdicts[index] = verdict(handled);
-        }
-        self.finish(session, jobs, &ours).await?;
-        Ok((verdicts, true))
-    }
-
-    /// The second pass: a savepoint around each handler, so that one failure costs one message.
-    pub(crate) async fn apart(&self, seat: &mut Option<S::Session>, jobs: &[Job]) -> Ended {
-        let Some(mut session) = seat.take() else { return no_session() };
-        match self.try_apart(&mut session, jobs).await {
-            Ok((verdicts, wrote)) => {
-                *seat = Some(session);
-                Ended::Committed { verdicts, wrote }
-            }
-            Err(stop) => self.end(seat, session, stop).await,
-        }
-    }
-
-    async fn try_apart(&self, session: &mut S::Session, jobs: &[Job]) -> Result<(Vec<Verdict>, bool), Stop> {
-        let fresh = self.claim(session, jobs).await.map_err(Stop::Claim)?;
-        let mut verdicts = Vec::with_capacity(jobs.len());
-        let mut blocked = HashSet::new();
-        for (index, job) in jobs.iter().enumerate() {
-            let key = job.message.key.as_deref().filter(|_| self.keys_block);
-            let verdict = match fresh[index] {
-                false => Verdict::Duplicate,
-                true if key.is_some_and(|key| blocked.contains(key)) => Verdict::Behind,
-                true => self.one_apart(session, index, job).await?,
-            };
-            if matches!(verdict, Verdict::Failed(_)) {
-                blocked.extend(key);
-            }
-            verdicts.push(verdict);
-        }
-        let (mut ours, mut failed) = (Vec::new(), Vec::new());
-        for (index, verdict) in verdicts.iter().enumerate() {
-            match verdict {
-                Verdict::Applied | Verdict::Rejected | Verdict::Repeated => ours.push(index),
-                Verdict::Failed(_) | Verdict::Behind => failed.push(&jobs[index].id),
-                Verdict::Duplicate | Verdict::Busy | Verdict::Stopped => {}
-            }
-        }
-        if ours.is_empty() {
-            session.rollback().await?;
-            return Ok((verdicts, false));
-        }
-        if !failed.is_empty() {
-            failed.sort_unstable();
-            session.unclaim(self.consumer, &failed).await?;
-        }
-        self.finish(session, jobs, &ours).await?;
-        Ok((verdicts, true))
-    }
-
-    async fn one_apart(&self, session: &mut S::Session, index: usize, job: &Job) -> Result<Verdict, Stop> {
-        session.savepoint().await?;
-        let failed =
-            match self.work.call(session.connection(), &[&*job.message], self.deadline, self.busy).await {
-                Ok(handled) => match session.release().await {
-                    Ok(()) => {
-                        return Ok(handled.first().map_or(Verdict::Applied, |handled| verdict(*handled)));
-                    }
-                    Err(error) if error.fault() == Fault::Aborted => {
-                        // Where there is no way back to the savepoint, the handler ended the whole
-                        // transaction. Whatever the store says then, it is not that the database is away.
-                        let Ok(()) = session.rollback_to().await else { return Err(error.into()) };
-                        let failed = Failed::transient("the handler went on after a failed statement");
-                        return Ok(Verdict::Failed(failed));
-                    }
-                    Err(error) => return Err(error.into()),
-                },
-                Err(Broken::Failed { failure, .. }) => {
-                    if self.fault_of(&failure).is_some() {
-                        return Err(Stop::Call(Broken::Failed { index: Some(index), failure }));
-                    }
-                    Failed::from(failure)
+        claimed: &[usize],
+    ) -> Result<Vec<Handled>, Stop> {
+        let messages: Vec<&Message> = claimed.iter().map(|&index| &*jobs[index].message).collect();
+        let per_call = if self.work.is_batch() { jobs.len() } else { 1 };
+        let mut handled = Vec::with_capacity(claimed.len());
+        let commit_at = Instant::now() + BATCH_BUDGET;
+        for messages in messages.chunks(per_call) {
+            let called = Instant::now();
+            if !handled.is_empty() {
+                if called >= commit_at {
+                    break;
                 }
-                Err(cut) => return Err(Stop::from_call(cut, |_| index)),
-            };
-        session.rollback_to().await?;
-        Ok(Verdict::Failed(failed))
-    }
-
-    async fn claim(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Vec<bool>, StoreError> {
-        // Sorted, because two batches with the same ids in different orders would deadlock.
-        let mut order: Vec<usize> = (0..jobs.len()).collect();
-        order.sort_unstable_by(|&a, &b| jobs[a].id.cmp(&jobs[b].id));
-        let ids: Vec<&MessageId> = order.iter().map(|&index| &jobs[index].id).collect();
-        let claimed = claim(session, self.consumer, &ids).await?;
-        let mut fresh = vec![false; jobs.len()];
-        for (index, claimed) in order.into_iter().zip(claimed) {
-            fresh[index] = claimed;
+                session.between_handlers().await?;
+            }
+            if self.stop.is_cancelled() {
+                break;
+            }
+            self.busy.touch();
+            match self.work.call(session.connection(), messages, self.deadline).await {
+                Ok(results) => handled.extend(results),
+                Err(broken) => {
+                    let job = (messages.len() == 1).then(|| claimed[handled.len()]);
+                    return Err(Stop::Call { job, broken, slow: called.elapsed() >= BATCH_LOCK_TIMEOUT });
+                }
+            }
         }
-        Ok(fresh)
-    }
-
-    async fn finish(&self, session: &mut S::Session, jobs: &[Job], ours: &[usize]) -> Result<(), StoreError> {
-        let mut ids: Vec<&MessageId> = ours.iter().map(|&index| &jobs[index].id).collect();
-        ids.sort_unstable();
-        session.prove(self.consumer, &ids).await?;
-        session.commit().await
+        Ok(handled)
     }
 
     /// What a handler's failure means for the whole transaction: the database's word, or the
@@ -188,9 +135,10 @@ impl<S: InboxStore> Transaction<'_, S> {
     }
 
     async fn end(&self, seat: &mut Option<S::Session>, mut session: S::Session, stop: Stop) -> Ended {
-        let ended = self.ended(stop);
+        let cut = matches!(stop, Stop::Call { broken: Broken::Cut(_), .. });
+        let mut ended = self.ended(stop);
         let usable = match &ended {
-            Ended::Failed { cut, .. } => !cut,
+            Ended::Failed { .. } => !cut,
             // After an abort nobody knows what the handler did to the connection.
             Ended::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
             Ended::Committed { .. } | Ended::Away { .. } => false,
@@ -201,23 +149,29 @@ impl<S: InboxStore> Transaction<'_, S> {
         }
         match session.rollback().await {
             Ok(()) => *seat = Some(session),
-            Err(_) => session.discard(),
+            Err(error) => {
+                session.discard();
+                // The handler's own error may only be a consequence of ending the transaction.
+                if let (Fault::Aborted, Ended::Failed { failed, .. }) = (error.fault(), &mut ended) {
+                    failed.error = format!("{error}: {}", failed.error);
+                }
+            }
         }
         ended
     }
 
     fn ended(&self, stop: Stop) -> Ended {
         match stop {
-            Stop::Call(Broken::Failed { index, failure }) => match self.fault_of(&failure) {
+            Stop::Call { job, broken: Broken::Failed(failure), slow } => match self.fault_of(&failure) {
                 Some(error) if error.fault() == Fault::Conflict => Ended::Store { error, handled: true },
                 // A full disk is full for all of them, however large this one's rows are.
                 Some(error) => {
                     Ended::Away { stated: failure.is_stated() || error.fault() == Fault::Full, error }
                 }
-                None => Ended::Failed { job: index, failed: failure.into(), cut: false },
+                None => Ended::Failed { job, failed: failure.into(), slow },
             },
-            Stop::Call(Broken::Cut { index, error }) => {
-                Ended::Failed { job: index, failed: Failed::transient(error), cut: true }
+            Stop::Call { job, broken: Broken::Cut(error), slow } => {
+                Ended::Failed { job, failed: Failed::transient(error), slow }
             }
             Stop::Claim(error) => Ended::Store { error, handled: false },
             Stop::Store(error) => Ended::Store { error, handled: true },
@@ -261,12 +215,7 @@ async fn claim<S: Session>(
     consumer: &ConsumerName,
     ids: &[&MessageId],
 ) -> Result<Vec<bool>, StoreError> {
-    let claimed = async {
-        session.begin().await?;
-        session.claim(consumer, ids).await
-    }
-    .await
-    .map_err(|error| match error.fault() {
+    let claimed = session.begin_and_claim(consumer, ids).await.map_err(|error| match error.fault() {
         Fault::Refused | Fault::Aborted => {
             StoreError::new(Fault::Schema, "the inbox's own statement was refused").with_source(error)
         }
@@ -282,24 +231,24 @@ async fn claim<S: Session>(
 enum Stop {
     /// Before any handler ran.
     Claim(StoreError),
-    Call(Broken),
+    Call {
+        job: Option<usize>,
+        broken: Broken,
+        slow: bool,
+    },
     Store(StoreError),
-}
-
-impl Stop {
-    /// Translates the index within the call to the index of the job.
-    fn from_call(broken: Broken, job: impl Fn(usize) -> usize) -> Self {
-        Self::Call(match broken {
-            Broken::Failed { index, failure } => Broken::Failed { index: index.map(job), failure },
-            Broken::Cut { index, error } => Broken::Cut { index: index.map(job), error },
-        })
-    }
 }
 
 impl From<StoreError> for Stop {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
+}
+
+fn sorted_ids<'a>(jobs: &'a [Job], indexes: &[usize]) -> Vec<&'a MessageId> {
+    let mut ids: Vec<&MessageId> = indexes.iter().map(|&index| &jobs[index].id).collect();
+    ids.sort_unstable();
+    ids
 }
 
 const fn verdict(handled: Handled) -> Verdict {

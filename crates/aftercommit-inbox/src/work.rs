@@ -9,7 +9,6 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 use crate::handler::{BatchHandler, Handled, Handler};
-use crate::health::Busy;
 use crate::job::panic_text;
 use crate::store::InboxStore;
 
@@ -21,12 +20,10 @@ pub(crate) enum Work<S: InboxStore> {
 
 /// How a call did not succeed.
 pub(crate) enum Broken {
-    /// The handler said so; the connection is in a known state. The index is of the message that
-    /// failed, where that is known.
-    Failed { index: Option<usize>, failure: Failure },
-    /// It panicked or outlived its deadline in the middle of a statement, perhaps: the connection
-    /// is in an unknown state and must be closed.
-    Cut { index: Option<usize>, error: String },
+    /// The handler returned an error; the connection is in a known state.
+    Failed(Failure),
+    /// The handler panicked or exceeded its deadline, possibly during a statement: the connection must be closed.
+    Cut(String),
 }
 
 impl<S: InboxStore> Work<S> {
@@ -48,12 +45,10 @@ impl<S: InboxStore> Work<S> {
         db: &mut S::Connection,
         messages: &[&Message],
         deadline: Option<Duration>,
-        busy: &Busy,
     ) -> Result<Vec<Handled>, Broken> {
         match self {
             Self::Batch(handler) => {
-                busy.touch();
-                let handled = bounded(handler.handle(db, messages), deadline, None).await?;
+                let handled = bounded(handler.handle(db, messages), deadline).await?;
                 if handled.len() == messages.len() {
                     return Ok(handled);
                 }
@@ -62,13 +57,12 @@ impl<S: InboxStore> Work<S> {
                     handled.len(),
                     messages.len()
                 ));
-                Err(Broken::Failed { index: None, failure })
+                Err(Broken::Failed(failure))
             }
             Self::Single(handler) => {
                 let mut handled = Vec::with_capacity(messages.len());
-                for (index, message) in messages.iter().enumerate() {
-                    busy.touch();
-                    handled.push(bounded(handler.handle(db, message), deadline, Some(index)).await?);
+                for message in messages {
+                    handled.push(bounded(handler.handle(db, message), deadline).await?);
                 }
                 Ok(handled)
             }
@@ -81,21 +75,17 @@ impl<S: InboxStore> Work<S> {
 async fn bounded<T>(
     call: BoxFuture<'_, Result<T, Failure>>,
     deadline: Option<Duration>,
-    index: Option<usize>,
 ) -> Result<T, Broken> {
     let caught = AssertUnwindSafe(call).catch_unwind();
     let ended = match deadline {
-        Some(limit) => tokio::time::timeout(limit, caught).await.map_err(|_| Broken::Cut {
-            index,
-            error: format!("the handler took longer than its deadline of {limit:?}"),
-        })?,
+        Some(limit) => tokio::time::timeout(limit, caught)
+            .await
+            .map_err(|_| Broken::Cut(format!("the handler took longer than its deadline of {limit:?}")))?,
         None => caught.await,
     };
     match ended {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(failure)) => Err(Broken::Failed { index, failure }),
-        Err(panic) => {
-            Err(Broken::Cut { index, error: format!("the handler panicked: {}", panic_text(&*panic)) })
-        }
+        Ok(Err(failure)) => Err(Broken::Failed(failure)),
+        Err(panic) => Err(Broken::Cut(format!("the handler panicked: {}", panic_text(&*panic)))),
     }
 }

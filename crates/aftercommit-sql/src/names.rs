@@ -14,9 +14,9 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(schema: Option<&Name>, prefix: &Name) -> Self {
+    pub(crate) fn new(schema: Option<&str>, prefix: &Name) -> Self {
         let table = |name: &str| {
-            let schema = schema.map(|schema| format!("{}.", quoted(schema.as_str()))).unwrap_or_default();
+            let schema = schema.map(|schema| format!("{}.", quoted(schema))).unwrap_or_default();
             format!("{schema}{}", quoted(&format!("{}{name}", prefix.as_str())))
         };
         Self {
@@ -41,8 +41,8 @@ impl Tables {
     }
 }
 
-fn quoted(name: &str) -> String {
-    format!("\"{name}\"")
+pub(crate) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A name that is safe inside double quotes and that PostgreSQL does not cut.
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn names_are_qualified_and_quoted() {
-        let tables = Tables::new(Some(&Name::schema("shop").unwrap()), &Name::prefix("a_").unwrap());
+        let tables = Tables::new(Some("shop"), &Name::prefix("a_").unwrap());
         assert_eq!(
             tables.fill("{messages} {attempts}"),
             r#""shop"."a_inbox_messages" "shop"."a_inbox_attempts""#

@@ -1,6 +1,6 @@
 //! A real consumer that dies of one of its messages: a test starts it, and starts it again.
 //!
-//! `fatal BROKER-URL SOURCE POSTGRES-URL SCHEMA`. It says `parked ID CLASS` for each dead letter and never ends by itself.
+//! `fatal BROKER-URL SOURCE POSTGRES-URL SCHEMA`. It says `parked CLASS` for each dead letter and never ends by itself.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -10,7 +10,7 @@
 
 use std::io::Write as _;
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{Failure, IdPolicy, Message, MissingId};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_integration_tests::database::{Database, effect};
 use aftercommit_integration_tests::{fatal, products};
@@ -26,13 +26,13 @@ async fn main() {
     };
     let broker = products::connect(url).await.unwrap();
     let consumer = Consumer::new(Database::existing(postgres, schema).inbox(), Business)
+        .ids(IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() })
         .lanes(4)
         .max_batch(5)
         .on_parked(|parked| {
-            let id = parked.message_id.as_deref().unwrap_or_default();
             // Written at once, since this process may die of the next message.
             let mut out = std::io::stdout().lock();
-            writeln!(out, "parked {id} {}", parked.class).and_then(|()| out.flush()).unwrap();
+            writeln!(out, "parked {}", parked.class).and_then(|()| out.flush()).unwrap();
         });
     let running = consumer.start(broker, fatal::subscription(source)).await.unwrap();
     panic!("the consumer ended: {:?}", running.ended().await);
@@ -43,7 +43,7 @@ struct Business;
 #[async_trait]
 impl Handler<PgInbox> for Business {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
-        let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
+        let id = String::from_utf8_lossy(message.body.as_deref().unwrap_or_default()).into_owned();
         effect(db, &id, "").await?;
         if id == fatal::ID {
             std::process::abort();

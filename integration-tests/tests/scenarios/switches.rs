@@ -91,8 +91,8 @@ fn a_commit_that_is_said_to_have_failed() {
 }
 
 #[test]
-fn a_claim_that_is_kept_though_its_handler_failed() {
-    all_red(None, Some(Lie::UnclaimForgets), &["failure::one_failure_of_fifty_costs_one_message"]);
+fn a_claim_that_is_kept_though_its_handler_did_not_run() {
+    all_red(None, Some(Lie::UnclaimForgets), &["batch::a_slow_batch_commits_in_parts"]);
 }
 
 #[test]

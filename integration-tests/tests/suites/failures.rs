@@ -24,7 +24,8 @@ const DEADLINE: Duration = Duration::from_secs(1800);
 pub(crate) fn trials() -> Vec<Trial> {
     let trials = ALL.into_iter().flat_map(|product| {
         [
-            trial(product, "a_message_that_ends_its_process_is_parked_alone", fatal::parked_alone),
+            trial(product, "a_message_that_ends_its_process_is_parked_alone", fatal::with_id),
+            trial(product, "a_message_that_ends_its_process_is_parked_without_an_id", fatal::without_id),
             trial(product, "thousands_of_every_kind_are_all_accounted_for", mixed::accounted_for),
             trial(product, "each_class_goes_its_way", table::each_class),
             trial(product, "without_a_place_for_letters_the_original_stays", nowhere::letters),

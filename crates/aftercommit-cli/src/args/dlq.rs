@@ -245,7 +245,7 @@ pub(crate) struct ReplayArgs {
     /// [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<String>,
-    /// The schema of the inbox's tables (PostgreSQL; `public` if nothing is said)
+    /// The schema of the inbox's tables (PostgreSQL; default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
     /// For how long the inbox remembers what was handled

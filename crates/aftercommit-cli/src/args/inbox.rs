@@ -45,7 +45,7 @@ pub(crate) struct ReconcileArgs {
     /// A query for its keys
     #[arg(long, value_name = "SQL")]
     pub(crate) with_keys: String,
-    /// The schema of the first one's outbox, which is asked for what has not left (PostgreSQL; `public` if nothing is said)
+    /// The schema of the first one's outbox, which is asked for what has not left (PostgreSQL; default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
     /// The most keys of each kind to name

@@ -95,7 +95,7 @@ pub(crate) struct EventsArgs {
     /// Where the outbox is: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<String>,
-    /// The schema of the outbox's table (PostgreSQL; `public` if nothing is said)
+    /// The schema of the outbox's table (PostgreSQL; default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
     /// Print one JSON object, also when it fails

@@ -27,7 +27,7 @@ pub(crate) struct RelayArgs {
     /// Where the outbox is: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<String>,
-    /// The schema of the outbox's table (PostgreSQL; `public` if nothing is said)
+    /// The schema of the outbox's table (PostgreSQL; default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
     /// A consumer that must get the events: while its queue or a binding is missing nothing is sent, since the broker's yes

@@ -140,6 +140,31 @@ impl<T: Session> Session for FaultySession<T> {
         self.script.across(Seam::Claim, self.inner.claim(consumer, ids), unavailable).await
     }
 
+    // The combined calls are forwarded whole, so that the suites test the SQL that runs in production.
+    async fn begin_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.outage.check()?;
+        self.script.across(Seam::Begin, async { Ok(()) }, unavailable).await?;
+        self.script.across(Seam::Claim, self.inner.begin_and_claim(consumer, ids), unavailable).await
+    }
+
+    async fn prove_and_commit(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.script.across(Seam::LastStatement, async { Ok(()) }, unavailable).await?;
+        self.script.across(Seam::Commit, self.inner.prove_and_commit(consumer, ids), unknown).await
+    }
+
+    async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        self.inner.between_handlers().await
+    }
+
     fn connection(&mut self) -> &mut T::Connection {
         self.inner.connection()
     }
@@ -201,9 +226,32 @@ impl<T: Session> Session for FaultySession<T> {
         self.inner.forget_starts(consumer, id).await
     }
 
+    async fn record_first_starts(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.outage.check()?;
+        self.starts.0.fetch_add(ids.len() as u64, Ordering::SeqCst);
+        self.inner.record_first_starts(consumer, ids).await
+    }
+
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.forget_starts_of(consumer, ids).await
+    }
+
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
         self.outage.check()?;
         self.inner.forget_attempts(consumer, id).await
+    }
+
+    fn expires_at(&self) -> Option<std::time::Instant> {
+        self.inner.expires_at()
     }
 
     fn discard(self) {

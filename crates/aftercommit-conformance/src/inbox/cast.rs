@@ -58,6 +58,11 @@ impl<S: InboxStore> Cast<S> {
         Self { consumer, outage, starts }
     }
 
+    /// Waits for this many messages and handles them as one batch.
+    pub(crate) fn in_one_batch(self, messages: usize) -> Self {
+        self.set(|consumer| consumer.lanes(1).max_batch(messages).max_wait(Duration::from_secs(30)))
+    }
+
     pub(crate) fn set(
         self,
         change: impl FnOnce(Consumer<FaultyStore<S>>) -> Consumer<FaultyStore<S>>,

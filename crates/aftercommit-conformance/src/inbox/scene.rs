@@ -73,7 +73,7 @@ impl<S: InboxStore> Scene<S> {
         Probe::new(consumer, Arc::clone(&self.stage), Arc::clone(&self.ledger), plan)
     }
 
-    /// A consumer over a store of its own, with short delays.
+    /// A consumer over a store of its own, with short delays. It batches, which is the harder case.
     pub(crate) async fn consumer(&self, probe: &Arc<Probe<S>>) -> Result<Cast<S>, BoxError> {
         self.consumer_of(Single(Arc::clone(probe)), &Script::record()).await
     }
@@ -84,7 +84,7 @@ impl<S: InboxStore> Scene<S> {
         handler: impl Handler<FaultyStore<S>>,
         script: &Script,
     ) -> Result<Cast<S>, BoxError> {
-        Ok(Cast::new(self.ledger.store().await?, script, |store| Consumer::new(store, handler)))
+        Ok(Cast::new(self.ledger.store().await?, script, |store| Consumer::new(store, handler).max_batch(50)))
     }
 
     /// The same with a batch handler.

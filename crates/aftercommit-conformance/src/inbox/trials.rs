@@ -1,5 +1,6 @@
 //! The trials, by topic.
 
+mod batch;
 mod crash;
 mod failure;
 mod foreign;
@@ -53,6 +54,7 @@ pub(super) fn all<S: InboxStore>() -> Vec<Case<S>> {
         once::cases(),
         ids::cases(),
         failure::cases(),
+        batch::cases(),
         foreign::cases(),
         retry::cases(),
         keys::cases(),

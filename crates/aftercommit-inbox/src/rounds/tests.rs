@@ -4,6 +4,7 @@ use aftercommit_core::{Acker, Delivery, Message, MessageId, Redelivered, Redeliv
 use async_trait::async_trait;
 
 use super::*;
+use crate::store::Fault;
 
 struct Ours(bool);
 
@@ -28,7 +29,7 @@ fn jobs(count: usize, ours: bool) -> Vec<Job> {
             let message = Arc::new(Message::new(""));
             let delivery = Delivery::new(Arc::clone(&message), Redelivered::No, Box::new(Ours(ours)));
             let id = MessageId::new(format!("evt-{n}")).unwrap();
-            Job { id, message, deliveries: vec![delivery], unreadable: None }
+            Job { id, made_up_key: None, message, deliveries: vec![delivery] }
         })
         .collect()
 }
@@ -44,7 +45,7 @@ fn away() -> StoreError {
 /// Runs `step` on each group until none is left, and says how many calls that took.
 fn until_done(rounds: &mut Rounds, mut step: impl FnMut(&mut Rounds, Group)) -> usize {
     let mut calls = 0;
-    while let Some(group) = rounds.next() {
+    while let Some(group) = rounds.next(usize::MAX) {
         calls += 1;
         assert!(calls < 1000, "it does not end");
         step(rounds, group);
@@ -90,25 +91,37 @@ fn a_statement_that_is_always_away_holds_up_nobody_else() {
 fn what_the_handler_states_to_be_away_is_never_charged() {
     let mut rounds = Rounds::new(jobs(1, true));
     for _ in 0..100 {
-        let group = rounds.next().unwrap();
+        let group = rounds.next(usize::MAX).unwrap();
         rounds.after_away(group, true, &away());
     }
     assert!(rounds.take_done().is_empty());
 }
 
 #[test]
-fn a_failing_batch_is_taken_apart_by_savepoints_of_fifty() {
+fn a_message_that_fails_in_a_batch_runs_again_alone() {
     let mut rounds = Rounds::new(jobs(120, true));
-    let group = rounds.next().unwrap();
-    rounds.after_failure(group, Some(7), Failed::transient("no"), false);
+    let group = rounds.next(usize::MAX).unwrap();
+    rounds.after_failure(group, Some(7), Failed::transient("no"));
     let mut sizes = Vec::new();
     until_done(&mut rounds, |rounds, group| {
-        assert!(group.apart);
         sizes.push(group.jobs.len());
         let applied = group.jobs.iter().map(|_| Verdict::Applied).collect();
         rounds.close(group, applied);
     });
-    assert_eq!(sizes, [50, 50, 20]);
+    assert_eq!(sizes, [7, 1, 112]);
+}
+
+#[test]
+fn jobs_beyond_the_limit_or_without_a_verdict_run_next_in_order() {
+    let mut rounds = Rounds::new(jobs(5, true));
+    let mut sizes = Vec::new();
+    while let Some(group) = rounds.next(3) {
+        sizes.push(group.jobs.len());
+        rounds.close(group, vec![Verdict::Applied]);
+    }
+    assert_eq!(sizes, [3, 2, 1, 2, 1]);
+    let ids: Vec<_> = rounds.take_done().iter().map(|(job, _)| job.id.to_string()).collect();
+    assert_eq!(ids, ["evt-0", "evt-1", "evt-2", "evt-3", "evt-4"]);
 }
 
 #[test]
@@ -116,7 +129,7 @@ fn a_batch_handler_is_called_on_halves_until_the_culprit_is_alone() {
     let mut rounds = Rounds::new(jobs(50, true));
     until_done(&mut rounds, |rounds, group| {
         if group.jobs.iter().any(|job| job.id.as_str() == "evt-17") {
-            rounds.after_failure(group, None, Failed::transient("no"), true);
+            rounds.after_failure(group, None, Failed::transient("no"));
         } else {
             let applied = group.jobs.iter().map(|_| Verdict::Applied).collect();
             rounds.close(group, applied);
@@ -131,7 +144,7 @@ fn a_batch_handler_is_called_on_halves_until_the_culprit_is_alone() {
 #[test]
 fn lost_jobs_are_not_run() {
     let mut rounds = Rounds::new(jobs(3, false));
-    assert!(rounds.next().is_none());
+    assert!(rounds.next(usize::MAX).is_none());
     let done = rounds.take_done();
     assert!(done.len() == 3 && done.iter().all(|(_, verdict)| matches!(verdict, Verdict::Stopped)));
 }
@@ -139,7 +152,7 @@ fn lost_jobs_are_not_run() {
 #[test]
 fn a_duplicate_after_an_unanswered_commit_is_our_own() {
     let mut rounds = Rounds::new(jobs(2, true));
-    let mut group = rounds.next().unwrap();
+    let mut group = rounds.next(usize::MAX).unwrap();
     group.after_unknown_commit();
     rounds.close(group, vec![Verdict::Duplicate, Verdict::Applied]);
     assert!(rounds.take_done().iter().all(|(_, verdict)| matches!(verdict, Verdict::Applied)));

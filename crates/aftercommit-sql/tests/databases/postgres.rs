@@ -2,6 +2,8 @@
 
 mod application;
 mod conflicts;
+mod consumer;
+mod search_path;
 mod servers;
 mod settings;
 

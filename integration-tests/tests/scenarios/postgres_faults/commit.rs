@@ -12,10 +12,10 @@ use tokio::time::timeout;
 
 use super::stage::{Stage, ids, writes_a_row};
 
-/// A simple query, from its type to its end.
-const COMMIT: &[u8] = b"Q\0\0\0\x0bCOMMIT\0";
-/// The server's command tag.
-const COMMITTED: &[u8] = b"C\0\0\0\x0bCOMMIT\0";
+/// The end of the query that commits.
+const COMMIT: &[u8] = b"; COMMIT\0";
+/// The server's command tag, as the last result of a query.
+const COMMITTED: &[u8] = b"C\0\0\0\x0bCOMMIT\0Z";
 
 struct Behind {
     stage: Stage,

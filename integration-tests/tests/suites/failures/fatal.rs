@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use aftercommit_core::BoxError;
+use aftercommit_core::{BoxError, Message};
 use aftercommit_integration_tests::fatal::{ID, STARTS, subscription};
 use aftercommit_integration_tests::products::Product;
 use aftercommit_integration_tests::until::PATIENCE;
@@ -13,14 +13,22 @@ use tokio::time::timeout;
 use super::Done;
 use super::place::{Place, all_named, class, named};
 
+pub(crate) async fn with_id(product: Product) -> Done {
+    is_parked_alone(product, named(ID)).await
+}
+
+pub(crate) async fn without_id(product: Product) -> Done {
+    is_parked_alone(product, Message::new(ID)).await
+}
+
 /// With a supervisor that starts a consumer again whenever it dies: the message is given up after its starts, and the nineteen
 /// that were out with it are applied.
-pub(crate) async fn parked_alone(product: Product) -> Done {
+async fn is_parked_alone(product: Product, fatal: Message) -> Done {
     let place = Place::new(product, "fatal", subscription).await?;
     let others: Vec<_> = (0..19).map(|number| format!("m{number:02}")).collect();
     let (before, after) = others.split_at(7);
     place.publish(all_named(before)).await;
-    place.publish(vec![named(ID)]).await;
+    place.publish(vec![fatal]).await;
     place.publish(all_named(after)).await;
 
     let mut deaths = 0;
@@ -37,7 +45,8 @@ pub(crate) async fn parked_alone(product: Product) -> Done {
     }
     assert_eq!(deaths, STARTS + 1, "the first start is not counted");
     let letters = place.letters(1).await?;
-    assert_eq!(letters.get(ID).map(class), Some("crash"));
+    let letter = letters.values().next().map(|letter| (letter.body.as_deref(), class(letter)));
+    assert_eq!(letter, Some((Some(ID.as_bytes()), "crash")));
     place.database.has_one_effect_each(&others, PATIENCE).await;
     Ok(())
 }
@@ -63,7 +72,7 @@ async fn is_parked_by(consumer: &mut Child) -> Result<bool, BoxError> {
 
     let mut lines = BufReader::new(consumer.stdout.take().expect("it is piped")).lines();
     if let Some(line) = timeout(PATIENCE, lines.next_line()).await?? {
-        assert_eq!(line, format!("parked {ID} crash"));
+        assert_eq!(line, "parked crash");
         return Ok(true);
     }
     let status = consumer.wait().await?;

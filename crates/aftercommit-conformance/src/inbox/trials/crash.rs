@@ -1,19 +1,24 @@
 //! Messages that may have killed a process. None can die here: what it would leave behind is written by hand.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{Hint, MessageId, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome, Session as _};
+use tokio::sync::Semaphore;
 
 use super::text;
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, quickly};
+use crate::inbox::scene::{Done, Scene, ensure, id, ids, quickly, until};
+use crate::poll::Pacer;
 
 super::cases! { "crash":
     a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied,
     an_orderly_end_forgets_the_starts,
     the_clean_path_counts_no_start,
+    one_crash_isolates_no_message,
+    a_handler_that_outlasts_a_shutdown_is_no_crash & parallel,
 }
 
 /// A consumer takes everything and ends without settling any of it.
@@ -86,4 +91,42 @@ async fn the_clean_path_counts_no_start<S: InboxStore>(scene: Scene<S>) -> Done 
     ensure!(counted == 0, "{counted} starts were counted of messages that nobody had before");
     scene.stop(player).await?;
     scene.each_once(ids(0..100)).await
+}
+
+async fn one_crash_isolates_no_message<S: InboxStore>(scene: Scene<S>) -> Done {
+    scene.send_ids(0..8).await?;
+    hand_out_once(&scene, 8).await?;
+    let probe = scene.probe(|_| Step::Apply);
+    let player = scene.start(scene.batch_consumer(&probe).await?.in_one_batch(8)).await?;
+    scene.until_empty().await?;
+    scene.stop(player).await?;
+    ensure!(probe.batches() == [8], "the redelivered messages ran in batches of {:?}", probe.batches());
+    let mut session = scene.ledger.store().await?.open().await?;
+    let first = session.record_first_starts(&scene.subscription.consumer, &[&MessageId::new(id(0))?]).await?;
+    ensure!(first == [true], "a start is still on record");
+    scene.each_once(ids(0..8)).await
+}
+
+/// The process may exit at any time during the shutdown, so the start must be gone while the handler still runs.
+async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(scene: Scene<S>) -> Done {
+    scene.send_ids(0..1).await?;
+    hand_out_once(&scene, 1).await?;
+    let permits = Arc::new(Semaphore::new(0));
+    let wait = Step::Wait(Arc::clone(&permits));
+    let probe = scene.probe(move |_| wait.clone());
+    let player = scene.start(scene.consumer(&probe).await?).await?;
+    scene.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    player.running.shut_down();
+    let (mut session, name) = (scene.ledger.store().await?.open().await?, MessageId::new(id(0))?);
+    let forgotten = async {
+        let mut pacer = Pacer::start();
+        while session.record_first_starts(&scene.subscription.consumer, &[&name]).await? != [true] {
+            pacer.pause().await;
+        }
+        Done::Ok(())
+    };
+    scene.within("the start is forgotten", forgotten).await??;
+    permits.add_permits(1);
+    scene.stop(player).await?;
+    scene.each_once(ids(0..1)).await
 }

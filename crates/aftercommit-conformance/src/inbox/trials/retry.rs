@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{BoxError, Delay, FailureClass, HeaderValue, Message, RetryPolicy, Subscription};
+use aftercommit_core::{
+    BoxError, Delay, FailureClass, HeaderValue, IdPolicy, Message, MissingId, RetryPolicy, Subscription,
+};
 use aftercommit_inbox::{InboxStore, Outcome, Parked};
 
 use super::text;
@@ -14,6 +16,7 @@ use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "retry":
     it_comes_again_in_time_and_as_it_was_until_it_is_parked,
+    the_attempt_limit_holds_without_an_id,
     what_waits_at_the_broker_takes_no_place_of_the_prefetch,
     it_comes_again_to_its_own_consumer_alone [Copies],
     a_class_with_delays_is_tried_again_and_others_are_not,
@@ -216,4 +219,21 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(scene:
         ensure!(right, "{parked:?}");
     }
     scene.each_once(ids(9..10)).await
+}
+
+/// Two equal messages: each has its own three attempts.
+async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(scene: Scene<S>) -> Done {
+    let subscription = with_tiers(&scene, &[Duration::from_millis(200); 2]).await?;
+    let probe = scene.probe(|_| Step::Fail);
+    let policy = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
+    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(policy));
+    let player = scene.start_on(cast, scene.stage.connect().await?, subscription).await?;
+    for _ in 0..2 {
+        scene.send(Message::new("bad")).await?;
+    }
+    let ended = || player.tally.outcome(Outcome::Parked) == 2 || probe.calls_of("bad") > 6;
+    scene.within("both are dead-lettered", until(ended)).await?;
+    scene.stop(player).await?;
+    ensure!(probe.calls_of("bad") == 6, "{} attempts", probe.calls_of("bad"));
+    scene.letters(2).await.map(drop)
 }

@@ -33,7 +33,8 @@ async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: Seq
     let calls = Calls::default();
     let writer = Writer { stage: Arc::clone(&scene.stage), calls: calls.clone() };
     let handler = sequenced(scene.stage.store(3).await?, &subscription.consumer, writer);
-    let running = Consumer::new(scene.stage.store(6).await?, handler).start(broker, subscription).await?;
+    let running =
+        Consumer::new(scene.stage.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
     let decided = async {
         while scene.stage.claims().await?.len() < ids {
             tokio::time::sleep(Duration::from_millis(10)).await;

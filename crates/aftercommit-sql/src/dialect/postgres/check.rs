@@ -53,6 +53,7 @@ impl Part {
 pub(super) async fn run(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
+    tables: &Tables,
     part: Part,
 ) -> Result<(), StoreError> {
     const CALL: &str = "checking the settings";
@@ -61,9 +62,8 @@ pub(super) async fn run(
     let row = sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await.map_err(failed)?;
     let settings = Settings::read(&row).map_err(failed)?;
     settings.can_write()?;
-    migrate::check(&mut conn, options).await?;
-    let tables = options.tables();
-    let (places, rights) = part.rights(&tables);
+    migrate::check(&mut conn, tables).await?;
+    let (places, rights) = part.rights(tables);
     if let Some(denied) = denied(&mut conn, &places, &rights).await.map_err(failed)? {
         return Err(StoreError::new(Fault::Schema, denied));
     }

@@ -8,9 +8,10 @@ use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;
 use time::OffsetDateTime;
 
-use super::session::PgSession;
+use super::session::{PgSession, texts};
 use super::statements::Sql;
 use super::{fault, short};
+use crate::claimed::answers;
 
 pub(super) async fn record_failure(
     session: &mut PgSession,
@@ -21,7 +22,7 @@ pub(super) async fn record_failure(
     const CALL: &str = "counting a failure";
     // A NUL in the text would make PostgreSQL refuse the row.
     let text = readable(error, MAX_ERROR);
-    let query = sqlx::query(session.shared.sql.record_failure())
+    let query = sqlx::query(session.installed.sql.record_failure())
         .bind(consumer.as_str())
         .bind(id.as_str())
         .bind(text)
@@ -43,7 +44,7 @@ pub(super) async fn record_start(
     id: &MessageId,
 ) -> Result<u32, StoreError> {
     const CALL: &str = "counting a start";
-    let sql = session.shared.sql.record_start();
+    let sql = session.installed.sql.record_start();
     let query = of_message(session, sql, consumer, id);
     // No row: the message is handled.
     let Some(row) = counted(session, CALL, query).await? else {
@@ -53,14 +54,41 @@ pub(super) async fn record_start(
     starts.map_err(|source| fault::error(fault::of_statement(&source), CALL, source))
 }
 
+pub(super) async fn record_first_starts(
+    session: &mut PgSession,
+    consumer: &ConsumerName,
+    ids: &[&MessageId],
+) -> Result<Vec<bool>, StoreError> {
+    const CALL: &str = "recording starts";
+    let rows =
+        change_starts(session, CALL, session.installed.sql.record_first_starts(), consumer, ids).await?;
+    let recorded: Result<_, _> = rows.iter().map(|row| row.try_get(0)).collect();
+    Ok(answers(ids, recorded.map_err(|source| fault::error(fault::of_statement(&source), CALL, source))?))
+}
+
 pub(super) async fn forget_starts(
     session: &mut PgSession,
     consumer: &ConsumerName,
-    id: &MessageId,
+    ids: &[&MessageId],
 ) -> Result<(), StoreError> {
-    let sql = session.shared.sql.forget_starts();
-    let query = of_message(session, sql, consumer, id);
-    counted(session, "forgetting starts", query).await.map(drop)
+    change_starts(session, "forgetting starts", session.installed.sql.forget_starts(), consumer, ids)
+        .await
+        .map(drop)
+}
+
+/// Does not wait for the disk: starts must survive a crash of the consumer, not of the server.
+async fn change_starts(
+    session: &mut PgSession,
+    call: &'static str,
+    sql: Sql,
+    consumer: &ConsumerName,
+    ids: &[&MessageId],
+) -> Result<Vec<PgRow>, StoreError> {
+    let query = sqlx::query(sql)
+        .bind(consumer.as_str())
+        .bind(texts(ids))
+        .persistent(session.shared.options.named_statements);
+    short::run(session, call, session.installed.sql.begin_marking(), query).await
 }
 
 pub(super) async fn forget(
@@ -68,7 +96,7 @@ pub(super) async fn forget(
     consumer: &ConsumerName,
     id: &MessageId,
 ) -> Result<(), StoreError> {
-    let sql = session.shared.sql.forget();
+    let sql = session.installed.sql.forget();
     let query = of_message(session, sql, consumer, id);
     counted(session, "forgetting attempts", query).await.map(drop)
 }
@@ -90,6 +118,6 @@ async fn counted(
     call: &'static str,
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Option<PgRow>, StoreError> {
-    let begin = session.shared.sql.begin_counting();
+    let begin = session.installed.sql.begin_counting();
     Ok(short::run(session, call, begin, query).await?.pop())
 }

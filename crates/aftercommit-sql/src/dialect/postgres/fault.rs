@@ -13,6 +13,10 @@ const DISK_FULL: &str = "53100";
 /// it left idle for too long (25P03).
 pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
     match of_database(error) {
+        // A schema change invalidated a prepared statement. It works again on a new connection.
+        Some(found) if found.code() == "0A000" && found.routine() == Some("RevalidateCachedQuery") => {
+            Some(Fault::Unavailable)
+        }
         Some(found) => by_code(found.code()),
         None => of_driver(error),
     }
@@ -33,17 +37,6 @@ pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
         // A failover left us on a standby.
         READ_ONLY => Fault::Unavailable,
         code => by_code(code).unwrap_or(Fault::Refused),
-    }
-}
-
-/// An error of the last statement. Where claims could be written, only a handler can have made the
-/// transaction read-only. It waits for nobody: what cancels it is a COPY that a handler left
-/// unfinished, or a server that does nothing any more.
-pub(super) fn of_proof(error: &sqlx::Error) -> Fault {
-    match of_database(error).map(PgDatabaseError::code) {
-        Some(READ_ONLY) => Fault::Aborted,
-        Some("57014") => Fault::Unavailable,
-        _ => of_statement(error),
     }
 }
 
@@ -82,8 +75,7 @@ pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
 
 /// An error of ours with what was being done.
 pub(super) fn error(fault: Fault, call: &'static str, source: sqlx::Error) -> StoreError {
-    let code = of_database(&source).map(PgDatabaseError::code);
-    let what = match (fault, code) {
+    let what = match (fault, code(&source)) {
         (_, Some("42P05" | "26000" | "08P01")) => format!(
             "{call}: the pooler in front of PostgreSQL does not follow prepared statements: \
              set its max_prepared_statements, or PgInboxOptions::named_statements(false)"
@@ -99,6 +91,10 @@ pub(super) fn error(fault: Fault, call: &'static str, source: sqlx::Error) -> St
         _ => call.to_owned(),
     };
     StoreError::new(fault, what).with_source(source)
+}
+
+pub(super) fn code(error: &sqlx::Error) -> Option<&str> {
+    of_database(error).map(PgDatabaseError::code)
 }
 
 fn of_database(error: &sqlx::Error) -> Option<&PgDatabaseError> {

@@ -5,8 +5,9 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Row};
 
 use super::fault;
-use super::options::PgInboxOptions;
+use super::installation::{INDEPENDENT, Installation};
 use crate::migration::{Migration, absent, current, missing};
+use crate::names::{Tables, quoted};
 
 const MIGRATIONS: &[Migration] = &[
     Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/postgres/0001_inbox.sql") },
@@ -30,7 +31,10 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeou
 const VERSIONS: &str = "CREATE TABLE {versions} (version integer PRIMARY KEY CHECK (version > 0), \
     name text NOT NULL, applied_at timestamptz NOT NULL DEFAULT now())";
 
-pub(super) async fn run(conn: &mut PgConnection, options: &PgInboxOptions) -> Result<(), StoreError> {
+const IN_PUBLIC: &str =
+    "SELECT FROM pg_tables WHERE schemaname = 'public' AND tablename = '{prefix}inbox_schema_versions'";
+
+pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Result<(), StoreError> {
     const CALL: &str = "migrating";
     let failed = |source| match fault::of_statement(&source) {
         // "Run migrate()" is no help here.
@@ -40,10 +44,10 @@ pub(super) async fn run(conn: &mut PgConnection, options: &PgInboxOptions) -> Re
         fault => fault::error(fault, CALL, source),
     };
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
-    let found = locked(&mut transaction, options).await.map_err(failed)?;
+    let found = locked(&mut transaction, &target.schema, &target.tables).await.map_err(failed)?;
     let steps = missing(MIGRATIONS, found)?;
     for step in steps {
-        apply(&mut transaction, options, step).await.map_err(failed)?;
+        apply(&mut transaction, &target.tables, step).await.map_err(failed)?;
     }
     transaction.commit().await.map_err(failed)?;
     for step in steps {
@@ -53,36 +57,34 @@ pub(super) async fn run(conn: &mut PgConnection, options: &PgInboxOptions) -> Re
 }
 
 /// Takes the lock, makes schema and bookkeeping where they are missing, and answers the version.
-async fn locked(conn: &mut PgConnection, options: &PgInboxOptions) -> Result<i32, sqlx::Error> {
-    let tables = options.tables();
+async fn locked(conn: &mut PgConnection, schema: &str, tables: &Tables) -> Result<i32, sqlx::Error> {
     sqlx::query("SELECT pg_advisory_xact_lock(hashtextextended('aftercommit ' || $1, 0))")
         .bind(&tables.versions)
         .persistent(false)
         .execute(&mut *conn)
         .await?;
     // Asked first: CREATE … IF NOT EXISTS needs the right to create even when there is nothing to do.
-    let schema: Option<i32> = sqlx::query_scalar("SELECT 1 FROM pg_namespace WHERE nspname = $1")
-        .bind(options.schema_name())
+    let found: Option<i32> = sqlx::query_scalar("SELECT 1 FROM pg_namespace WHERE nspname = $1")
+        .bind(schema)
         .persistent(false)
         .fetch_optional(&mut *conn)
         .await?;
-    if schema.is_none() {
-        let sql = format!("CREATE SCHEMA \"{}\"", options.schema_name());
+    if found.is_none() {
+        let sql = format!("CREATE SCHEMA {}", quoted(schema));
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await?;
     }
-    if let Some(version) = version(conn, options).await? {
+    if let Some(version) = version(conn, tables).await? {
         return Ok(version);
     }
-    sqlx::raw_sql(AssertSqlSafe(tables.fill(VERSIONS))).execute(conn).await?;
+    sqlx::raw_sql(AssertSqlSafe(tables.fill(VERSIONS))).execute(&mut *conn).await?;
+    if sqlx::raw_sql(AssertSqlSafe(tables.fill(IN_PUBLIC))).fetch_all(&mut *conn).await?.is_empty() {
+        let sql = format!("COMMENT ON TABLE {} IS '{INDEPENDENT}'", tables.versions);
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(conn).await?;
+    }
     Ok(0)
 }
 
-async fn apply(
-    conn: &mut PgConnection,
-    options: &PgInboxOptions,
-    step: &Migration,
-) -> Result<(), sqlx::Error> {
-    let tables = options.tables();
+async fn apply(conn: &mut PgConnection, tables: &Tables, step: &Migration) -> Result<(), sqlx::Error> {
     sqlx::raw_sql(AssertSqlSafe(tables.fill(step.sql))).execute(&mut *conn).await?;
     sqlx::query(AssertSqlSafe(tables.fill("INSERT INTO {versions} (version, name) VALUES ($1, $2)")))
         .bind(step.version)
@@ -94,10 +96,9 @@ async fn apply(
 }
 
 /// Refuses tables that are missing or of another version.
-pub(super) async fn check(conn: &mut PgConnection, options: &PgInboxOptions) -> Result<(), StoreError> {
+pub(super) async fn check(conn: &mut PgConnection, tables: &Tables) -> Result<(), StoreError> {
     let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
-    let tables = options.tables();
-    let found = version(conn, options).await.map_err(failed)?;
+    let found = version(conn, tables).await.map_err(failed)?;
     current(MIGRATIONS, found.ok_or_else(|| absent(&tables.versions))?)?;
     for table in [&tables.messages, &tables.attempts, &tables.events, &tables.sequences] {
         if !exists(conn, table).await.map_err(failed)? {
@@ -108,8 +109,7 @@ pub(super) async fn check(conn: &mut PgConnection, options: &PgInboxOptions) -> 
 }
 
 /// `None` without the bookkeeping table.
-async fn version(conn: &mut PgConnection, options: &PgInboxOptions) -> Result<Option<i32>, sqlx::Error> {
-    let tables = options.tables();
+async fn version(conn: &mut PgConnection, tables: &Tables) -> Result<Option<i32>, sqlx::Error> {
     if !exists(conn, &tables.versions).await? {
         return Ok(None);
     }

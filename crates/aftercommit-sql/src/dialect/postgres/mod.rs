@@ -2,11 +2,15 @@
 
 mod check;
 mod counters;
+mod driver;
 mod fault;
+mod installation;
 mod migrate;
 mod options;
 mod outbox;
 mod pooler;
+mod proof;
+mod protocol;
 mod sequences;
 mod session;
 mod short;

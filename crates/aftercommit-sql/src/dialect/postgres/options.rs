@@ -2,14 +2,14 @@ use std::time::Duration;
 
 use aftercommit_core::ConfigError;
 
-use crate::names::{Name, Tables};
+use crate::names::Name;
 
-/// How [`PgInbox`](crate::PgInbox) behaves. Every limit is set inside each transaction
-/// (`SET LOCAL`), so that connections go back to your pool as they came.
+/// How [`PgInbox`](crate::PgInbox) behaves. Every limit is set for one transaction at a time, so it works behind a
+/// transaction pooler and never reaches other users of your pool.
 #[derive(Clone, Debug)]
 pub struct PgInboxOptions {
-    schema: Name,
-    prefix: Name,
+    pub(super) schema: Option<Name>,
+    pub(super) prefix: Name,
     pub(super) statement_timeout: Duration,
     pub(super) lock_timeout: Duration,
     pub(super) idle_timeout: Duration,
@@ -18,11 +18,11 @@ pub struct PgInboxOptions {
 }
 
 impl Default for PgInboxOptions {
-    /// Schema `public`, no prefix; a statement may take 30 seconds, wait 10 seconds for a lock, and
+    /// The schema of the `search_path`, no prefix; a statement may take 30 seconds, wait 10 seconds for a lock, and
     /// a transaction may do nothing for 60 seconds.
     fn default() -> Self {
         Self {
-            schema: Name::schema("public").unwrap_or_default(),
+            schema: None,
             prefix: Name::default(),
             statement_timeout: Duration::from_secs(30),
             lock_timeout: Duration::from_secs(10),
@@ -34,12 +34,12 @@ impl Default for PgInboxOptions {
 }
 
 impl PgInboxOptions {
-    /// The schema of the tables. Always used: a handler's `search_path` does not matter.
+    /// The schema of the tables. Without it, see [`PgInbox::schema`](crate::PgInbox::schema).
     ///
     /// # Errors
     /// [`ConfigError`] when it is not a plain name.
     pub fn schema(mut self, schema: impl Into<String>) -> Result<Self, ConfigError> {
-        self.schema = Name::schema(schema)?;
+        self.schema = Some(Name::schema(schema)?);
         Ok(self)
     }
 
@@ -100,14 +100,6 @@ impl PgInboxOptions {
         self
     }
 
-    pub(super) fn schema_name(&self) -> &str {
-        self.schema.as_str()
-    }
-
-    pub(super) fn tables(&self) -> Tables {
-        Tables::new(Some(&self.schema), &self.prefix)
-    }
-
     /// What the server cannot end (a network that swallows everything) is ended here, later than the
     /// server would have.
     pub(super) fn answer_timeout(&self) -> Duration {
@@ -134,6 +126,5 @@ mod tests {
         options().statement_timeout(Duration::from_micros(999)).unwrap_err();
         options().lock_timeout(Duration::ZERO).unwrap_err();
         options().idle_in_transaction_timeout(Duration::MAX).unwrap_err();
-        assert_eq!(options().schema_name(), "public");
     }
 }

@@ -24,7 +24,7 @@ use super::{fault, short};
 use crate::row::Ending;
 use pruned::Pruned;
 use reach::{Place, Reach};
-use statements::Statements;
+pub(super) use statements::Statements;
 
 /// An outbox in PostgreSQL. Cheap to clone. See [`PgInbox::outbox`].
 ///
@@ -32,15 +32,13 @@ use statements::Statements;
 #[derive(Clone)]
 pub struct PgOutbox {
     inbox: PgInbox,
-    sql: Arc<Statements>,
     reach: Arc<Reach>,
     pruned: Arc<Pruned>,
 }
 
 impl PgOutbox {
     pub(super) fn new(inbox: PgInbox) -> Self {
-        let sql = Arc::new(Statements::new(inbox.options()));
-        Self { inbox, sql, reach: Arc::default(), pruned: Arc::default() }
+        Self { inbox, reach: Arc::default(), pruned: Arc::default() }
     }
 
     /// Claims among all events, or among those behind a place.
@@ -53,7 +51,8 @@ impl PgOutbox {
     ) -> Result<Vec<Claimed>, StoreError> {
         const CALL: &str = "claiming events";
         let ones = || wanted.destinations.ones();
-        let query = sqlx::query(self.sql.claim())
+        let installed = self.inbox.installation().await?;
+        let query = sqlx::query(installed.outbox.claim())
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
@@ -69,7 +68,7 @@ impl PgOutbox {
             .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
             .bind(wanted.refused);
         let begun = Instant::now();
-        let rows = self.run(CALL, self.sql.begin_claiming(), query).await?;
+        let rows = self.run(CALL, installed.outbox.begin_claiming(), query).await?;
         let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
         let mut events = events.map_err(|source| fault::error(Fault::Schema, CALL, source))?;
         events.sort_unstable_by_key(|(Place(_, position), _)| *position);
@@ -133,7 +132,8 @@ impl OutboxStore for PgOutbox {
     }
 
     async fn append(&self, db: &mut PgConnection, events: &[Event]) -> Result<(), StoreError> {
-        append::run(db, self.sql.append(), events, self.inbox.options().named_statements).await
+        let installed = self.inbox.installation_on(db).await?;
+        append::run(db, installed.outbox.append(), events, self.inbox.options().named_statements).await
     }
 
     async fn claim(
@@ -154,27 +154,31 @@ impl OutboxStore for PgOutbox {
     }
 
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        let query = sqlx::query(self.sql.renew()).bind(token.as_str()).bind(lease.as_secs_f64()).bind(ids);
-        self.count("holding events for longer", self.inbox.statements().begin_counting(), query).await
+        let installed = self.inbox.installation().await?;
+        let query =
+            sqlx::query(installed.outbox.renew()).bind(token.as_str()).bind(lease.as_secs_f64()).bind(ids);
+        self.count("holding events for longer", installed.sql.begin_counting(), query).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        let query = sqlx::query(self.sql.complete()).bind(token.as_str()).bind(ids);
-        self.count("marking events as published", self.inbox.statements().begin_marking(), query).await
+        let installed = self.inbox.installation().await?;
+        let query = sqlx::query(installed.outbox.complete()).bind(token.as_str()).bind(ids);
+        self.count("marking events as published", installed.sql.begin_marking(), query).await
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
         let ids: Vec<_> = events.iter().map(|event| event.id.as_str()).collect();
         let endings: Vec<_> = events.iter().map(Ending::new).collect();
         let is_due = endings.iter().any(|ending| ending.after == 0.0 && !ending.is_final);
-        let query = sqlx::query(self.sql.put_back())
+        let installed = self.inbox.installation().await?;
+        let query = sqlx::query(installed.outbox.put_back())
             .bind(token.as_str())
             .bind(ids)
             .bind(endings.iter().map(|ending| ending.after).collect::<Vec<_>>())
             .bind(endings.iter().map(|ending| ending.counts).collect::<Vec<_>>())
             .bind(endings.iter().map(|ending| ending.is_final).collect::<Vec<_>>())
             .bind(endings.into_iter().map(|ending| ending.error).collect::<Vec<_>>());
-        let back = self.count("putting events back", self.inbox.statements().begin_counting(), query).await;
+        let back = self.count("putting events back", installed.sql.begin_counting(), query).await;
         if is_due {
             self.reach.begin_again();
         }
@@ -184,16 +188,18 @@ impl OutboxStore for PgOutbox {
     async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
         let most = i64::try_from(most).unwrap_or(i64::MAX);
         let from = self.pruned.since(Instant::now());
-        let query = sqlx::query(self.sql.prune()).bind(age.as_secs_f64()).bind(most).bind(from);
-        let begin = self.inbox.statements().begin_counting();
+        let installed = self.inbox.installation().await?;
+        let query = sqlx::query(installed.outbox.prune()).bind(age.as_secs_f64()).bind(most).bind(from);
+        let begin = installed.sql.begin_counting();
         let (count, last) = self.answer("deleting published events", begin, query, row::pruned).await?;
         self.pruned.learn(last);
         Ok(count)
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
-        let begin = self.inbox.statements().begin_counting();
-        self.answer("counting events", begin, sqlx::query(self.sql.backlog()), row::backlog).await
+        let installed = self.inbox.installation().await?;
+        let begin = installed.sql.begin_counting();
+        self.answer("counting events", begin, sqlx::query(installed.outbox.backlog()), row::backlog).await
     }
 }
 

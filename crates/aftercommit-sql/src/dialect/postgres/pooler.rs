@@ -8,8 +8,8 @@ use std::time::Duration;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::PgConnection;
 
+use super::driver::within;
 use super::fault;
-use super::session::within;
 
 /// Whether statements that are prepared once are found again. `second` prepares one, `first` then
 /// takes the server connection that it was prepared on, if a pooler has lent it for that moment only.

@@ -7,10 +7,10 @@ use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-use super::options::PgInboxOptions;
 use super::statements::safe;
 use super::store::PgInbox;
 use super::{fault, short};
+use crate::names::Tables;
 
 pub(super) struct Statements {
     advance: Arc<str>,
@@ -34,8 +34,7 @@ const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, l
     WHERE s.last_applied < excluded.last_applied RETURNING 1";
 
 impl Statements {
-    pub(super) fn new(options: &PgInboxOptions) -> Self {
-        let tables = options.tables();
+    pub(super) fn new(tables: &Tables) -> Self {
         let sql = |text: &str| Arc::from(tables.fill(text));
         Self { advance: sql(ADVANCE), last: sql(LAST), skip: sql(SKIP) }
     }
@@ -51,8 +50,9 @@ impl SequenceStore for PgInbox {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
+        let installed = self.installation_on(db).await?;
         let failed = |source| fault::error(fault::of_statement(&source), "advancing in a sequence", source);
-        let query = sqlx::query_scalar(safe(&self.sequences().advance))
+        let query = sqlx::query_scalar(safe(&installed.sequences.advance))
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
@@ -63,7 +63,7 @@ impl SequenceStore for PgInbox {
             Some(now) => return Ok(Advance::After(now)),
             None => {}
         }
-        let query = sqlx::query_scalar(safe(&self.sequences().last))
+        let query = sqlx::query_scalar(safe(&installed.sequences.last))
             .bind(consumer.as_str())
             .bind(aggregate)
             .persistent(self.options().named_statements);
@@ -76,12 +76,13 @@ impl SequenceStore for PgInbox {
         aggregate: &str,
         sequence: i64,
     ) -> Result<bool, StoreError> {
-        let query = sqlx::query(safe(&self.sequences().skip))
+        let installed = self.installation().await?;
+        let query = sqlx::query(safe(&installed.sequences.skip))
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
             .persistent(self.options().named_statements);
-        let begin = self.statements().begin_counting();
+        let begin = installed.sql.begin_counting();
         let changed = short::run(&mut self.open().await?, "skipping in a sequence", begin, query).await?;
         Ok(!changed.is_empty())
     }

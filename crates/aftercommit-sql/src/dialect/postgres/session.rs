@@ -1,15 +1,19 @@
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
-use sqlx::SqlSafeStr;
+use sqlx::Connection as _;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
 use sqlx_core::transaction::TransactionManager;
 
+use super::driver::{self, IN_SAVEPOINT, IN_TRANSACTION, roll_back, roll_back_to_savepoint, within};
+use super::installation::Installation;
+use super::proof::{self, Claims, Violation};
+use super::protocol::{Protocol, READ_WRITE_AGAIN};
+use super::statements::{Sql, safe};
 use super::store::Shared;
 use super::{counters, fault};
 use crate::claimed::answers;
@@ -17,25 +21,44 @@ use crate::phase::Phase;
 
 /// One connection to PostgreSQL. See [`Session`].
 ///
-/// Dropped at rest it goes back to its pool; dropped at any other moment it is closed.
+/// When dropped, the connection is closed if it is in a transaction or has committed a consumer's handlers, which may have
+/// changed its session state. Otherwise it returns to its pool.
 #[must_use]
 pub struct PgSession {
     conn: Option<PoolConnection<Postgres>>,
     pub(super) shared: Arc<Shared>,
+    pub(super) installed: Arc<Installation>,
+    protocol: Arc<Protocol>,
     pub(super) phase: Phase,
-    /// How many claims this transaction holds.
-    held: usize,
-    watch: bool,
+    claims: Claims,
+    /// Whether this transaction has the protections of a batch.
+    is_batch: bool,
+    /// Whether sqlx's cached statements and type ids may predate a schema change: at first, and after a handler failed.
+    may_be_stale: bool,
+    expires_at: Option<Instant>,
 }
 
-/// sqlx's depth while we are in our transaction, and in our savepoint.
-const IN_TRANSACTION: usize = 1;
-const IN_SAVEPOINT: usize = 2;
-
 impl PgSession {
-    pub(super) fn new(conn: PoolConnection<Postgres>, shared: Arc<Shared>) -> Self {
-        let watch = conn.server_version_num().is_some_and(|version| version >= 140_000);
-        Self { conn: Some(conn), shared, phase: Phase::Rest, held: 0, watch }
+    pub(super) fn new(
+        conn: PoolConnection<Postgres>,
+        shared: Arc<Shared>,
+        installed: Arc<Installation>,
+        protocol: Arc<Protocol>,
+    ) -> Self {
+        // sqlx does not expose a connection's age, so the session lasts only a small part of the lifetime.
+        let lifetime = shared.pool.options().get_max_lifetime();
+        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime / 10));
+        Self {
+            conn: Some(conn),
+            shared,
+            installed,
+            protocol,
+            phase: Phase::Rest,
+            claims: Claims::default(),
+            is_batch: false,
+            may_be_stale: true,
+            expires_at,
+        }
     }
 
     #[expect(clippy::expect_used, reason = "taken only by drop and discard, which end the session")]
@@ -89,23 +112,94 @@ impl PgSession {
         Err(self.broken(Phase::Failed, what))
     }
 
-    /// The COMMIT could vanish. A handler's SET ends with its transaction or session and is its message's fault; a
-    /// default that somebody changed while we run is nobody's, and holds for every message.
-    async fn vanishing(&mut self) -> StoreError {
-        let limit = self.enter();
-        let sql = "SELECT reset_val = setting FROM pg_settings WHERE name = 'synchronous_commit'";
-        let answer = within(limit, sqlx::query_scalar(sql).persistent(false).fetch_one(self.conn())).await;
-        match self.leave("looking at synchronous_commit", answer, fault::of_statement, Phase::Failed) {
-            Ok(true) => StoreError::new(
-                Fault::Unsafe,
-                "a COMMIT can vanish: synchronous_commit was lowered for this server, database or role: \
-                 set it to on again, and reload",
-            ),
-            Ok(false) => StoreError::new(
-                Fault::Aborted,
-                "a handler lowered synchronous_commit: the COMMIT could vanish",
-            ),
-            Err(error) => error,
+    async fn begin_with(&mut self, sql: Sql, is_batch: bool) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Rest], "begin")?;
+        (self.claims, self.is_batch) = (Claims::default(), is_batch);
+        let clear_cache = std::mem::take(&mut self.may_be_stale);
+        let (limit, conn) = (self.enter(), self.conn());
+        let begin = async {
+            if clear_cache {
+                conn.clear_cached_statements().await?;
+            }
+            driver::begin(conn, sql).await
+        };
+        let answer = within(limit, begin).await;
+        self.leave("begin", answer, fault::of_statement, Phase::Open)
+    }
+
+    async fn claim_one(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<bool, StoreError> {
+        let query = sqlx::query_scalar(safe(&self.protocol.claim_one))
+            .bind(consumer.as_str())
+            .bind(id.as_str())
+            .persistent(self.shared.options.named_statements);
+        let answer = within(self.enter(), query.fetch_optional(self.conn())).await;
+        let row = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
+        self.claims.add(Vec::from_iter(row));
+        Ok(self.claims.held == 1)
+    }
+
+    async fn claim_with(
+        &mut self,
+        sql: Sql,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        let query = sqlx::query_as(sql)
+            .bind(consumer.as_str())
+            .bind(texts(ids))
+            .persistent(self.shared.options.named_statements);
+        let answer = within(self.enter(), query.fetch_one(self.conn())).await;
+        let (inserted, rows) = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
+        self.claims.add(rows);
+        Ok(answers(ids, inserted))
+    }
+
+    /// Makes the checks that need no server, and returns the proof's SQL.
+    fn proof(&mut self, ids: &[&MessageId]) -> Result<String, StoreError> {
+        self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
+        self.at_top("the last statement")?;
+        if self.claims.held != ids.len() {
+            return Err(self.broken(Phase::Failed, Violation::ClaimMissing.description()));
+        }
+        Ok(proof::sql(&self.installed.tables.messages, &self.claims, self.shared.options.allow_unsafe_commit))
+    }
+
+    /// [`leave`](Self::leave) for a statement that fails when it finds a [`Violation`].
+    async fn leave_check(
+        &mut self,
+        call: &'static str,
+        answer: Result<(), sqlx::Error>,
+        classify: fn(&sqlx::Error) -> Fault,
+        then: Phase,
+    ) -> Result<(), StoreError> {
+        let Some(violation) = answer.as_ref().err().and_then(Violation::of) else {
+            return self.leave(call, answer, classify, then);
+        };
+        if violation == Violation::NotDurable {
+            let answer = within(self.enter(), proof::is_unsafe_by_default(self.conn())).await;
+            if self.leave("checking synchronous_commit", answer, fault::of_statement, Phase::Failed)? {
+                let what = "a COMMIT can vanish: synchronous_commit was lowered for this server, database or role: \
+                    set it to on again, and reload";
+                return Err(StoreError::new(Fault::Unsafe, what));
+            }
+        }
+        let phase = if violation == Violation::Ended { Phase::Dead } else { Phase::Failed };
+        Err(self.broken(phase, violation.description()))
+    }
+
+    /// Commits in one query, after a statement that checks the transaction.
+    async fn commit_after(&mut self, check: &str) -> Result<(), StoreError> {
+        let sql = format!("{check}; {}", if self.is_batch { &self.protocol.commit_batch } else { "COMMIT" });
+        if let Some(conn) = &mut self.conn {
+            // sqlx will count the transaction as still open, so no other user of the pool may get this connection.
+            conn.close_on_drop();
+        }
+        let mut proved = false;
+        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut proved)).await;
+        if proved {
+            self.leave("commit", answer, fault::of_commit, Phase::Rest)
+        } else {
+            self.leave_check("commit", answer, proof::fault_with_commit, Phase::Rest).await
         }
     }
 
@@ -122,26 +216,38 @@ impl Session for PgSession {
     type Connection = PgConnection;
 
     async fn begin(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Rest], "begin")?;
-        self.held = 0;
-        let sql = self.shared.sql.begin(self.watch).into_sql_str();
-        let limit = self.enter();
-        let answer = within(limit, PgTransactionManager::begin(self.conn(), Some(sql))).await;
-        self.leave("begin", answer, fault::of_statement, Phase::Open)
+        self.begin_with(safe(&self.protocol.begin), false).await
     }
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Open], "claim")?;
         self.at_top("claim")?;
-        let query = sqlx::query_scalar(self.shared.sql.claim())
-            .bind(consumer.as_str())
-            .bind(texts(ids))
-            .persistent(self.shared.options.named_statements);
-        let limit = self.enter();
-        let answer = within(limit, query.fetch_all(self.conn())).await;
-        let inserted = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
-        self.held += inserted.len();
-        Ok(answers(ids, inserted))
+        self.claim_with(safe(&self.protocol.claim), consumer, ids).await
+    }
+
+    async fn begin_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        if let [id] = ids {
+            self.begin_with(safe(&self.protocol.begin_one), false).await?;
+            Ok(vec![self.claim_one(consumer, id).await?])
+        } else {
+            self.begin_with(safe(&self.protocol.begin_batch), true).await?;
+            self.claim_with(safe(&self.protocol.claim_batch), consumer, ids).await
+        }
+    }
+
+    async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        const CALL: &str = "checking the transaction";
+        self.phase.expect(&[Phase::Open], CALL)?;
+        self.at_top(CALL)?;
+        if self.is_batch && self.protocol.is_dedicated {
+            return Ok(());
+        }
+        let answer = within(self.enter(), sqlx::raw_sql(proof::SAME_TRANSACTION).execute(self.conn())).await;
+        self.leave_check(CALL, answer.map(drop), proof::fault, Phase::Open).await
     }
 
     fn connection(&mut self) -> &mut PgConnection {
@@ -181,7 +287,7 @@ impl Session for PgSession {
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
-        let query = sqlx::query(self.shared.sql.unclaim())
+        let query = sqlx::query(self.installed.sql.unclaim())
             .bind(consumer.as_str())
             .bind(texts(ids))
             .persistent(self.shared.options.named_statements);
@@ -193,32 +299,19 @@ impl Session for PgSession {
                 self.broken(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
             );
         }
-        self.held = self.held.saturating_sub(ids.len());
+        self.claims.held = self.claims.held.saturating_sub(ids.len());
         Ok(())
     }
 
-    async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
-        self.at_top("the last statement")?;
-        let query = sqlx::query_as::<_, (bool, i64, bool)>(self.shared.sql.prove())
-            .bind(consumer.as_str())
-            .bind(texts(ids))
-            .persistent(self.shared.options.named_statements);
-        let limit = self.enter();
-        let answer = within(limit, query.fetch_one(self.conn())).await;
-        let (begun, missing, vanishing) =
-            self.leave("the last statement", answer, fault::of_proof, Phase::Failed)?;
-        if !begun {
-            return Err(self.broken(Phase::Dead, "a handler ended the transaction that made the claims"));
-        }
-        if missing != 0 || self.held != ids.len() {
-            return Err(self.broken(Phase::Failed, "the transaction does not hold exactly what it claimed"));
-        }
-        if vanishing && !self.shared.options.allow_unsafe_commit {
-            return Err(self.vanishing().await);
-        }
-        self.phase = Phase::Proved;
-        Ok(())
+    async fn prove(&mut self, _: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+        let sql = self.proof(ids)?;
+        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut false)).await;
+        self.leave_check("the last statement", answer, proof::fault, Phase::Proved).await
+    }
+
+    async fn prove_and_commit(&mut self, _: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+        let proof = self.proof(ids)?;
+        self.commit_after(&proof).await
     }
 
     // sqlx does not hand out the command tag, by which PostgreSQL says that it answered COMMIT with
@@ -226,6 +319,9 @@ impl Session for PgSession {
     // has just succeeded in this one; what fails inside COMMIT itself is answered with an error.
     async fn commit(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
+        if self.is_batch {
+            return self.commit_after(proof::SAME_TRANSACTION).await;
+        }
         let limit = self.enter();
         let answer = within(limit, PgTransactionManager::commit(self.conn())).await;
         self.leave("commit", answer, fault::of_commit, Phase::Rest)
@@ -233,9 +329,24 @@ impl Session for PgSession {
 
     async fn rollback(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
-        let limit = self.enter();
-        let answer = within(limit, roll_back(self.conn())).await;
-        self.leave("rollback", answer, fault::of_statement, Phase::Rest)
+        let handler_failed = self.phase == Phase::Open && self.claims.held > 0;
+        self.may_be_stale |= handler_failed;
+        let is_read_only = self.is_batch && self.protocol.is_dedicated;
+        let is_nested = self.depth() > IN_TRANSACTION;
+        let (limit, conn) = (self.enter(), self.conn());
+        let rollback = async {
+            if handler_failed && !is_nested {
+                // Unlike ROLLBACK, this fails if the handler has ended the transaction.
+                sqlx::raw_sql("ROLLBACK AND CHAIN").execute(&mut *conn).await?;
+            }
+            roll_back(conn).await?;
+            if is_read_only {
+                sqlx::raw_sql(READ_WRITE_AGAIN).execute(conn).await?;
+            }
+            Ok(())
+        };
+        let answer = within(limit, rollback).await;
+        self.leave_check("rollback", answer, fault::of_statement, Phase::Rest).await
     }
 
     async fn record_failure(
@@ -252,11 +363,31 @@ impl Session for PgSession {
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, id).await
+        counters::forget_starts(self, consumer, &[id]).await
+    }
+
+    async fn record_first_starts(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        counters::record_first_starts(self, consumer, ids).await
+    }
+
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        counters::forget_starts(self, consumer, ids).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
         counters::forget(self, consumer, id).await
+    }
+
+    fn expires_at(&self) -> Option<Instant> {
+        self.expires_at
     }
 
     fn discard(mut self) {
@@ -264,37 +395,7 @@ impl Session for PgSession {
     }
 }
 
-/// A call that is not answered in time ends like a lost connection.
-pub(super) async fn within<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, sqlx::Error>>,
-) -> Result<T, sqlx::Error> {
-    tokio::time::timeout(limit, call)
-        .await
-        .unwrap_or_else(|_| Err(sqlx::Error::Io(io::ErrorKind::TimedOut.into())))
-}
-
-async fn roll_back_to_savepoint(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
-    while PgTransactionManager::get_transaction_depth(conn) > IN_TRANSACTION {
-        PgTransactionManager::rollback(conn).await?;
-    }
-    // sqlx leaves the savepoint itself defined; later ones would nest in it.
-    sqlx::raw_sql("RELEASE SAVEPOINT _sqlx_savepoint_1").execute(conn).await.map(drop)
-}
-
-/// To depth 0, whatever nested transactions were left open.
-pub(super) async fn roll_back(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
-    if PgTransactionManager::get_transaction_depth(conn) == 0 {
-        // A handler used sqlx to end our transaction and may have begun another one.
-        return sqlx::raw_sql("ROLLBACK").execute(conn).await.map(drop);
-    }
-    while PgTransactionManager::get_transaction_depth(conn) > 0 {
-        PgTransactionManager::rollback(conn).await?;
-    }
-    Ok(())
-}
-
-fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
+pub(super) fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
     ids.iter().map(|id| id.as_str()).collect()
 }
 

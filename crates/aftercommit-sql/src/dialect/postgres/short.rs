@@ -1,13 +1,13 @@
 //! One short transaction of ours, on a session at rest.
 
 use aftercommit_core::StoreError;
-use sqlx::SqlSafeStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgRow, PgTransactionManager, Postgres};
 use sqlx::query::Query;
 use sqlx_core::transaction::TransactionManager;
 
+use super::driver::{self, roll_back, within};
 use super::fault;
-use super::session::{PgSession, roll_back, within};
+use super::session::PgSession;
 use super::statements::Sql;
 use crate::phase::Phase;
 
@@ -35,7 +35,7 @@ async fn committed(
     begin: Sql,
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Vec<PgRow>, sqlx::Error> {
-    PgTransactionManager::begin(conn, Some(begin.into_sql_str())).await?;
+    driver::begin(conn, begin).await?;
     let rows = query.fetch_all(&mut *conn).await?;
     PgTransactionManager::commit(conn).await?;
     Ok(rows)

@@ -5,44 +5,21 @@ use std::sync::Arc;
 use sqlx::AssertSqlSafe;
 
 use super::options::PgInboxOptions;
+use crate::names::Tables;
 
 /// Text that is ours but for names that [`crate::names`] checked.
 pub(super) type Sql = AssertSqlSafe<Arc<str>>;
 
 pub(super) struct Statements {
-    begin: Arc<str>,
-    begin_checked: Arc<str>,
     begin_counting: Arc<str>,
     begin_marking: Arc<str>,
-    claim: Arc<str>,
-    prove: Arc<str>,
     unclaim: Arc<str>,
     record_failure: Arc<str>,
     record_start: Arc<str>,
+    record_first_starts: Arc<str>,
     forget_starts: Arc<str>,
     forget: Arc<str>,
 }
-
-/// Rows go in in the order of the array, which is sorted: two claims never wait for each other in a
-/// circle. Only a duplicate of this very key is passed over.
-const CLAIM: &str = "INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT $1, id FROM unnest($2::text[]) AS given (id) \
-    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id";
-
-/// Claims once more: while the claims are there, nothing can be inserted and nothing is written.
-///
-/// `aftercommit.begun` was set by our own BEGIN and ends with its transaction: where it is gone,
-/// another transaction runs, or none, and nothing may be inserted. A SELECT would do as well but for
-/// its plans: at each call it is planned anew, or it keeps a plan from when the table was small and
-/// reads all of it; the check for a conflict always goes by the key.
-const PROVE: &str = "WITH again AS ( \
-    INSERT INTO {messages} (consumer_name, message_id) SELECT $1, id FROM unnest($2::text[]) AS given (id) \
-    WHERE current_setting('aftercommit.begun', true) = 'on' \
-    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING 1) \
-    SELECT coalesce(current_setting('aftercommit.begun', true), '') = 'on', \
-    (SELECT count(*) FROM again), \
-    current_setting('synchronous_commit') = 'off' OR \
-    current_setting('synchronous_commit') = 'local' AND current_setting('synchronous_standby_names') <> ''";
 
 /// Only what this transaction claimed: what was handled earlier must not be forgotten.
 const UNCLAIM: &str = "DELETE FROM {messages} WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) \
@@ -63,40 +40,32 @@ const RECORD_START: &str = "INSERT INTO {attempts} AS a (consumer_name, message_
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = least(a.starts, 2147483646) + 1 \
     RETURNING starts";
 
+const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, message_id, starts) \
+    SELECT $1, unnest($2::text[]), 1 \
+    ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
+
 /// A row without failures has nothing left to say.
 const FORGET_STARTS: &str = "WITH gone AS (DELETE FROM {attempts} \
-    WHERE consumer_name = $1 AND message_id = $2 AND failures = 0) \
-    UPDATE {attempts} SET starts = 0 WHERE consumer_name = $1 AND message_id = $2 AND failures > 0";
+    WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures = 0) \
+    UPDATE {attempts} SET starts = 0 WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures > 0";
 
 const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = $1 AND message_id = $2";
 
 impl Statements {
-    pub(super) fn new(options: &PgInboxOptions) -> Self {
-        let tables = options.tables();
+    pub(super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let sql = |text: &str| Arc::from(tables.fill(text));
-        let limits = limits(options);
+        let limits = set_local(&timeouts(options));
         Self {
-            begin: format!("BEGIN; {limits}").into(),
-            begin_checked: format!("BEGIN; {limits}; SET LOCAL client_connection_check_interval = 1000")
-                .into(),
             // Counting must not fail with 40001 because the application's default is stricter.
             begin_counting: format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}").into(),
             begin_marking: marking(options).into(),
-            claim: sql(CLAIM),
-            prove: sql(PROVE),
             unclaim: sql(UNCLAIM),
             record_failure: sql(RECORD_FAILURE),
             record_start: sql(RECORD_START),
+            record_first_starts: sql(RECORD_FIRST_STARTS),
             forget_starts: sql(FORGET_STARTS),
             forget: sql(FORGET),
         }
-    }
-
-    /// One round trip: several statements in one simple query. `watch` also lets the server look
-    /// after the client while a statement runs, so that a closed connection frees its claims within
-    /// a second instead of at the end of the statement (PostgreSQL 14 and later).
-    pub(super) fn begin(&self, watch: bool) -> Sql {
-        safe(if watch { &self.begin_checked } else { &self.begin })
     }
 
     pub(super) fn begin_counting(&self) -> Sql {
@@ -106,14 +75,6 @@ impl Statements {
     /// For what may be lost in a crash of the server, because it is done again then.
     pub(super) fn begin_marking(&self) -> Sql {
         safe(&self.begin_marking)
-    }
-
-    pub(super) fn claim(&self) -> Sql {
-        safe(&self.claim)
-    }
-
-    pub(super) fn prove(&self) -> Sql {
-        safe(&self.prove)
     }
 
     pub(super) fn unclaim(&self) -> Sql {
@@ -126,6 +87,10 @@ impl Statements {
 
     pub(super) fn record_start(&self) -> Sql {
         safe(&self.record_start)
+    }
+
+    pub(super) fn record_first_starts(&self) -> Sql {
+        safe(&self.record_first_starts)
     }
 
     pub(super) fn forget_starts(&self) -> Sql {
@@ -143,16 +108,22 @@ pub(super) fn safe(sql: &Arc<str>) -> Sql {
 
 /// Begins what may be lost in a crash of the server, because it is done again then.
 pub(super) fn marking(options: &PgInboxOptions) -> String {
-    let limits = limits(options);
+    let limits = set_local(&timeouts(options));
     format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}; SET LOCAL synchronous_commit = off")
 }
 
-fn limits(options: &PgInboxOptions) -> String {
-    format!(
-        "SET LOCAL statement_timeout = {}; SET LOCAL lock_timeout = {}; \
-         SET LOCAL idle_in_transaction_session_timeout = {}; SET LOCAL aftercommit.begun = 'on'",
-        options.statement_timeout.as_millis(),
-        options.lock_timeout.as_millis(),
-        options.idle_timeout.as_millis()
-    )
+/// A server parameter and its value.
+pub(super) type Setting = (&'static str, u128);
+
+pub(super) const fn timeouts(options: &PgInboxOptions) -> [Setting; 3] {
+    [
+        ("statement_timeout", options.statement_timeout.as_millis()),
+        ("lock_timeout", options.lock_timeout.as_millis()),
+        ("idle_in_transaction_session_timeout", options.idle_timeout.as_millis()),
+    ]
+}
+
+pub(super) fn set_local(settings: &[Setting]) -> String {
+    let statements = settings.iter().map(|(name, value)| format!("SET LOCAL {name} = {value}"));
+    statements.collect::<Vec<_>>().join("; ")
 }

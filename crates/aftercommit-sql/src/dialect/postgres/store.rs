@@ -1,5 +1,5 @@
 use std::error::Error;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
@@ -9,11 +9,13 @@ use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, Postgres};
 
 use super::check::Part;
+use super::driver::within;
+use super::installation::{Installation, Location, locate};
 use super::options::PgInboxOptions;
 use super::outbox::PgOutbox;
-use super::session::{PgSession, within};
-use super::statements::Statements;
-use super::{check, fault, migrate, pooler, sequences};
+use super::protocol::Protocol;
+use super::session::PgSession;
+use super::{check, fault, migrate, pooler};
 use crate::fault::along;
 use crate::url::postgres_server;
 
@@ -24,8 +26,8 @@ pub struct PgInbox(Arc<Shared>);
 pub(super) struct Shared {
     pub(super) pool: PgPool,
     pub(super) options: PgInboxOptions,
-    pub(super) sql: Statements,
-    sequences: sequences::Statements,
+    /// Set from the options, or when the tables are first found.
+    installation: OnceLock<Arc<Installation>>,
 }
 
 impl PgInbox {
@@ -38,8 +40,9 @@ impl PgInbox {
     /// An inbox on your own pool.
     #[must_use]
     pub fn with_options(pool: PgPool, options: PgInboxOptions) -> Self {
-        let (sql, sequences) = (Statements::new(&options), sequences::Statements::new(&options));
-        Self(Arc::new(Shared { pool, options, sql, sequences }))
+        let named = options.schema.as_ref().map(|schema| Installation::new(schema.as_str(), &options));
+        let installation = named.map(OnceLock::from).unwrap_or_default();
+        Self(Arc::new(Shared { pool, options, installation }))
     }
 
     /// An inbox on a pool of its own, of ten connections.
@@ -87,7 +90,25 @@ impl PgInbox {
         // Taken out of the pool, so that neither an error nor a dropped future gives it back inside a
         // transaction.
         let mut conn = self.acquire().await?.detach();
-        migrate::run(&mut conn, &self.0.options).await
+        let target = self.installation_on(&mut conn).await?;
+        migrate::run(&mut conn, &target).await?;
+        self.0.installation.get_or_init(|| target);
+        Ok(())
+    }
+
+    /// The schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.
+    ///
+    /// Unless [`PgInboxOptions::schema`] names it, a new installation uses the first schema of the connection's
+    /// `search_path`. Tables that already exist in `public` stay in use, with a warning. Once the tables are found, the
+    /// store keeps to them whatever a handler does to the path.
+    ///
+    /// # Errors
+    /// [`Fault::Unavailable`] when the server cannot be reached.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    pub async fn schema(&self) -> Result<String, StoreError> {
+        Ok(self.installation().await?.schema.clone())
     }
 
     /// The outbox beside it: the same pool, schema, prefix and limits. [`migrate`](Self::migrate) makes the tables of both.
@@ -106,12 +127,43 @@ impl PgInbox {
         &self.0.options
     }
 
-    pub(super) fn statements(&self) -> &Statements {
-        &self.0.sql
+    pub(super) async fn installation(&self) -> Result<Arc<Installation>, StoreError> {
+        match self.0.installation.get() {
+            Some(known) => Ok(Arc::clone(known)),
+            None => self.installation_on(&mut *self.acquire().await?).await,
+        }
     }
 
-    pub(super) fn sequences(&self) -> &sequences::Statements {
-        &self.0.sequences
+    /// For callers that hold a connection: waiting for a second one could exhaust the pool.
+    pub(super) async fn installation_on(
+        &self,
+        conn: &mut PgConnection,
+    ) -> Result<Arc<Installation>, StoreError> {
+        let Shared { installation, options, .. } = &*self.0;
+        if let Some(known) = installation.get() {
+            return Ok(Arc::clone(known));
+        }
+        match within(options.answer_timeout(), locate(conn, options)).await {
+            Ok(Location::Existing(schema)) => {
+                Ok(Arc::clone(installation.get_or_init(|| Installation::new(&schema, options))))
+            }
+            Ok(Location::New(schema)) => Ok(Installation::new(&schema, options)),
+            Err(source) => Err(fault::error(fault::of_statement(&source), "looking up the schema", source)),
+        }
+    }
+
+    async fn session(&self, mut conn: PoolConnection<Postgres>) -> Result<PgSession, StoreError> {
+        let installed = self.installation_on(&mut conn).await?;
+        let protocol = if let Some(known) = installed.protocol.get() {
+            Arc::clone(known)
+        } else {
+            let detect = Protocol::detect(&mut conn, &self.0.options, &installed.tables);
+            let detected = within(self.0.options.answer_timeout(), detect).await.map_err(|source| {
+                fault::error(Fault::Unavailable, "checking the server's features", source)
+            })?;
+            Arc::clone(installed.protocol.get_or_init(|| Arc::new(detected)))
+        };
+        Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol))
     }
 
     /// Looks at settings, tables and the rights on those that `part` uses.
@@ -119,7 +171,8 @@ impl PgInbox {
         // Taken out of the pool, so that neither an error nor a dropped future gives it back in the
         // middle of something.
         let mut conn = self.acquire().await?.detach();
-        let checking = check::run(&mut conn, &self.0.options, part);
+        let installed = self.installation_on(&mut conn).await?;
+        let checking = check::run(&mut conn, &self.0.options, &installed.tables, part);
         tokio::time::timeout(self.0.options.answer_timeout(), checking).await.unwrap_or_else(|_| {
             Err(StoreError::new(Fault::Unavailable, "checking the settings: PostgreSQL does not answer"))
         })?;
@@ -196,7 +249,7 @@ impl InboxStore for PgInbox {
             let mut conn = self.acquire().await?;
             let asking = check::is_in_transaction(&mut conn);
             let source = match within(self.0.options.answer_timeout(), asking).await {
-                Ok(false) => return Ok(PgSession::new(conn, Arc::clone(&self.0))),
+                Ok(false) => return self.session(conn).await,
                 Ok(true) => None,
                 Err(source) => Some(source),
             };

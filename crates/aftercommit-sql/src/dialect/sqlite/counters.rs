@@ -8,8 +8,9 @@ use sqlx::query::Query;
 use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteRow};
 use time::OffsetDateTime;
 
-use super::session::SqliteSession;
+use super::session::{SqliteSession, json};
 use super::{fault, short};
+use crate::claimed::answers;
 
 pub(super) async fn record_failure(
     session: &mut SqliteSession,
@@ -48,17 +49,30 @@ pub(super) async fn record_start(
     starts.map_err(|source| fault::error(&session.shared.file(), fault::of_own(&source), CALL, source))
 }
 
+pub(super) async fn record_first_starts(
+    session: &mut SqliteSession,
+    consumer: &ConsumerName,
+    ids: &[&MessageId],
+) -> Result<Vec<bool>, StoreError> {
+    const CALL: &str = "recording starts";
+    let query = sqlx::query(session.shared.sql.record_first_starts()).bind(consumer.as_str()).bind(json(ids));
+    let recorded: Result<_, _> =
+        short::run(session, CALL, query).await?.iter().map(|row| row.try_get(0)).collect();
+    let failed = |source| fault::error(&session.shared.file(), fault::of_own(&source), CALL, source);
+    Ok(answers(ids, recorded.map_err(failed)?))
+}
+
 pub(super) async fn forget_starts(
     session: &mut SqliteSession,
     consumer: &ConsumerName,
-    id: &MessageId,
+    ids: &[&MessageId],
 ) -> Result<(), StoreError> {
     const CALL: &str = "forgetting starts";
-    let query = sqlx::query(session.shared.sql.end_starts()).bind(consumer.as_str()).bind(id.as_str());
-    if counted(session, CALL, query).await?.is_some() {
+    let query = sqlx::query(session.shared.sql.end_starts()).bind(consumer.as_str()).bind(json(ids));
+    if short::run(session, CALL, query).await?.len() == ids.len() {
         return Ok(());
     }
-    let query = sqlx::query(session.shared.sql.forget_starts()).bind(consumer.as_str()).bind(id.as_str());
+    let query = sqlx::query(session.shared.sql.forget_starts()).bind(consumer.as_str()).bind(json(ids));
     counted(session, CALL, query).await.map(drop)
 }
 

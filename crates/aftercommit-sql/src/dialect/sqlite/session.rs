@@ -166,6 +166,11 @@ impl Session for SqliteSession {
         Ok(claimed)
     }
 
+    async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        self.alive()?;
+        self.at_top("checking the transaction")
+    }
+
     fn connection(&mut self) -> &mut SqliteConnection {
         if self.phase == Phase::Proved {
             self.phase = Phase::Open;
@@ -277,7 +282,23 @@ impl Session for SqliteSession {
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, id).await
+        counters::forget_starts(self, consumer, &[id]).await
+    }
+
+    async fn record_first_starts(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        counters::record_first_starts(self, consumer, ids).await
+    }
+
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        counters::forget_starts(self, consumer, ids).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
@@ -305,7 +326,7 @@ pub(super) async fn roll_back(conn: &mut SqliteConnection) -> Result<(), sqlx::E
     Ok(())
 }
 
-fn json(ids: &[&MessageId]) -> String {
+pub(super) fn json(ids: &[&MessageId]) -> String {
     let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
     serde_json::Value::from(ids).to_string()
 }

@@ -15,6 +15,7 @@ pub(super) struct Statements {
     unclaim: Arc<str>,
     record_failure: Arc<str>,
     record_start: Arc<str>,
+    record_first_starts: Arc<str>,
     end_starts: Arc<str>,
     forget_starts: Arc<str>,
     forget: Arc<str>,
@@ -51,11 +52,16 @@ pub(super) const RECORD_START: &str = "INSERT INTO {attempts} AS a (consumer_nam
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = min(a.starts, 2147483646) + 1 \
     RETURNING starts";
 
-/// A row without failures has nothing left to say.
-const END_STARTS: &str =
-    "DELETE FROM {attempts} WHERE consumer_name = ?1 AND message_id = ?2 AND failures = 0 RETURNING 1";
+const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, message_id, starts) \
+    SELECT ?1, value, 1 FROM json_each(?2) WHERE true \
+    ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
 
-const FORGET_STARTS: &str = "UPDATE {attempts} SET starts = 0 WHERE consumer_name = ?1 AND message_id = ?2";
+/// A row without failures has nothing left to say.
+const END_STARTS: &str = "DELETE FROM {attempts} \
+    WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2)) AND failures = 0 RETURNING 1";
+
+const FORGET_STARTS: &str = "UPDATE {attempts} SET starts = 0 \
+    WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2))";
 
 const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = ?1 AND message_id = ?2";
 
@@ -69,6 +75,7 @@ impl Statements {
             unclaim: sql(UNCLAIM),
             record_failure: sql(RECORD_FAILURE),
             record_start: sql(RECORD_START),
+            record_first_starts: sql(RECORD_FIRST_STARTS),
             end_starts: sql(END_STARTS),
             forget_starts: sql(FORGET_STARTS),
             forget: sql(FORGET),
@@ -93,6 +100,10 @@ impl Statements {
 
     pub(super) fn record_start(&self) -> Sql {
         safe(&self.record_start)
+    }
+
+    pub(super) fn record_first_starts(&self) -> Sql {
+        safe(&self.record_first_starts)
     }
 
     pub(super) fn end_starts(&self) -> Sql {

@@ -28,8 +28,9 @@ impl PgOutbox {
         compose: impl FnOnce(Statement<'_, Postgres>) -> QueryBuilder<Postgres> + Send,
         read: fn(&PgRow) -> Result<T, sqlx::Error>,
     ) -> Result<Vec<T>, StoreError> {
-        let mut query = compose(Statement::new(&self.inbox.options().tables(), &DIALECT));
-        let rows = self.run(call, self.inbox.statements().begin_counting(), query.build()).await?;
+        let installed = self.inbox.installation().await?;
+        let mut query = compose(Statement::new(&installed.tables, &DIALECT));
+        let rows = self.run(call, installed.sql.begin_counting(), query.build()).await?;
         let read: Result<_, _> = rows.iter().map(read).collect();
         read.map_err(|source| fault::error(Fault::Schema, call, source))
     }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::super::options::PgInboxOptions;
 use super::super::statements::{Sql, marking, safe};
+use crate::names::Tables;
 
-pub(super) struct Statements {
+pub(in super::super) struct Statements {
     begin_claiming: Arc<str>,
     append: Arc<str>,
     claim: Arc<str>,
@@ -113,8 +114,7 @@ const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCA
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_sort = off; SET LOCAL jit = off";
 
 impl Statements {
-    pub(super) fn new(options: &PgInboxOptions) -> Self {
-        let tables = options.tables();
+    pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let sql = |text: &str| Arc::from(tables.fill(&text.replace("{due}", DUE).replace("{size}", SIZE)));
         Self {
             begin_claiming: format!("{}; {BY_INDEX}", marking(options)).into(),

@@ -1,0 +1,53 @@
+//! Transaction control that keeps sqlx's nesting depth right, so that a handler's `begin()` creates a savepoint.
+
+use std::io;
+use std::time::Duration;
+
+use sqlx::SqlSafeStr;
+use sqlx::postgres::{PgConnection, PgTransactionManager};
+use sqlx_core::transaction::TransactionManager;
+
+use super::statements::Sql;
+
+/// sqlx's depth while we are in our transaction, and in our savepoint.
+pub(super) const IN_TRANSACTION: usize = 1;
+pub(super) const IN_SAVEPOINT: usize = 2;
+
+/// sqlx does not notice a COMMIT that is sent with the proof. Its depth then stays at one and is reused here.
+pub(super) async fn begin(conn: &mut PgConnection, sql: Sql) -> Result<(), sqlx::Error> {
+    if PgTransactionManager::get_transaction_depth(conn) == 0 {
+        PgTransactionManager::begin(conn, Some(sql.into_sql_str())).await
+    } else {
+        sqlx::raw_sql(sql).execute(conn).await.map(drop)
+    }
+}
+
+/// A call that is not answered in time ends like a lost connection.
+pub(super) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, sqlx::Error>>,
+) -> Result<T, sqlx::Error> {
+    tokio::time::timeout(limit, call)
+        .await
+        .unwrap_or_else(|_| Err(sqlx::Error::Io(io::ErrorKind::TimedOut.into())))
+}
+
+pub(super) async fn roll_back_to_savepoint(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
+    while PgTransactionManager::get_transaction_depth(conn) > IN_TRANSACTION {
+        PgTransactionManager::rollback(conn).await?;
+    }
+    // sqlx leaves the savepoint itself defined; later ones would nest in it.
+    sqlx::raw_sql("RELEASE SAVEPOINT _sqlx_savepoint_1").execute(conn).await.map(drop)
+}
+
+/// To depth 0, whatever nested transactions were left open.
+pub(super) async fn roll_back(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
+    if PgTransactionManager::get_transaction_depth(conn) == 0 {
+        // A handler used sqlx to end our transaction and may have begun another one.
+        return sqlx::raw_sql("ROLLBACK").execute(conn).await.map(drop);
+    }
+    while PgTransactionManager::get_transaction_depth(conn) > 0 {
+        PgTransactionManager::rollback(conn).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! The schema that holds the tables, and the SQL for it.
+
+use std::sync::{Arc, OnceLock};
+
+use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, FromRow};
+
+use super::options::PgInboxOptions;
+use super::protocol::Protocol;
+use super::statements::Statements;
+use super::{outbox, sequences};
+use crate::names::Tables;
+
+const PUBLIC: &str = "public";
+
+/// The comment on a versions table that was created while `public` had none. Without it, tables that appear in `public`
+/// later would look like this deployment's existing inbox.
+pub(super) const INDEPENDENT: &str = "aftercommit: takes precedence over the schema public";
+
+/// Reads only catalogs, so it needs no privileges and cannot abort a caller's transaction.
+const FIND: &str = "WITH found AS (SELECT nspname, array_position(current_schemas(false), nspname) AS rank, \
+    obj_description(c.oid, 'pg_class') AS comment FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+    WHERE relname = '{prefix}inbox_schema_versions') \
+    SELECT (SELECT nspname::text FROM found WHERE nspname = 'public' OR rank IS NOT NULL \
+    ORDER BY CASE WHEN nspname = 'public' THEN 1 WHEN comment = '{independent}' THEN 0 ELSE 2 END, rank LIMIT 1), \
+    current_schema()::text, current_setting('search_path')";
+
+/// One set of tables.
+pub(super) struct Installation {
+    pub(super) schema: String,
+    pub(super) tables: Tables,
+    pub(super) sql: Statements,
+    pub(super) sequences: sequences::Statements,
+    pub(super) outbox: outbox::Statements,
+    /// Set by the first session, which asks the server what it supports.
+    pub(super) protocol: OnceLock<Arc<Protocol>>,
+}
+
+impl Installation {
+    pub(super) fn new(schema: &str, options: &PgInboxOptions) -> Arc<Self> {
+        let tables = Tables::new(Some(schema), &options.prefix);
+        Arc::new(Self {
+            schema: schema.to_owned(),
+            sql: Statements::new(options, &tables),
+            sequences: sequences::Statements::new(&tables),
+            outbox: outbox::Statements::new(options, &tables),
+            protocol: OnceLock::new(),
+            tables,
+        })
+    }
+}
+
+/// The schema of a store whose options name none.
+pub(super) enum Location {
+    Existing(String),
+    New(String),
+}
+
+pub(super) async fn locate(
+    conn: &mut PgConnection,
+    options: &PgInboxOptions,
+) -> Result<Location, sqlx::Error> {
+    let sql = FIND.replace("{prefix}", options.prefix.as_str()).replace("{independent}", INDEPENDENT);
+    let row = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(conn).await?;
+    let (existing, current, path): (Option<String>, Option<String>, String) = FromRow::from_row(&row)?;
+    let first = current.unwrap_or_else(|| first_named(&path));
+    let Some(existing) = existing else { return Ok(Location::New(first)) };
+    if existing != first {
+        tracing::warn!(
+            "the search_path starts with the schema {first:?}, but the existing inbox and outbox in {existing:?} stay in use; \
+             deployments that share them and a consumer name skip each other's message ids. \
+             Choose the schema with PgInboxOptions::schema or --schema"
+        );
+    }
+    Ok(Location::Existing(existing))
+}
+
+/// The schema to create when none of the path exists. Falling back to `public` would make deployments share an inbox.
+fn first_named(path: &str) -> String {
+    let mut names = path.split(',').map(str::trim).map(|name| {
+        let quoted = name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
+        quoted.map_or_else(|| name.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))
+    });
+    names.find(|name| !name.is_empty() && name != "$user").unwrap_or_else(|| PUBLIC.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_read_as_postgresql_reads_it() {
+        for (path, first) in
+            [("Shop, b", "shop"), (r#""$user", "Shop-A""#, "Shop-A"), (r#""""#, "public"), ("", "public")]
+        {
+            assert_eq!(first_named(path), first, "{path}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The SQL that begins and ends a handler's transaction.
+//!
+//! One message takes the round trips of a hand-written loop: BEGIN, the claim (which also sets the timeouts), the handler's
+//! statements, and COMMIT (which follows the [proof](super::proof) in one query). A batch adds two protections, because it has
+//! other messages to protect from a handler that ends the transaction: [`DECLARE_GUARD`] and [`READ_ONLY_AFTERWARDS`].
+
+use std::sync::Arc;
+
+use aftercommit_inbox::Fault;
+use aftercommit_inbox::store::BATCH_LOCK_TIMEOUT;
+use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Row};
+
+use super::fault;
+use super::options::PgInboxOptions;
+use super::statements::{Setting, set_local, timeouts};
+use crate::names::Tables;
+
+/// COMMIT evaluates a held cursor, and this one fails. So only a COMMIT that closes it first succeeds.
+const DECLARE_GUARD: &str = "DECLARE aftercommit_guard CURSOR WITH HOLD FOR \
+    SELECT current_setting('aftercommit: a handler must not commit the transaction')";
+
+/// Refuses writes after the batch's transaction has ended; they would commit one by one, without claims. The setting must be
+/// committed to survive a ROLLBACK, and the chained transaction keeps the access mode of the first.
+const READ_ONLY_AFTERWARDS: &str = "SET default_transaction_read_only = on; COMMIT AND CHAIN; ";
+
+pub(super) const READ_WRITE_AGAIN: &str = "RESET default_transaction_read_only";
+
+/// Whether the server process received our startup packet. A transaction pooler opens server connections itself and applies
+/// its clients' parameters with SET.
+const IS_DEDICATED: &str = "SELECT count(*) = 3 FROM pg_settings \
+    WHERE name IN ('DateStyle', 'client_encoding', 'extra_float_digits') AND source = 'client'";
+
+/// Ends the statement of a client that has died, which frees its claims. Refused before PostgreSQL 14 and on Windows.
+const CONNECTION_CHECK: Setting = ("client_connection_check_interval", 1000);
+
+/// Lasts until the transaction ends, however it ends.
+const MARKER: Setting = ("aftercommit.begun", 1);
+
+/// The condition is evaluated before the insert can wait for a lock.
+const CLAIM_ONE: &str = "INSERT INTO {messages} (consumer_name, message_id) \
+    SELECT $1, $2 WHERE num_nulls({settings}) = 0 \
+    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING ctid::text";
+
+/// Rows are inserted in the order of the array, which is sorted, so claims cannot deadlock. `{then}` is evaluated after them.
+const CLAIM: &str = "WITH claimed AS (INSERT INTO {messages} (consumer_name, message_id) \
+    SELECT $1, unnest($2::text[]) ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id, ctid) \
+    SELECT coalesce(array_agg(message_id), '{}'), coalesce(array_agg(ctid::text), '{}'){then} FROM claimed";
+
+pub(super) struct Protocol {
+    /// Whether the connections have a server process to themselves. Behind a pooler, session state would reach other clients.
+    pub(super) is_dedicated: bool,
+    pub(super) begin: Arc<str>,
+    pub(super) claim: Arc<str>,
+    pub(super) begin_one: Arc<str>,
+    pub(super) claim_one: Arc<str>,
+    pub(super) begin_batch: Arc<str>,
+    pub(super) claim_batch: Arc<str>,
+    pub(super) commit_batch: String,
+}
+
+impl Protocol {
+    /// Asks the server what it supports. The connection must be outside a transaction.
+    pub(super) async fn detect(
+        conn: &mut PgConnection,
+        options: &PgInboxOptions,
+        tables: &Tables,
+    ) -> Result<Self, sqlx::Error> {
+        let is_dedicated = sqlx::raw_sql(IS_DEDICATED).fetch_one(&mut *conn).await?.try_get(0)?;
+        let [statement_timeout, lock_timeout, idle_timeout] = timeouts(options);
+        let mut settings = vec![lock_timeout, idle_timeout, MARKER];
+        if accepts(conn, CONNECTION_CHECK).await? {
+            settings.push(CONNECTION_CHECK);
+        }
+        // A statement cannot set its own timeout, so this one is sent with BEGIN.
+        let first = set_local(&[statement_timeout]);
+        let all = format!("{first}; {}", set_local(&settings));
+        let short_lock_timeout = ("lock_timeout", options.lock_timeout.min(BATCH_LOCK_TIMEOUT).as_millis());
+        let (before, after) = if is_dedicated { (READ_ONLY_AFTERWARDS, READ_WRITE_AGAIN) } else { ("", "") };
+        Ok(Self {
+            is_dedicated,
+            begin: format!("BEGIN; {all}").into(),
+            claim: tables.fill(&CLAIM.replace("{then}", "")).into(),
+            begin_one: format!("BEGIN; {first}").into(),
+            claim_one: tables.fill(&CLAIM_ONE.replace("{settings}", &set_config(&settings))).into(),
+            begin_batch: format!("BEGIN; {before}{all}; {DECLARE_GUARD}").into(),
+            claim_batch: tables
+                .fill(&CLAIM.replace("{then}", &format!(", {}", set_config(&[short_lock_timeout]))))
+                .into(),
+            commit_batch: format!("CLOSE aftercommit_guard; {after}; COMMIT"),
+        })
+    }
+}
+
+async fn accepts(conn: &mut PgConnection, setting: Setting) -> Result<bool, sqlx::Error> {
+    // Two statements form an implicit transaction, which SET LOCAL needs.
+    let sql = format!("{}; SELECT", set_local(&[setting]));
+    match sqlx::raw_sql(AssertSqlSafe(sql)).execute(conn).await {
+        Ok(_) => Ok(true),
+        Err(error) if fault::of_statement(&error) == Fault::Refused => {
+            tracing::info!(setting = setting.0, %error, "PostgreSQL refuses an optional setting; continuing without it");
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// SET LOCAL as expressions. In a prepared statement they cost a fraction of separate statements.
+fn set_config(settings: &[Setting]) -> String {
+    let calls = settings.iter().map(|(name, value)| format!("set_config('{name}', '{value}', true)"));
+    calls.collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,242 @@
+//! Ordinary handlers under a running consumer. Each message's body is the SQL that its handler runs.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_conformance::store::StoreStage;
+use aftercommit_core::{Broker, Message, RetryPolicy, Subscription};
+use aftercommit_inbox::{Consumer, Handled, Running, handler_fn};
+use aftercommit_sql::PgInbox;
+use sqlx::AssertSqlSafe;
+use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{shared, within};
+use crate::stage::postgres::Stage;
+
+const EFFECT: &str = "INSERT INTO effects VALUES ('applied')";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Service {
+    stage: Stage,
+    observer: PgConnection,
+    broker: Arc<dyn Broker>,
+    running: Running,
+    sent: i64,
+    /// The errors of the dead letters. There are no retries, so each attempt spent is here.
+    errors: Arc<Mutex<Vec<String>>>,
+}
+
+type Tune = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;
+
+fn subscription() -> Subscription {
+    Subscription::new("billing", "orders").unwrap().with_retry(RetryPolicy::new([]).unwrap())
+}
+
+impl Service {
+    async fn start(tune: Tune) -> Self {
+        Self::start_with(PgPoolOptions::new(), |server| server, tune).await
+    }
+
+    async fn start_with(
+        pool: PgPoolOptions,
+        server: fn(PgConnectOptions) -> PgConnectOptions,
+        tune: Tune,
+    ) -> Self {
+        let stage = shared().await;
+        let pool = pool.connect_lazy_with(server(stage.server().options([("search_path", stage.schema())])));
+        let store = PgInbox::with_options(pool, stage.options());
+        store.migrate().await.unwrap();
+        let handler = handler_fn(|db: &mut PgConnection, message: &Message| {
+            Box::pin(async move {
+                for sql in std::str::from_utf8(message.body.as_ref().unwrap())?.split(';') {
+                    let result = sqlx::query(AssertSqlSafe(sql)).execute(&mut *db).await;
+                    if !sql.ends_with("-- ignored") {
+                        result?;
+                    }
+                }
+                Ok(Handled::Applied)
+            })
+        });
+        let (broker, errors) = (crate::stage::broker(), Arc::<Mutex<Vec<_>>>::default());
+        broker.declare(&subscription()).await.unwrap();
+        let parked = Arc::clone(&errors);
+        let consumer =
+            Consumer::new(store, handler).on_parked(move |it| parked.lock().unwrap().push(it.error.clone()));
+        let running = tune(consumer).start(Arc::clone(&broker), subscription()).await.unwrap();
+        Self { observer: stage.look().await.unwrap(), stage, broker, running, sent: 0, errors }
+    }
+
+    /// Publishes the messages and waits until each is in the inbox or dead-lettered.
+    async fn handle(&mut self, bodies: &[&str]) {
+        let publisher = self.broker.publisher().await.unwrap();
+        for body in bodies {
+            self.sent += 1;
+            let message = Message::new((*body).to_owned()).with_id(self.sent.to_string());
+            publisher
+                .publish(self.broker.again(&subscription(), message, Duration::ZERO).unwrap())
+                .await
+                .unwrap();
+        }
+        let claims = "SELECT count(*) FROM {s}.inbox_messages";
+        within(PATIENCE, "all are decided", async {
+            while self.number(claims).await + i64::try_from(self.errors().len()).unwrap() < self.sent {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+    }
+
+    async fn number(&mut self, sql: &str) -> i64 {
+        let sql = AssertSqlSafe(sql.replace("{s}", self.stage.schema()));
+        sqlx::query_scalar(sql).fetch_one(&mut self.observer).await.unwrap()
+    }
+
+    fn errors(&self) -> Vec<String> {
+        self.errors.lock().unwrap().clone()
+    }
+
+    /// Returns the effects, sorted.
+    async fn stop(self) -> Vec<String> {
+        self.running.until(async {}).await.unwrap();
+        let effects = self.stage.effects().await.unwrap();
+        self.stage.strike().await.unwrap();
+        effects
+    }
+}
+
+const FOUR_AT_ONCE: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(PATIENCE);
+
+#[tokio::test]
+async fn by_default_a_local_setting_reaches_no_other_message() {
+    let mut service = Service::start(|consumer| consumer).await;
+    let set = "SELECT set_config('app.tenant', 'acme', true)";
+    let read = "INSERT INTO effects VALUES (coalesce(current_setting('app.tenant', true), ''))";
+    service.handle(&[set, read].repeat(20)).await;
+    assert_eq!(service.stop().await, [""; 20]);
+}
+
+const TIMEOUTS: &str = "INSERT INTO effects VALUES (concat_ws(' ', current_setting('statement_timeout'), \
+    current_setting('lock_timeout'), current_setting('idle_in_transaction_session_timeout'), \
+    current_setting('client_connection_check_interval')))";
+
+#[tokio::test]
+async fn handlers_run_under_the_timeouts() {
+    let mut service = Service::start(|consumer| consumer.lanes(1)).await;
+    service.handle(&[TIMEOUTS, "SET lock_timeout = 0", TIMEOUTS]).await;
+    assert_eq!(service.stop().await, ["30s 10s 1min 1s"; 2]);
+    let mut service = Service::start(FOUR_AT_ONCE).await;
+    service.handle(&[TIMEOUTS, "SELECT", "SELECT", "SELECT"]).await;
+    assert_eq!(service.stop().await, ["30s 50ms 1min 1s"]);
+}
+
+#[tokio::test]
+async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_the_cause() {
+    // Without this startup parameter the store assumes a transaction pooler, and keeps no session state.
+    let servers: [fn(PgConnectOptions) -> _; 2] = [|server| server, |server| server.extra_float_digits(None)];
+    for server in servers {
+        let tune: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(Duration::from_millis(200));
+        let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
+        let cases = [
+            ("ROLLBACK", "ended the transaction"),
+            ("ROLLBACK AND CHAIN", "ended the transaction"),
+            ("ROLLBACK; SELECT 1 / 0", "ended the transaction"),
+            ("SELECT 1 / 0 -- ignored", "ignored a failed statement"),
+            ("SET synchronous_commit = off", "lowered synchronous_commit"),
+            ("DELETE FROM inbox_messages", "must not write to the inbox tables"),
+        ];
+        for (index, (sql, cause)) in cases.into_iter().enumerate() {
+            service.handle(&[EFFECT, sql, EFFECT, EFFECT]).await;
+            let errors = service.errors();
+            assert!(errors.len() == index + 1 && errors[index].contains(cause), "{sql}: {errors:?}");
+        }
+        assert_eq!(service.stop().await.len(), 3 * cases.len());
+    }
+}
+
+#[tokio::test]
+async fn batches_shrink_when_they_contend_for_rows() {
+    let mut service = Service::start(|consumer| consumer.max_batch(50)).await;
+    service
+        .stage
+        .outside("CREATE TABLE {s}.stock AS SELECT generate_series(0, 9) AS sku, 0 AS sold")
+        .await
+        .unwrap();
+    service.stage.outside("CREATE SEQUENCE {s}.calls").await.unwrap();
+    let sell = "UPDATE stock SET sold = sold + 1 WHERE sku = (SELECT abs(hashint8(nextval('calls')) % 10))";
+    service.handle(&[sell; 400]).await;
+    assert_eq!(service.errors(), [""; 0]);
+    assert_eq!(service.number("SELECT sum(sold) FROM {s}.stock").await, 400);
+    let transactions = service.number("SELECT count(DISTINCT xmin::text) FROM {s}.inbox_messages").await;
+    assert!(transactions > 30, "400 messages shared {transactions} transactions");
+    service.stop().await;
+}
+
+#[tokio::test]
+async fn a_changed_column_type_costs_no_attempt() {
+    let mut service = Service::start(|consumer| consumer).await;
+    service.stage.outside("CREATE TABLE {s}.products (name varchar(50))").await.unwrap();
+    let read = format!("SELECT name FROM products; SELECT * FROM products; {EFFECT}");
+    service.handle(&[read.as_str(); 20]).await;
+    service.stage.outside("ALTER TABLE {s}.products ALTER name TYPE varchar(100)").await.unwrap();
+    service.handle(&[read.as_str(); 20]).await;
+    assert_eq!(service.errors(), [""; 0]);
+    assert_eq!(service.stop().await.len(), 40);
+}
+
+#[tokio::test]
+async fn the_maximum_lifetime_of_the_pool_applies_to_lanes() {
+    let pool = PgPoolOptions::new().max_lifetime(Duration::from_millis(500));
+    let mut service = Service::start_with(pool, |server| server, |consumer| consumer.lanes(1)).await;
+    let pid = "INSERT INTO effects VALUES (pg_backend_pid())";
+    service.handle(&[pid]).await;
+    within(PATIENCE, "the idle lane's connection is closed", async {
+        while service
+            .number("SELECT count(*) FROM pg_stat_activity JOIN {s}.effects ON value = pid::text")
+            .await
+            > 0
+        {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    service.handle(&[pid, "SELECT pg_sleep(0.5)", pid]).await;
+    let mut pids = service.stop().await;
+    pids.dedup();
+    assert_eq!(pids.len(), 3, "a busy lane replaces its connection too");
+}
+
+/// PostgreSQL on Windows refuses any interval but 0, with 22023. This proxy changes the value to one that gets the same code.
+fn like_windows(server: PgConnectOptions) -> PgConnectOptions {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let (port, listener) = (listener.local_addr().unwrap().port(), TcpListener::from_std(listener).unwrap());
+    let upstream = (server.get_host().to_owned(), server.get_port());
+    tokio::spawn(async move {
+        loop {
+            let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+            let (mut from_server, mut to_server) = TcpStream::connect(&upstream).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+            tokio::spawn(async move {
+                const SET: &[u8] = b"check_interval = 1000";
+                let mut buffer = vec![0; 65_536];
+                while let Ok(length @ 1..) = from_client.read(&mut buffer).await {
+                    if let Some(at) = buffer[..length].windows(SET.len()).position(|it| it == SET) {
+                        buffer[at..at + SET.len()].copy_from_slice(b"check_interval = -100");
+                    }
+                    to_server.write_all(&buffer[..length]).await?;
+                }
+                std::io::Result::Ok(())
+            });
+        }
+    });
+    server.host("127.0.0.1").port(port).ssl_mode(PgSslMode::Disable)
+}
+
+#[tokio::test]
+async fn an_optional_setting_that_the_server_refuses_is_left_out() {
+    let mut service = Service::start_with(PgPoolOptions::new(), like_windows, |consumer| consumer).await;
+    service.handle(&[TIMEOUTS]).await;
+    assert_eq!(service.stop().await, ["30s 10s 1min 0"]);
+}
