@@ -2,7 +2,7 @@
 //!
 //! Every figure is a **ratio measured in one run**: the product and its yardstick take turns on the
 //! same servers, round after round, and the median of the rounds' ratios counts. The yardsticks
-//! ([`raw`]) use the bare clients and none of our crates.
+//! ([`plain`]) use the bare clients and none of our crates.
 
 mod arena;
 mod cells;
@@ -13,9 +13,9 @@ mod options;
 mod ours;
 mod payload;
 mod place;
+pub mod plain;
 mod process;
 mod queue;
-pub mod raw;
 mod relay;
 mod report;
 mod rounds;

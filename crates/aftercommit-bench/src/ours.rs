@@ -13,7 +13,7 @@ use crate::arena::Arena;
 use crate::error::Result;
 use crate::meter::Meter;
 use crate::place::{Place, Product};
-use crate::raw::{CONSUMER, Shape, group};
+use crate::plain::{CONSUMER, Shape, group};
 use crate::watched::{Watched, Way};
 
 /// A consumer that runs, and the queue that was made beside its own.

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::meter::Meter;
 use crate::ours::{self, Ours};
 use crate::place::Place;
-use crate::raw::{self, Manner, Shape};
+use crate::plain::{self, Manner, Shape};
 
 /// What can be compared.
 pub(crate) trait Contender {
@@ -23,7 +23,7 @@ pub(crate) trait Contender {
 pub(crate) enum Who {
     Ours,
     OursSetBased,
-    Raw(Manner),
+    Plain(Manner),
 }
 
 /// One side of a comparison.
@@ -37,7 +37,7 @@ pub(crate) struct Side {
 /// A side that runs.
 pub(crate) enum Started {
     Ours(Box<Ours>),
-    Raw(Box<raw::Loop>),
+    Plain(Box<plain::Loop>),
 }
 
 /// What one run showed.
@@ -58,7 +58,7 @@ impl Side {
     pub(crate) async fn declare(&self, arena: &Arena) -> Result<()> {
         match self.who {
             Who::Ours | Who::OursSetBased => ours::declare(arena).await,
-            Who::Raw(_) => arena.declare().await,
+            Who::Plain(_) => arena.declare().await,
         }
     }
 
@@ -68,10 +68,10 @@ impl Side {
             Who::Ours | Who::OursSetBased => {
                 Started::Ours(Box::new(ours::start(arena, self.shape, set_based, meter).await?))
             }
-            Who::Raw(manner) => {
+            Who::Plain(manner) => {
                 let (postgres, place) = (arena.postgres(), &arena.place);
-                let raw = raw::start(&postgres, place, &arena.name, self.shape, manner, meter).await?;
-                Started::Raw(Box::new(raw))
+                let raw = plain::start(&postgres, place, &arena.name, self.shape, manner, meter).await?;
+                Started::Plain(Box::new(raw))
             }
         })
     }
@@ -109,7 +109,7 @@ impl Started {
                 ours.stop().await
             }
             // Its workers end with the last message or with the error that stopped them.
-            Self::Raw(mut raw) => {
+            Self::Plain(mut raw) => {
                 timeout(STALLED, raw.ended()).await.map_err(stalled)??;
                 arena.holds().await?;
                 raw.close().await?;

@@ -10,7 +10,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::payload::clock;
 use crate::place::Place;
-use crate::raw::Manner;
+use crate::plain::Manner;
 use crate::report::{Figure, Row};
 use crate::rounds::{Side, Who};
 
@@ -25,7 +25,7 @@ type Percentiles = [f64; 2];
 pub(super) async fn slow_stream(place: &Place, options: &Options) -> Result<Vec<Row>> {
     let messages = A_SECOND * SECONDS;
     let ours = Side { who: Who::Ours, shape: shape(options, 4, 50)?, messages };
-    let raw = Side { who: Who::Raw(Manner::SAFE), shape: shape(options, 4, 1)?, messages };
+    let raw = Side { who: Who::Plain(Manner::SAFE), shape: shape(options, 4, 1)?, messages };
     let mut runs = Vec::with_capacity(options.rounds);
     for round in 0..options.rounds {
         let pair = if round % 2 == 0 {

@@ -2,7 +2,7 @@ use crate::arena::Arena;
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::place::{Place, Product};
-use crate::raw::{Manner, Safety, Shape};
+use crate::plain::{Manner, Safety, Shape};
 use crate::report::{Figure, Row};
 use crate::rounds::{Run, Side, Who, duel, tell};
 
@@ -23,7 +23,7 @@ pub(super) async fn one(place: &Place, options: &Options) -> Result<Vec<Row>> {
     let shape = shape(options, IN_FLIGHT, 1)?;
     let side = |who| Side { who, shape, messages: options.messages };
     let title = "one message per transaction, 16 in flight ÷ raw";
-    let runs = duel(place, options.rounds, title, [Who::Ours, Who::Raw(Manner::SAFE)].map(side)).await?;
+    let runs = duel(place, options.rounds, title, [Who::Ours, Who::Plain(Manner::SAFE)].map(side)).await?;
     let mut rows = vec![row(title, &runs, Some(0.9), Some(0.95))];
     let mut more = vec![("without proof and limits", Manner { safety: Safety::None, ..Manner::SAFE })];
     if place.product == Product::Pulsar {
@@ -31,7 +31,7 @@ pub(super) async fn one(place: &Place, options: &Options) -> Result<Vec<Row>> {
     }
     for (which, manner) in more {
         let title = format!("one message per transaction, 16 in flight ÷ raw {which}");
-        let runs = duel(place, options.rounds, &title, [Who::Ours, Who::Raw(manner)].map(side)).await?;
+        let runs = duel(place, options.rounds, &title, [Who::Ours, Who::Plain(manner)].map(side)).await?;
         rows.push(row(&title, &runs, None, None));
     }
     Ok(rows)
@@ -42,7 +42,7 @@ pub(super) async fn batch(place: &Place, options: &Options) -> Result<Row> {
     let shape = shape(options, CONNECTIONS, BATCH)?;
     let ours = Side { who: Who::Ours, shape, messages: options.messages * 3 };
     let single = Shape { batch: 1, ..shape };
-    let raw = Side { who: Who::Raw(Manner::SAFE), shape: single, messages: options.messages };
+    let raw = Side { who: Who::Plain(Manner::SAFE), shape: single, messages: options.messages };
     let title = "batches of 100, handler per message, 4 connections ÷ raw";
     let runs = duel(place, options.rounds, title, [ours, raw]).await?;
     Ok(match place.product {
@@ -56,7 +56,7 @@ pub(super) async fn batch(place: &Place, options: &Options) -> Result<Row> {
 pub(super) async fn set(place: &Place, options: &Options) -> Result<Vec<Row>> {
     let shape = shape(options, CONNECTIONS, BATCH)?;
     let ours = Side { who: Who::OursSetBased, shape, messages: options.messages * 5 };
-    let raw = Side { who: Who::Raw(Manner::SAFE), ..ours };
+    let raw = Side { who: Who::Plain(Manner::SAFE), ..ours };
     let title = "batches of 100, handler per batch, 4 connections ÷ raw-batch";
     let runs = duel(place, options.rounds, title, [ours, raw]).await?;
     let mut rows = vec![row(title, &runs, None, Some(0.85))];

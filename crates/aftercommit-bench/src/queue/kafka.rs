@@ -18,7 +18,7 @@ use super::{Kept, Queue};
 use crate::error::{Error, Result};
 use crate::payload::{body, id, key};
 use crate::place::Place;
-use crate::raw::{ID, group};
+use crate::plain::{ID, group};
 
 /// A topic of one partition.
 pub(super) struct Topic {

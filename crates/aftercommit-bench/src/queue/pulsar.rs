@@ -15,7 +15,7 @@ use super::{Kept, Queue};
 use crate::error::{Error, Result};
 use crate::payload::{body, id};
 use crate::place::Place;
-use crate::raw::{CONSUMER, ID};
+use crate::plain::{CONSUMER, ID};
 
 /// How long the REST API may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(30);

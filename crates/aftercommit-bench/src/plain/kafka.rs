@@ -42,10 +42,10 @@ pub(super) fn open(bootstrap: &str, topic: &str, shape: Shape, meter: &Arc<Meter
     let (send, mut received) = mpsc::channel(room);
     let reading = {
         let (consumer, settled, meter) = (Arc::clone(&consumer), Arc::clone(&settled), Arc::clone(meter));
-        on_a_thread("raw poll", move || read(&consumer, &settled, &send, &meter))?
+        on_a_thread("plain poll", move || read(&consumer, &settled, &send, &meter))?
     };
     let (topic, meter) = (topic.to_owned(), Arc::clone(meter));
-    let committing = on_a_thread("raw commit", move || commit(&consumer, &topic, &settled, &meter))?;
+    let committing = on_a_thread("plain commit", move || commit(&consumer, &topic, &settled, &meter))?;
     let beside = async {
         let (read, committed) = futures_util::future::try_join(reading, committing).await?;
         read.and(committed)
