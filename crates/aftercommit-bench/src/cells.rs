@@ -20,15 +20,16 @@ use crate::report::Report;
 /// A dropped future leaves schemas and queues or topics named `bench_…` behind.
 pub async fn run(place: &Place, options: &Options) -> Result<Report> {
     let settings = place.settings().await?;
+    eprintln!("measuring on {}", place.product.name());
     let mut rows = Vec::new();
     for cell in &options.cells {
         match cell {
-            Cell::One => rows.extend(throughput::one(place, options).await?),
+            Cell::One => rows.push(throughput::one(place, options).await?),
             Cell::Batch => rows.push(throughput::batch(place, options).await?),
-            Cell::Set => rows.extend(throughput::set(place, options).await?),
+            Cell::Set => rows.push(throughput::set(place, options).await?),
             Cell::Duplicates => rows.push(throughput::duplicates(place, options).await?),
             Cell::Growth => rows.extend(throughput::growth(place, options).await?),
-            Cell::Latency => rows.extend(latency::slow_stream(place, options).await?),
+            Cell::Latency => rows.push(latency::slow_stream(place, options).await?),
             Cell::Memory => rows.push(memory::waiting(place, options).await?),
             Cell::Bare => rows.push(relay::bare(place, options).await?),
             Cell::Alone => rows.push(relay::alone(place, options).await?),

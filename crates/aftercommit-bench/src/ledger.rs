@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 /// Messages in the order of their delivery, from the lowest one on that is not settled. Both sides
-/// count with it: the yardstick commits with it, and to the product's answers it is what decides
+/// count with it: the baseline commits with it, and to the product's answers it is what decides
 /// when one that was `Staged` is confirmed.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger(VecDeque<Entry>);

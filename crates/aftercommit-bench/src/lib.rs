@@ -1,7 +1,7 @@
 //! Benchmarks of aftercommit against hand-written loops.
 //!
-//! Every figure is a **ratio measured in one run**: the product and its yardstick take turns on the
-//! same servers, round after round, and the median of the rounds' ratios counts. The yardsticks
+//! Every figure is a **ratio measured in one run**: aftercommit and its baseline take turns on the
+//! same servers, round after round, and the median of the rounds' ratios counts. The baselines
 //! ([`plain`]) use the bare clients and none of our crates.
 
 mod arena;

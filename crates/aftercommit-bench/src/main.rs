@@ -39,8 +39,7 @@ async fn call() -> Result<ExitCode> {
         for report in &reports {
             println!("{}\n", report.text());
         }
-        let (verdict, what) = if passed { ("PASS", "is reached") } else { ("FAIL", "must be reached") };
-        println!("{verdict}: every bar {what}");
+        println!("{}", if passed { "PASS: every threshold is met" } else { "FAIL: a threshold is missed" });
     }
     Ok(if passed || !options.bar { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,4 +1,4 @@
-//! The stopwatch of one run, the same for product and yardstick.
+//! The stopwatch of one run, the same for aftercommit and baseline.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};

@@ -27,7 +27,7 @@ pub struct Options {
     pub products: Vec<Product>,
     /// Which comparisons.
     pub cells: Vec<Cell>,
-    /// How often product and yardstick take turns.
+    /// How often aftercommit and baseline take turns.
     pub rounds: usize,
     /// Messages a run of the slowest loop.
     pub messages: u32,
@@ -51,7 +51,7 @@ pub struct Options {
     pub json: bool,
     /// A Markdown file that takes the report.
     pub write: Option<PathBuf>,
-    /// Whether a cell under its bar is a failure.
+    /// Whether a cell under its threshold is a failure.
     pub bar: bool,
 }
 

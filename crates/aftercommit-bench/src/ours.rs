@@ -22,46 +22,81 @@ pub(crate) struct Ours {
     dead_letters: String,
 }
 
-/// Starts it; `set_based`: with a handler that writes a batch with one statement.
-pub(crate) async fn start(arena: &Arena, shape: Shape, set_based: bool, meter: &Arc<Meter>) -> Result<Ours> {
-    let store = store(&arena.place, &arena.name, shape.connections).await?;
-    let inner = broker(arena).await?;
-    let subscription = subscription(arena)?.with_prefetch(shape.prefetch)?;
-    let dead_letters = inner.dead_letter(&subscription);
-    let dead_letters = match arena.place.product {
-        Product::RabbitMq => dead_letters.routing_key,
-        Product::Kafka | Product::Pulsar => dead_letters.name,
-    };
-    let broker = Arc::new(Watched { inner, meter: Arc::clone(meter), way: Way::In });
-    let consumer = if set_based {
-        Consumer::batch(store, batch_fn(|db, messages| Box::pin(apply_all(db, messages))))
-    } else {
-        Consumer::new(store, handler_fn(|db, message| Box::pin(apply(db, message))))
-    };
-    let consumer = consumer.lanes(shape.connections).max_batch(shape.batch);
-    let running = consumer.start(broker, subscription).await?;
-    Ok(Ours { running, dead_letters })
+/// The handler of a consumer, and how the consumer is sized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// One insert per message.
+    Insert,
+    /// The same, with `lanes` and `max_batch` left at their defaults.
+    Defaults,
+    /// A batch handler with one insert per batch.
+    InsertBatch,
 }
 
-/// Makes the queue and the dead letters' queue.
-pub(crate) async fn declare(arena: &Arena) -> Result<()> {
-    broker(arena).await?.declare(&subscription(arena)?).await?;
-    Ok(())
+pub(crate) async fn start(
+    arena: &Arena,
+    shape: Shape,
+    workload: Workload,
+    meter: &Arc<Meter>,
+) -> Result<Ours> {
+    let store = store(&arena.place, &arena.name, shape.connections).await?;
+    let sized = |consumer: Consumer<PgInbox>| consumer.lanes(shape.connections).max_batch(shape.batch);
+    let consumer = match workload {
+        Workload::Insert => sized(inserting(store)),
+        Workload::Defaults => inserting(store),
+        Workload::InsertBatch => {
+            sized(Consumer::batch(store, batch_fn(|db, messages| Box::pin(apply_all(db, messages)))))
+        }
+    };
+    start_metered(arena, consumer, shape.prefetch, meter).await
+}
+
+/// A consumer with default settings that inserts one row per message.
+pub(crate) fn inserting(store: PgInbox) -> Consumer<PgInbox> {
+    Consumer::new(store, handler_fn(|db, message| Box::pin(apply(db, message))))
+}
+
+pub(crate) async fn start_metered(
+    arena: &Arena,
+    consumer: Consumer<PgInbox>,
+    prefetch: u16,
+    meter: &Arc<Meter>,
+) -> Result<Ours> {
+    let inner = broker(&arena.place, &arena.name).await?;
+    let subscription = subscription(&arena.name)?.with_prefetch(prefetch)?;
+    let dead_letters = dead_letters(&arena.place, &*inner, &subscription);
+    let broker = Arc::new(Watched { inner, meter: Arc::clone(meter), way: Way::In });
+    Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })
+}
+
+/// Creates the queue and its dead-letter queue, and returns the name of the latter.
+pub(crate) async fn declare(arena: &Arena) -> Result<String> {
+    let (broker, subscription) = (broker(&arena.place, &arena.name).await?, subscription(&arena.name)?);
+    broker.declare(&subscription).await?;
+    Ok(dead_letters(&arena.place, &*broker, &subscription))
+}
+
+fn dead_letters(place: &Place, broker: &dyn Broker, subscription: &Subscription) -> String {
+    let destination = broker.dead_letter(subscription);
+    match place.product {
+        Product::RabbitMq => destination.routing_key,
+        Product::Kafka | Product::Pulsar => destination.name,
+    }
 }
 
 /// Its delays are waited out in the client: tiers would be more to remove afterwards.
-fn subscription(arena: &Arena) -> Result<Subscription> {
+pub(crate) fn subscription(queue: &str) -> Result<Subscription> {
     let retry = RetryPolicy::new([Duration::from_secs(1); 3])?;
-    Ok(Subscription::new(CONSUMER, arena.name.as_str())?.with_retry(retry))
+    Ok(Subscription::new(CONSUMER, queue)?.with_retry(retry))
 }
 
-pub(crate) async fn broker(arena: &Arena) -> Result<Arc<dyn Broker>> {
-    let url = &arena.place.url;
-    Ok(match arena.place.product {
+pub(crate) async fn broker(place: &Place, queue: &str) -> Result<Arc<dyn Broker>> {
+    let url = &place.url;
+    Ok(match place.product {
         Product::RabbitMq => aftercommit_rabbitmq::connect(aftercommit_rabbitmq::Config::new(url)?).await?,
         Product::Kafka => {
             let config = aftercommit_kafka::Config::new(url)?.with_partitions(1)?;
-            aftercommit_kafka::connect(config.with_group(group(&arena.name))).await?
+            aftercommit_kafka::connect(config.with_group(group(queue))).await?
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
     })
@@ -79,7 +114,7 @@ impl Ours {
 pub(crate) async fn store(place: &Place, schema: &str, lanes: usize) -> Result<PgInbox> {
     let lanes = u32::try_from(lanes)?;
     let pool = PgPoolOptions::new().max_connections(lanes + 2).connect_with(place.within(schema)).await?;
-    // Connected before the clock runs, as the yardstick's are.
+    // Connected before the clock runs, as the baseline's are.
     drop(try_join_all((0..lanes).map(|_| pool.acquire())).await?);
     let store = PgInbox::with_options(pool, PgInboxOptions::default().schema(schema)?);
     store.migrate().await?;

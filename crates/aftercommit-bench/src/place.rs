@@ -75,7 +75,7 @@ impl Place {
             .map_err(|_| Error::new("AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL"))?;
         let url = variable(product.variable())?;
         if product == Product::Kafka && !is_plain(&url) {
-            // The yardstick and the look from outside know nothing else.
+            // The baseline and the look from outside know nothing else.
             return Err(Error::new("AFTERCOMMIT_KAFKA_URL: only kafka://HOST:PORT,… can be measured"));
         }
         if product == Product::Pulsar && pulsar(&url).is_none() {

@@ -1,8 +1,8 @@
-//! The yardsticks: what somebody writes by hand on lapin, rdkafka or pulsar and sqlx, without any of our crates,
-//! with the same SQL per message in the same order at the same concurrency and prefetch.
+//! The baselines: what a user would write on lapin, rdkafka or pulsar and sqlx, without any of our crates.
+//! BEGIN, claim, business write, COMMIT, acknowledge.
 //!
-//! They are written to be fast, not to survive: an error ends them, a lost connection is not
-//! mended, nothing is retried or parked, nobody is told how they are.
+//! They are written for speed only: any error ends them, and they have no reconnects, retries, dead
+//! letters or health reporting.
 
 mod batch;
 mod kafka;
@@ -24,7 +24,6 @@ use tokio::task::JoinSet;
 use crate::error::Result;
 use crate::meter::Meter;
 use crate::place::{Place, Product};
-pub use sql::Safety;
 use wire::{Delivery, Wire};
 
 /// The consumer's name in the inbox.
@@ -49,21 +48,6 @@ pub struct Shape {
     pub batch: usize,
 }
 
-/// How a loop is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Manner {
-    /// The statements around the business write.
-    pub safety: Safety,
-    /// On Pulsar, whether acknowledgements go to the broker behind a question, which the client's packets need to be sent at
-    /// once. Somebody who writes the loop by hand learns of that from a network trace.
-    pub asks_ahead: bool,
-}
-
-impl Manner {
-    /// With the same safety as the product.
-    pub const SAFE: Self = Self { safety: Safety::Full, asks_ahead: false };
-}
-
 /// A loop that runs.
 pub struct Loop {
     workers: JoinSet<Result<()>>,
@@ -74,7 +58,6 @@ struct Worker<D> {
     database: PgConnection,
     deliveries: Arc<Mutex<BoxStream<'static, Result<D>>>>,
     meter: Arc<Meter>,
-    safety: Safety,
 }
 
 /// Starts the loop on a queue. The tables are made in the first schema of the search path.
@@ -89,10 +72,8 @@ pub async fn start(
     place: &Place,
     queue: &str,
     shape: Shape,
-    manner: Manner,
     meter: &Arc<Meter>,
 ) -> Result<Loop> {
-    let Manner { safety, asks_ahead } = manner;
     sqlx::raw_sql(sql::TABLE).execute(&mut PgConnection::connect_with(postgres).await?).await?;
     let mut databases = Vec::with_capacity(shape.connections);
     for _ in 0..shape.connections {
@@ -100,32 +81,26 @@ pub async fn start(
     }
     Ok(match place.product {
         Product::RabbitMq => {
-            spawn(rabbitmq::open(&place.url, queue, shape.prefetch).await?, databases, shape, safety, meter)
+            spawn(rabbitmq::open(&place.url, queue, shape.prefetch).await?, databases, shape, meter)
         }
         Product::Kafka => {
-            spawn(kafka::open(place.bootstrap(), queue, shape, meter)?, databases, shape, safety, meter)
+            spawn(kafka::open(place.bootstrap(), queue, shape, meter)?, databases, shape, meter)
         }
         Product::Pulsar => {
             let (url, _) = place.pulsar()?;
-            let wire = pulsar::open(url, queue, shape.prefetch, asks_ahead, meter).await?;
-            spawn(wire, databases, shape, safety, meter)
+            let wire = pulsar::open(url, queue, shape.prefetch, meter).await?;
+            spawn(wire, databases, shape, meter)
         }
     })
 }
 
-fn spawn<D: Delivery>(
-    wire: Wire<D>,
-    databases: Vec<PgConnection>,
-    shape: Shape,
-    safety: Safety,
-    meter: &Arc<Meter>,
-) -> Loop {
+fn spawn<D: Delivery>(wire: Wire<D>, databases: Vec<PgConnection>, shape: Shape, meter: &Arc<Meter>) -> Loop {
     let deliveries = Arc::new(Mutex::new(wire.deliveries));
     let mut workers = JoinSet::new();
     workers.spawn(wire.beside);
     for database in databases {
         let (deliveries, meter) = (Arc::clone(&deliveries), Arc::clone(meter));
-        let worker = Worker { database, deliveries, meter, safety };
+        let worker = Worker { database, deliveries, meter };
         if shape.batch > 1 {
             workers.spawn(worker.batches(shape.batch));
         } else {

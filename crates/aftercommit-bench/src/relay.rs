@@ -15,7 +15,7 @@ use crate::meter::Meter;
 use crate::ours;
 use crate::place::Place;
 use crate::queue::Kept;
-use crate::rounds::{Contender, Run, STALLED};
+use crate::rounds::{Run, STALLED};
 use crate::watched::{Watched, Way};
 pub(crate) use outbox::Outbox;
 
@@ -54,17 +54,15 @@ pub(crate) struct Side<'a> {
     pub(crate) load: Load,
 }
 
-impl Contender for Side<'_> {
-    async fn run(&self, place: &Place) -> Result<Run> {
+impl Side<'_> {
+    pub(crate) async fn run(&self, place: &Place) -> Result<Run> {
         if matches!(self.who, Who::Halves) {
             let [bare, alone] = [Who::Bare, Who::Alone].map(|who| Side { who, load: self.load });
             return Ok(bare.once(place).await?.then(alone.once(place).await?));
         }
         self.once(place).await
     }
-}
 
-impl Side<'_> {
     async fn once(&self, place: &Place) -> Result<Run> {
         let mut arena = Arena::open(place).await?;
         arena.declare().await?;
@@ -124,7 +122,8 @@ impl Load {
 
     async fn start(self, arena: &Arena, schema: &str, way: Way, meter: &Arc<Meter>) -> Result<Running> {
         let store = ours::store(&arena.place, schema, self.lanes).await?;
-        let broker = Watched { inner: ours::broker(arena).await?, meter: Arc::clone(meter), way };
+        let broker =
+            Watched { inner: ours::broker(&arena.place, &arena.name).await?, meter: Arc::clone(meter), way };
         let relay = Relay::new(store.outbox()).lanes(self.lanes).batch(self.batch).in_flight(self.in_flight);
         Ok(relay.start(Arc::new(broker)).await?)
     }

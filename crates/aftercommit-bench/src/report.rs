@@ -24,9 +24,9 @@ pub struct Figure {
 pub enum Standing {
     /// At the goal.
     Goal,
-    /// At the bar, or without one, but not at the goal.
+    /// At the threshold, or without one, but not at the goal.
     Below,
-    /// Under the bar.
+    /// Under the threshold.
     Failed,
     /// Nothing was wanted.
     Shown,
@@ -39,9 +39,9 @@ pub struct Row {
     pub title: String,
     /// The product's own figure, with its unit.
     pub ours: String,
-    /// The yardstick's.
+    /// The baseline's.
     pub yardstick: String,
-    /// Ours ÷ yardstick, round by round.
+    /// Ours ÷ baseline, round by round.
     pub ratio: Option<Figure>,
     /// Under this ratio the run fails.
     pub bar: Option<f64>,
@@ -87,6 +87,26 @@ impl Figure {
 }
 
 impl Row {
+    /// From the rates of aftercommit and the baseline in each round.
+    pub(crate) fn of_rates(
+        title: &str,
+        rates: &[[f64; 2]],
+        required: Option<f64>,
+        goal: Option<f64>,
+    ) -> Self {
+        let rate = |side: usize| format!("{:.0}/s", Figure::of(rates.iter().map(|pair| pair[side])).median);
+        Self {
+            title: title.to_owned(),
+            ours: rate(0),
+            yardstick: rate(1),
+            ratio: Some(Figure::of(rates.iter().map(|[ours, baseline]| ours / baseline))),
+            bar: required,
+            goal,
+            at_most: false,
+            note: String::new(),
+        }
+    }
+
     /// Whether it is where it should be.
     #[must_use]
     pub fn standing(&self) -> Standing {
@@ -103,7 +123,7 @@ impl Row {
 }
 
 impl Report {
-    /// Whether no row is under its bar.
+    /// Whether no row misses its threshold.
     #[must_use]
     pub fn passed(&self) -> bool {
         self.rows.iter().all(|row| row.standing() != Standing::Failed)

@@ -8,22 +8,15 @@ use tokio::time::timeout;
 use crate::arena::{Arena, Counted};
 use crate::error::{Error, Result};
 use crate::meter::Meter;
-use crate::ours::{self, Ours};
+use crate::ours::{self, Ours, Workload};
 use crate::place::Place;
-use crate::plain::{self, Manner, Shape};
-
-/// What can be compared.
-pub(crate) trait Contender {
-    /// A whole run on fresh ground.
-    async fn run(&self, place: &Place) -> Result<Run>;
-}
+use crate::plain::{self, Shape};
 
 /// Who drains the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Who {
-    Ours,
-    OursSetBased,
-    Plain(Manner),
+    Ours(Workload),
+    Plain,
 }
 
 /// One side of a comparison.
@@ -57,21 +50,20 @@ pub(crate) const STALLED: Duration = Duration::from_secs(300);
 impl Side {
     pub(crate) async fn declare(&self, arena: &Arena) -> Result<()> {
         match self.who {
-            Who::Ours | Who::OursSetBased => ours::declare(arena).await,
-            Who::Plain(_) => arena.declare().await,
+            Who::Ours(_) => ours::declare(arena).await.map(drop),
+            Who::Plain => arena.declare().await,
         }
     }
 
     pub(crate) async fn start(&self, arena: &Arena, meter: &Arc<Meter>) -> Result<Started> {
-        let set_based = self.who == Who::OursSetBased;
         Ok(match self.who {
-            Who::Ours | Who::OursSetBased => {
-                Started::Ours(Box::new(ours::start(arena, self.shape, set_based, meter).await?))
+            Who::Ours(workload) => {
+                Started::Ours(Box::new(ours::start(arena, self.shape, workload, meter).await?))
             }
-            Who::Plain(manner) => {
+            Who::Plain => {
                 let (postgres, place) = (arena.postgres(), &arena.place);
-                let raw = plain::start(&postgres, place, &arena.name, self.shape, manner, meter).await?;
-                Started::Plain(Box::new(raw))
+                let plain = plain::start(&postgres, place, &arena.name, self.shape, meter).await?;
+                Started::Plain(Box::new(plain))
             }
         })
     }
@@ -85,11 +77,9 @@ impl Side {
         let counted = arena.verify(self.messages, self.shape.prefetch).await?;
         Ok((Run::of(&meter, self.messages, counted)?, more))
     }
-}
 
-impl Contender for Side {
     /// Fresh queue and schema, fill, drain, count.
-    async fn run(&self, place: &Place) -> Result<Run> {
+    pub(crate) async fn run(&self, place: &Place) -> Result<Run> {
         let mut arena = Arena::open(place).await?;
         self.declare(&arena).await?;
         let (run, more) = self.fill_and_drain(&mut arena).await?;
@@ -109,36 +99,46 @@ impl Started {
                 ours.stop().await
             }
             // Its workers end with the last message or with the error that stopped them.
-            Self::Plain(mut raw) => {
-                timeout(STALLED, raw.ended()).await.map_err(stalled)??;
+            Self::Plain(mut plain) => {
+                timeout(STALLED, plain.ended()).await.map_err(stalled)??;
                 arena.holds().await?;
-                raw.close().await?;
+                plain.close().await?;
                 Ok(None)
             }
         }
     }
 }
 
-/// Ours and the yardstick take turns, in each round both ways around, so that a drift of the machine
-/// hits both.
-pub(crate) async fn duel(
-    place: &Place,
+/// Runs both sides once. The order is reversed in even rounds, so that a drift of the machine affects both.
+pub(crate) async fn in_turn<S, T>(
+    round: usize,
+    [ours, baseline]: [S; 2],
+    run: impl AsyncFn(S) -> Result<T>,
+) -> Result<[T; 2]> {
+    if round.is_multiple_of(2) {
+        let baseline = run(baseline).await?;
+        Ok([run(ours).await?, baseline])
+    } else {
+        Ok([run(ours).await?, run(baseline).await?])
+    }
+}
+
+/// Measures a pair of runs per round and prints the progress.
+pub(crate) async fn repeat(
     rounds: usize,
     title: &str,
-    [ours, yardstick]: [impl Contender; 2],
+    measure: impl AsyncFn(usize) -> Result<[Run; 2]>,
 ) -> Result<Vec<[Run; 2]>> {
     let mut runs = Vec::with_capacity(rounds);
     for round in 1..=rounds {
-        let first = [ours.run(place).await?, yardstick.run(place).await?];
-        let [b, a] = [yardstick.run(place).await?, ours.run(place).await?];
-        let pair = [first[0].and(a), first[1].and(b)];
-        tell(title, round, rounds, pair);
+        let pair = measure(round).await?;
+        print_progress(title, round, rounds, pair);
         runs.push(pair);
     }
     Ok(runs)
 }
 
-pub(crate) fn tell(title: &str, round: usize, rounds: usize, [a, b]: [Run; 2]) {
+fn print_progress(title: &str, round: usize, rounds: usize, [a, b]: [Run; 2]) {
     eprintln!(
         "{title}: round {round} of {rounds}: {:.0}/s ÷ {:.0}/s = {:.2}; processor {:.0} µs ÷ {:.0} µs a message",
         a.rate,
@@ -171,7 +171,7 @@ impl Run {
     }
 
     /// Two runs of as many messages as one.
-    fn and(self, other: Self) -> Self {
+    pub(crate) fn and(self, other: Self) -> Self {
         Self {
             rate: 2.0 / (1.0 / self.rate + 1.0 / other.rate),
             messages: self.messages + other.messages,

@@ -1,5 +1,5 @@
 //! Ours with the meter around it: a decorator of the public contracts, which costs ours a box per
-//! message and the yardstick nothing.
+//! message and the baseline nothing.
 
 mod tally;
 

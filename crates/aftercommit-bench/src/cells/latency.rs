@@ -1,49 +1,54 @@
+//! Latency of a stream that leaves the consumer idle most of the time.
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::throughput::shape;
 use crate::arena::Arena;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::ours::Workload;
 use crate::payload::clock;
 use crate::place::Place;
-use crate::plain::Manner;
 use crate::report::{Figure, Row};
-use crate::rounds::{Side, Who};
+use crate::rounds::{STALLED, Side, Who, in_turn};
 
 const A_SECOND: u32 = 100;
-const SECONDS: u32 = 10;
-const TITLE: &str = "100 messages a second, from publish to confirmation, ours with its defaults ÷ raw";
+/// Messages that are not timed: they wait for the group to form and for statements to be prepared.
+const WARM_UP: u32 = 50;
+const TITLE: &str = "latency at 100/s, p99 ÷ plain";
 
 /// Median and 99th percentile of one run, in milliseconds.
 type Percentiles = [f64; 2];
 
-/// A stream that leaves everybody idle most of the time: does batching add a wait?
-pub(super) async fn slow_stream(place: &Place, options: &Options) -> Result<Vec<Row>> {
-    let messages = A_SECOND * SECONDS;
-    let ours = Side { who: Who::Ours, shape: shape(options, 4, 50)?, messages };
-    let raw = Side { who: Who::Plain(Manner::SAFE), shape: shape(options, 4, 1)?, messages };
+pub(super) async fn slow_stream(place: &Place, options: &Options) -> Result<Row> {
+    let samples = options.messages / 5;
+    let plain = Side { who: Who::Plain, shape: shape(options, 4, 1)?, messages: WARM_UP + samples };
+    let ours = Side { who: Who::Ours(Workload::Defaults), ..plain };
     let mut runs = Vec::with_capacity(options.rounds);
-    for round in 0..options.rounds {
-        let pair = if round % 2 == 0 {
-            let first = run(place, ours).await?;
-            [first, run(place, raw).await?]
-        } else {
-            let first = run(place, raw).await?;
-            [run(place, ours).await?, first]
-        };
-        let [[a50, a99], [b50, b99]] = pair;
-        eprintln!(
-            "{TITLE}: round {} of {}: p50 {a50:.2} ms ÷ {b50:.2} ms, p99 {a99:.2} ms ÷ {b99:.2} ms",
-            round + 1,
-            options.rounds
-        );
+    for round in 1..=options.rounds {
+        let pair = in_turn(round, [ours, plain], async |side| run(place, side).await).await?;
+        let [[_, a], [_, b]] = pair;
+        eprintln!("{TITLE}: round {round} of {}: {a:.2} ms ÷ {b:.2} ms = {:.2}", options.rounds, a / b);
         runs.push(pair);
     }
-    Ok(vec![row("p50", &runs, 0), row("p99", &runs, 1)])
+    let medians = |side: usize| {
+        [0, 1].map(|index| format!("{:.2} ms", Figure::of(runs.iter().map(|pair| pair[side][index])).median))
+    };
+    let ([ours_p50, ours_p99], [plain_p50, plain_p99]) = (medians(0), medians(1));
+    Ok(Row {
+        title: TITLE.to_owned(),
+        ours: ours_p99,
+        yardstick: plain_p99,
+        ratio: Some(Figure::of(runs.iter().map(|[[_, ours], [_, plain]]| ours / plain))),
+        bar: Some(1.2),
+        goal: Some(1.0),
+        at_most: true,
+        note: format!("p50: aftercommit {ours_p50}, baseline {plain_p50}; {samples} samples per run"),
+    })
 }
 
 async fn run(place: &Place, side: Side) -> Result<Percentiles> {
@@ -55,17 +60,24 @@ async fn run(place: &Place, side: Side) -> Result<Percentiles> {
     let mut ticks = interval(Duration::from_secs(1) / A_SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for number in 0..side.messages {
+        if number == WARM_UP {
+            let caught_up = async {
+                while meter.count() < WARM_UP as usize {
+                    ticks.tick().await;
+                }
+            };
+            timeout(STALLED, caught_up).await.map_err(|_| Error::new("stalled during the warm-up"))?;
+        }
         ticks.tick().await;
         arena.publish(number).await?;
     }
     let more = started.finish(&arena, &meter).await?;
     arena.verify(side.messages, side.shape.prefetch).await?;
     arena.close(more).await?;
-    // The first ones prepare statements and open connections.
     let mut waits: Vec<u64> = meter
         .moments()
         .into_iter()
-        .skip(50)
+        .skip(WARM_UP as usize)
         .map(|(sent, confirmed)| clock(confirmed).saturating_sub(sent))
         .collect();
     waits.sort_unstable();
@@ -75,19 +87,4 @@ async fn run(place: &Place, side: Side) -> Result<Percentiles> {
 #[expect(clippy::cast_precision_loss, reason = "nanoseconds of some seconds are below 2^52")]
 fn percentile(sorted: &[u64], percent: usize) -> f64 {
     sorted.get(sorted.len() * percent / 100).map_or(f64::NAN, |nanos| *nanos as f64 / 1e6)
-}
-
-fn row(name: &str, runs: &[[Percentiles; 2]], index: usize) -> Row {
-    let side =
-        |side: usize| format!("{:.2} ms", Figure::of(runs.iter().map(|pair| pair[side][index])).median);
-    Row {
-        title: format!("{TITLE}, {name}"),
-        ours: side(0),
-        yardstick: side(1),
-        ratio: Some(Figure::of(runs.iter().map(|[ours, raw]| ours[index] / raw[index]))),
-        bar: None,
-        goal: Some(1.1),
-        at_most: true,
-        note: String::new(),
-    }
 }

@@ -6,6 +6,7 @@ use crate::arena::Arena;
 use crate::error::Result;
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::ours::Workload;
 use crate::place::Place;
 use crate::process::resident;
 use crate::report::{Figure, Row};
@@ -14,8 +15,8 @@ use crate::rounds::{Side, Who};
 /// Memory of this process while many messages wait and pass.
 pub(super) async fn waiting(place: &Place, options: &Options) -> Result<Row> {
     let messages = options.memory_messages;
-    let side = Side { who: Who::Ours, shape: shape(options, 4, 100)?, messages };
-    let title = format!("memory while {messages} messages wait and pass: last tenth ÷ first tenth");
+    let side = Side { who: Who::Ours(Workload::Insert), shape: shape(options, 4, 100)?, messages };
+    let title = format!("memory on a backlog of {messages}: last tenth ÷ first tenth");
     eprintln!("{title}");
     let mut arena = Arena::open(place).await?;
     side.declare(&arena).await?;

@@ -1,121 +1,91 @@
+//! Cells that compare the rates at which two sides drain a backlog.
+
 use crate::arena::Arena;
 use crate::error::{Error, Result};
 use crate::options::Options;
+use crate::ours::Workload;
 use crate::place::{Place, Product};
-use crate::plain::{Manner, Safety, Shape};
+use crate::plain::Shape;
 use crate::report::{Figure, Row};
-use crate::rounds::{Run, Side, Who, duel, tell};
+use crate::rounds::{Run, Side, Who, in_turn, repeat};
 
-const CONNECTIONS: usize = 4;
-const BATCH: usize = 100;
-/// Connections where each message has a transaction.
-const IN_FLIGHT: usize = 16;
+const OURS: Who = Who::Ours(Workload::Insert);
 
+/// The prefetch is the consumer's default, computed here so that the baseline gets the same.
 pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Result<Shape> {
-    let prefetch = options.prefetch.map_or_else(|| u16::try_from(connections * batch * 2), Ok);
+    let prefetch = options.prefetch.map_or_else(|| u16::try_from((2 * connections * batch).max(400)), Ok);
     let prefetch = prefetch.map_err(|_| Error::new("prefetch is too large"))?;
     Ok(Shape { connections, prefetch, batch })
 }
 
-/// One message per transaction, 16 in flight; what the last statement and the limits cost; and on Pulsar what asking ahead of
-/// the acknowledgements brings.
-pub(super) async fn one(place: &Place, options: &Options) -> Result<Vec<Row>> {
-    let shape = shape(options, IN_FLIGHT, 1)?;
-    let side = |who| Side { who, shape, messages: options.messages };
-    let title = "one message per transaction, 16 in flight ÷ raw";
-    let runs = duel(place, options.rounds, title, [Who::Ours, Who::Plain(Manner::SAFE)].map(side)).await?;
-    let mut rows = vec![row(title, &runs, Some(0.9), Some(0.95))];
-    let mut more = vec![("without proof and limits", Manner { safety: Safety::None, ..Manner::SAFE })];
-    if place.product == Product::Pulsar {
-        more.push(("that asks ahead, too", Manner { asks_ahead: true, ..Manner::SAFE }));
-    }
-    for (which, manner) in more {
-        let title = format!("one message per transaction, 16 in flight ÷ raw {which}");
-        let runs = duel(place, options.rounds, &title, [Who::Ours, Who::Plain(manner)].map(side)).await?;
-        rows.push(row(&title, &runs, None, None));
-    }
-    Ok(rows)
+/// One message per transaction on both sides.
+pub(super) async fn one(place: &Place, options: &Options) -> Result<Row> {
+    let title = "one message per transaction, 16 connections ÷ plain";
+    let ours = Side { who: OURS, shape: shape(options, 16, 1)?, messages: options.messages };
+    let runs = compare(place, options, title, [ours, Side { who: Who::Plain, ..ours }]).await?;
+    Ok(row(title, &runs, Some(0.9), Some(1.1)))
 }
 
-/// Batches with a handler per message, against one message per transaction at as many connections.
+/// Shared transactions, against one message per transaction on four times the connections.
 pub(super) async fn batch(place: &Place, options: &Options) -> Result<Row> {
-    let shape = shape(options, CONNECTIONS, BATCH)?;
-    let ours = Side { who: Who::Ours, shape, messages: options.messages * 3 };
-    let single = Shape { batch: 1, ..shape };
-    let raw = Side { who: Who::Plain(Manner::SAFE), shape: single, messages: options.messages };
-    let title = "batches of 100, handler per message, 4 connections ÷ raw";
-    let runs = duel(place, options.rounds, title, [ours, raw]).await?;
+    let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
+    let ours = Side { who: OURS, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
+    let shape = Shape { connections: 16, batch: 1, ..ours.shape };
+    let plain = Side { who: Who::Plain, shape, messages: options.messages };
+    let runs = compare(place, options, title, [ours, plain]).await?;
     Ok(match place.product {
-        Product::RabbitMq | Product::Pulsar => row(title, &runs, Some(2.5), Some(3.5)),
-        Product::Kafka => row(title, &runs, Some(4.0), Some(6.0)),
+        Product::RabbitMq | Product::Pulsar => row(title, &runs, Some(3.0), Some(5.0)),
+        Product::Kafka => row(title, &runs, Some(5.0), Some(8.0)),
     })
 }
 
-/// Batches with a handler per batch, against the same by hand; and where the broker is not what
-/// bounds both, against one message per transaction.
-pub(super) async fn set(place: &Place, options: &Options) -> Result<Vec<Row>> {
-    let shape = shape(options, CONNECTIONS, BATCH)?;
-    let ours = Side { who: Who::OursSetBased, shape, messages: options.messages * 5 };
-    let raw = Side { who: Who::Plain(Manner::SAFE), ..ours };
-    let title = "batches of 100, handler per batch, 4 connections ÷ raw-batch";
-    let runs = duel(place, options.rounds, title, [ours, raw]).await?;
-    let mut rows = vec![row(title, &runs, None, Some(0.85))];
-    if place.product == Product::Kafka {
-        let single = Side { shape: self::shape(options, IN_FLIGHT, 1)?, messages: options.messages, ..raw };
-        let title = "batches of 100, handler per batch, 4 connections ÷ raw, 16 connections";
-        let runs = duel(place, options.rounds, title, [ours, single]).await?;
-        rows.push(row(title, &runs, Some(8.0), Some(10.0)));
-    }
-    Ok(rows)
+/// Set-based statements on both sides.
+pub(super) async fn set(place: &Place, options: &Options) -> Result<Row> {
+    let title = "batch handler ÷ plain-batch";
+    let plain = Side { who: Who::Plain, shape: shape(options, 4, 100)?, messages: options.messages * 5 };
+    let ours = Side { who: Who::Ours(Workload::InsertBatch), ..plain };
+    let runs = compare(place, options, title, [ours, plain]).await?;
+    Ok(row(title, &runs, Some(0.8), Some(1.0)))
 }
 
 /// The same messages again, against the first time.
 pub(super) async fn duplicates(place: &Place, options: &Options) -> Result<Row> {
-    let title = "batches of 100, all duplicates ÷ all fresh, 4 connections";
-    let shape = shape(options, CONNECTIONS, BATCH)?;
-    let side = Side { who: Who::Ours, shape, messages: options.messages * 3 };
-    let mut runs = Vec::with_capacity(options.rounds);
-    for round in 1..=options.rounds {
+    let title = "`max_batch(100)`: duplicates ÷ new messages";
+    let side = Side { who: OURS, shape: shape(options, 4, 100)?, messages: options.messages * 3 };
+    let round = async |_| {
         let mut arena = Arena::open(place).await?;
         side.declare(&arena).await?;
         let (fresh, _) = side.fill_and_drain(&mut arena).await?;
         let (again, more) = side.fill_and_drain(&mut arena).await?;
         arena.close(more).await?;
-        tell(title, round, options.rounds, [again, fresh]);
-        runs.push([again, fresh]);
-    }
-    Ok(row(title, &runs, None, Some(1.0)))
+        Ok([again, fresh])
+    };
+    Ok(row(title, &repeat(options.rounds, title, round).await?, None, Some(1.0)))
 }
 
 /// Twice the connections, against half of them.
 pub(super) async fn growth(place: &Place, options: &Options) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for connections in [2, 4, 8] {
-        let side = |connections| {
-            let shape = shape(options, connections, BATCH)?;
-            Ok::<_, Error>(Side { who: Who::Ours, shape, messages: options.messages * 2 })
-        };
-        let title =
-            format!("batches of 100, handler per message: {connections} connections ÷ {}", connections / 2);
-        let sides = [side(connections)?, side(connections / 2)?];
-        let runs = duel(place, options.rounds, &title, sides).await?;
+    for connections in [1, 2, 4] {
+        let title = format!("`max_batch(100)`: {} connections ÷ {connections}", connections * 2);
+        let shape = shape(options, connections * 2, 100)?;
+        let more = Side { who: OURS, shape, messages: options.messages * 2 };
+        let fewer = Side { shape: Shape { connections, ..shape }, ..more };
+        let runs = compare(place, options, &title, [more, fewer]).await?;
         rows.push(row(&title, &runs, None, Some(1.0)));
     }
     Ok(rows)
 }
 
-pub(super) fn row(title: &str, runs: &[[Run; 2]], bar: Option<f64>, goal: Option<f64>) -> Row {
-    let rate = |side: usize| format!("{:.0}/s", Figure::of(runs.iter().map(|pair| pair[side].rate)).median);
-    Row {
-        title: title.to_owned(),
-        ours: rate(0),
-        yardstick: rate(1),
-        ratio: Some(Figure::of(runs.iter().map(|[ours, yardstick]| ours.rate / yardstick.rate))),
-        bar,
-        goal,
-        at_most: false,
-        note: format!("a message costs ours {}; yardstick {}", costs(runs, 0), costs(runs, 1)),
-    }
+async fn compare(place: &Place, options: &Options, title: &str, sides: [Side; 2]) -> Result<Vec<[Run; 2]>> {
+    let round = async |round| in_turn(round, sides, async |side| side.run(place).await).await;
+    repeat(options.rounds, title, round).await
+}
+
+pub(super) fn row(title: &str, runs: &[[Run; 2]], required: Option<f64>, goal: Option<f64>) -> Row {
+    let rates: Vec<_> = runs.iter().map(|pair| pair.map(|run| run.rate)).collect();
+    let note = format!("per message: aftercommit {}; baseline {}", costs(runs, 0), costs(runs, 1));
+    Row { note, ..Row::of_rates(title, &rates, required, goal) }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "bytes and commits of one run are far below 2^52")]
@@ -128,7 +98,7 @@ fn costs(runs: &[[Run; 2]], side: usize) -> String {
     let (commits, wal) = (per_message(|run| run.counted.commits), per_message(|run| run.counted.wal_bytes));
     let cpu = Figure::of(runs.iter().map(|pair| pair[side].cpu)).median;
     let left: u32 = runs.iter().map(|pair| pair[side].counted.kept.left).sum();
-    let left = if left == 0 { String::new() } else { format!(", {left} confirmations lost at the end") };
+    let left = if left == 0 { String::new() } else { format!(", {left} acknowledgements lost at the end") };
     let offsets = runs.iter().filter_map(|pair| pair[side].offset_commits_a_second()).collect::<Vec<_>>();
     let offsets = if offsets.is_empty() {
         String::new()
@@ -136,6 +106,6 @@ fn costs(runs: &[[Run; 2]], side: usize) -> String {
         format!("; {:.0} offset commits a second", Figure::of(offsets).median)
     };
     format!(
-        "{commits:.3} commits, {wal:.0} bytes of WAL, {cpu:.0} µs of this process ({rows} rows each round{left}){offsets}"
+        "{commits:.3} commits, {wal:.0} bytes of WAL, {cpu:.0} µs of client CPU ({rows} rows each round{left}){offsets}"
     )
 }

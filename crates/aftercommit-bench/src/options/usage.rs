@@ -9,14 +9,14 @@ aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, ours ÷ hand-wri
 
   --broker A,B        rabbitmq, kafka, pulsar, one after the other (all)
   --cells A,B         one, batch, set, duplicates, latency, growth, memory (all)
-  --rounds N          rounds, product and yardstick taking turns (5)
+  --rounds N          rounds, aftercommit and baseline taking turns (5)
   --messages N        messages a run of the slowest loop, others get more in proportion (6000)
   --memory-messages N messages that wait in the memory cell (200000)
   --keys N            keys of the messages on Kafka (1000), 0: none has a key
   --prefetch N        unsettled messages at most (twice connections × batch)
   --json              the report as JSON
   --write FILE        puts the report between the markers of a Markdown file, too
-  --no-bar            exit code 0 even when a cell is under its bar
+  --no-bar            exit code 0 even when a cell misses its threshold
 
 Servers: AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL, AFTERCOMMIT_PULSAR_URL; `cargo xtask bench inbox`
 starts and sets them.";
@@ -33,15 +33,15 @@ aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, ours ÷ loops th
                         published  beside --rows published events ÷ an outbox that has none
                         held       with a foreign transaction open all the time ÷ without one
                         stuck      beside 100000 events of 20000 aggregates that wait for the first of each ÷ beside none
-  --rounds N          rounds, product and yardstick taking turns (5)
+  --rounds N          rounds, aftercommit and baseline taking turns (5)
   --events N          events that are pending when a run begins (100000)
   --rows N            published events in the same table, in the cell of that name (10000000: some 4 GB, and minutes to fill)
   --lanes N           claims of a relay side by side (2)
   --batch N           events of a claim (200)
-  --in-flight N       publishes that wait for their answers at once, the relay's and the yardstick's (200)
+  --in-flight N       publishes that wait for their answers at once, the relay's and the baseline's (200)
   --json              the report as JSON
   --write FILE        puts the report between the markers of a Markdown file, too
-  --no-bar            exit code 0 even when a cell is under its bar
+  --no-bar            exit code 0 even when a cell misses its threshold
 
 Servers: AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL, AFTERCOMMIT_PULSAR_URL; `cargo xtask bench relay`
 starts and sets them.";

@@ -2,12 +2,11 @@ use std::collections::HashSet;
 
 use futures_util::future::try_join_all;
 use sqlx::Connection as _;
-use sqlx::postgres::PgConnection;
 
-use super::sql::{CLAIM, EFFECTS, PROVE};
+use super::sql::{CLAIMS, EFFECTS};
 use super::wire::Delivery;
-use super::{CONSUMER, Safety, Worker};
-use crate::error::{Error, Result};
+use super::{CONSUMER, Worker};
+use crate::error::Result;
 
 impl<D: Delivery> Worker<D> {
     /// One transaction for up to `max` messages with set-based statements, then a confirmation for each.
@@ -25,9 +24,9 @@ impl<D: Delivery> Worker<D> {
     async fn apply_all(&mut self, deliveries: &[D]) -> Result<()> {
         let mut all = deliveries.iter().map(D::id).collect::<Result<Vec<_>>>()?;
         all.sort_unstable();
-        let mut transaction = self.database.begin_with(self.safety.begin()).await?;
+        let mut transaction = self.database.begin().await?;
         let claimed: Vec<String> =
-            sqlx::query_scalar(CLAIM).bind(CONSUMER).bind(&all).fetch_all(&mut *transaction).await?;
+            sqlx::query_scalar(CLAIMS).bind(CONSUMER).bind(&all).fetch_all(&mut *transaction).await?;
         let ours: HashSet<&str> = claimed.iter().map(String::as_str).collect();
         let (mut ids, mut bodies) = (Vec::with_capacity(ours.len()), Vec::with_capacity(ours.len()));
         for delivery in deliveries {
@@ -41,23 +40,6 @@ impl<D: Delivery> Worker<D> {
             return Ok(transaction.rollback().await?);
         }
         sqlx::query(EFFECTS).bind(&ids).bind(&bodies).execute(&mut *transaction).await?;
-        ids.sort_unstable();
-        self.safety.prove(&mut transaction, &ids).await?;
         Ok(transaction.commit().await?)
-    }
-}
-
-impl Safety {
-    /// The last statement before COMMIT.
-    pub(super) async fn prove(self, database: &mut PgConnection, ids: &[&str]) -> Result<()> {
-        if self == Self::None {
-            return Ok(());
-        }
-        let (begun, missing, vanishing): (bool, i64, bool) =
-            sqlx::query_as(PROVE).bind(CONSUMER).bind(ids).fetch_one(database).await?;
-        if !begun || missing != 0 || vanishing {
-            return Err(Error::new("the transaction is not what it was"));
-        }
-        Ok(())
     }
 }

@@ -2,10 +2,7 @@
 //! asks a question over the same connection: its answer says that the broker has read the acknowledgements. A worker does not
 //! wait for that; the meter counts a message when its group was answered.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -47,17 +44,10 @@ struct Reader {
     settled: mpsc::UnboundedReceiver<Settled>,
     /// Messages read and not settled.
     open: usize,
-    asks_ahead: bool,
     meter: Arc<Meter>,
 }
 
-pub(super) async fn open(
-    url: &str,
-    topic: &str,
-    prefetch: u16,
-    asks_ahead: bool,
-    meter: &Arc<Meter>,
-) -> Result<Wire<Read>> {
+pub(super) async fn open(url: &str, topic: &str, prefetch: u16, meter: &Arc<Meter>) -> Result<Wire<Read>> {
     let client = Pulsar::builder(url, TokioExecutor).build().await?;
     let permits = u32::from(prefetch);
     let consumer = client
@@ -72,7 +62,7 @@ pub(super) async fn open(
     let (to_workers, mut received) = mpsc::unbounded_channel();
     let (settle, settled) = mpsc::unbounded_channel();
     let meter = Arc::clone(meter);
-    let mut reader = Reader { consumer, to_workers, settle, settled, open: 0, asks_ahead, meter };
+    let mut reader = Reader { consumer, to_workers, settle, settled, open: 0, meter };
     let (leave, left) = oneshot::channel();
     let beside = async move {
         reader.drive(usize::from(prefetch)).await?;
@@ -123,9 +113,6 @@ impl Reader {
 
     async fn acknowledge(&mut self, group: &mut Vec<Settled>) -> Result<()> {
         self.open -= group.len();
-        if self.asks_ahead {
-            self.ask_ahead().await;
-        }
         for settled in &*group {
             self.consumer.ack_with_id("", settled.position.clone()).await?;
         }
@@ -146,20 +133,6 @@ impl Reader {
             self.meter.confirmed(settled.sent_at);
         }
         Ok(())
-    }
-
-    /// Sends a question and does not wait for its answer, without which Nagle's algorithm holds back the acknowledgements, and
-    /// what the client asks for next, for up to 40 ms.
-    async fn ask_ahead(&mut self) {
-        let mut asking = pin!(self.consumer.get_last_message_id());
-        let mut turns = 0..2;
-        // The first time it waits for the client's own task, the second time for the broker.
-        let sent = poll_fn(|context| {
-            turns.next();
-            let is_over = asking.as_mut().poll(context).is_ready() || turns.is_empty();
-            if is_over { Poll::Ready(()) } else { Poll::Pending }
-        });
-        let _ = timeout(STUCK, sent).await;
     }
 
     /// What is here, whether there is room or not.

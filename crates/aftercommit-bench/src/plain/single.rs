@@ -17,14 +17,12 @@ impl<D: Delivery> Worker<D> {
 
     async fn apply(&mut self, delivery: &D) -> Result<()> {
         let id = delivery.id()?;
-        let mut transaction = self.database.begin_with(self.safety.begin()).await?;
-        let claimed: Vec<String> =
-            sqlx::query_scalar(CLAIM).bind(CONSUMER).bind(&[id][..]).fetch_all(&mut *transaction).await?;
-        if claimed.is_empty() {
+        let mut transaction = self.database.begin().await?;
+        let claim = sqlx::query(CLAIM).bind(CONSUMER).bind(id).execute(&mut *transaction).await?;
+        if claim.rows_affected() == 0 {
             return Ok(transaction.rollback().await?);
         }
         sqlx::query(EFFECT).bind(id).bind(delivery.body()).execute(&mut *transaction).await?;
-        self.safety.prove(&mut transaction, &[id]).await?;
         Ok(transaction.commit().await?)
     }
 }

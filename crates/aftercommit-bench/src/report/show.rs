@@ -20,8 +20,8 @@ fn marker(subject: Subject, product: Product) -> String {
 impl Standing {
     const fn text(self) -> &'static str {
         match self {
-            Self::Goal => "PASS",
-            Self::Below => "below its goal",
+            Self::Goal => "pass",
+            Self::Below => "below goal",
             Self::Failed => "FAIL",
             Self::Shown => "",
         }
@@ -33,11 +33,14 @@ impl Row {
         self.ratio.map_or_else(String::new, |r| format!("{:.2} ({:.2}–{:.2})", r.median, r.least, r.most))
     }
 
+    fn bound(&self, ratio: f64) -> String {
+        format!("{} {ratio}", if self.at_most { "≤" } else { "≥" })
+    }
+
     fn wanted(&self) -> String {
-        let sign = if self.at_most { "≤" } else { "≥" };
-        let bar = self.bar.map(|bar| format!("bar {sign} {bar}"));
-        let goal = self.goal.map(|goal| format!("goal {sign} {goal}"));
-        [bar, goal].into_iter().flatten().collect::<Vec<_>>().join(", ")
+        let required = self.bar.map(|ratio| format!("required {}", self.bound(ratio)));
+        let goal = self.goal.map(|ratio| format!("goal {}", self.bound(ratio)));
+        [required, goal].into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -63,9 +66,9 @@ impl Report {
     pub fn text(&self) -> String {
         let mut text = self.settings_text();
         for row in &self.rows {
-            let _ = write!(text, "\n\n{}\n  ours {}", row.title, row.ours);
+            let _ = write!(text, "\n\n{}\n  aftercommit {}", row.title, row.ours);
             if !row.yardstick.is_empty() {
-                let _ = write!(text, ", yardstick {}", row.yardstick);
+                let _ = write!(text, ", baseline {}", row.yardstick);
             }
             if row.ratio.is_some() {
                 let _ = write!(text, "\n  ratio {}", row.ratio_text());
@@ -82,15 +85,21 @@ impl Report {
 
     fn markdown(&self) -> String {
         let mut text = format!("{}.\n\n", self.settings_text());
-        text.push_str(
-            "| cell | ours | yardstick | ratio (least–most) | wanted | |\n|---|---|---|---|---|---|\n",
-        );
+        text.push_str("| cell | aftercommit | baseline | ratio (min–max) | required | goal | result |\n");
+        text.push_str("|---|--:|--:|---|---|---|---|\n");
         for row in &self.rows {
-            let (ratio, wanted, standing) = (row.ratio_text(), row.wanted(), row.standing().text());
-            let Row { title, ours, yardstick, note, .. } = row;
-            let note = if note.is_empty() { String::new() } else { format!("<br>{note}") };
-            let _ =
-                writeln!(text, "| {title}{note} | {ours} | {yardstick} | {ratio} | {wanted} | {standing} |");
+            let [required, goal] =
+                [row.bar, row.goal].map(|ratio| ratio.map(|r| row.bound(r)).unwrap_or_default());
+            let columns: [&str; 7] = [
+                &row.title,
+                &row.ours,
+                &row.yardstick,
+                &row.ratio_text(),
+                &required,
+                &goal,
+                row.standing().text(),
+            ];
+            let _ = writeln!(text, "| {} |", columns.join(" | "));
         }
         text
     }
