@@ -1,7 +1,9 @@
 //! The cells of the table.
 
+mod contended;
 mod latency;
 mod memory;
+mod recovery;
 mod relay;
 mod throughput;
 
@@ -27,6 +29,8 @@ pub async fn run(place: &Place, options: &Options) -> Result<Report> {
             Cell::One => rows.push(throughput::one(place, options).await?),
             Cell::Batch => rows.push(throughput::batch(place, options).await?),
             Cell::Set => rows.push(throughput::set(place, options).await?),
+            Cell::Contended => rows.push(contended::shared_rows(place, options).await?),
+            Cell::Recovery => rows.push(recovery::after_kill(place, options).await?),
             Cell::Duplicates => rows.push(throughput::duplicates(place, options).await?),
             Cell::Growth => rows.extend(throughput::growth(place, options).await?),
             Cell::Latency => rows.push(latency::slow_stream(place, options).await?),

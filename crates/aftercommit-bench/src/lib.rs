@@ -6,6 +6,7 @@
 
 mod arena;
 mod cells;
+mod child;
 mod error;
 mod ledger;
 mod meter;
@@ -22,6 +23,7 @@ mod rounds;
 mod watched;
 
 pub use cells::run;
+pub use child::consume;
 pub use error::{Error, Result};
 pub use meter::Meter;
 pub use options::{Call, Cell, Options, Subject};

@@ -18,6 +18,10 @@ async fn main() -> ExitCode {
 async fn call() -> Result<ExitCode> {
     let options = match Options::parse(std::env::args().skip(1))? {
         Call::Measure(options) => options,
+        Call::Consume { broker, queue } => {
+            aftercommit_bench::consume(broker, &queue).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Call::Explain(text) => {
             println!("{text}");
             return Ok(ExitCode::SUCCESS);

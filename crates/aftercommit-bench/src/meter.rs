@@ -84,6 +84,11 @@ impl Meter {
         Some((last.at.duration_since(first.at), last.cpu.saturating_sub(first.cpu)))
     }
 
+    /// Time since the first delivery; zero before it.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.first.get().map_or(Duration::ZERO, |first| first.at.elapsed())
+    }
+
     pub(crate) fn moments(&self) -> Vec<(u64, Instant)> {
         let moments = self.moments.as_ref().map(|moments| moments.lock());
         moments.map(|kept| kept.unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()

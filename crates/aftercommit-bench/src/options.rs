@@ -5,6 +5,7 @@ mod usage;
 
 use std::path::PathBuf;
 
+use crate::child;
 use crate::error::{Error, Result};
 use crate::place::Product;
 pub use cell::{Cell, Subject};
@@ -14,6 +15,13 @@ pub use cell::{Cell, Subject};
 pub enum Call {
     /// Measuring.
     Measure(Options),
+    /// Running as the child process of the recovery cell.
+    Consume {
+        /// The broker to consume from.
+        broker: Product,
+        /// The name of the queue and of the schema.
+        queue: String,
+    },
     /// This text.
     Explain(&'static str),
 }
@@ -35,7 +43,7 @@ pub struct Options {
     pub memory_messages: u32,
     /// Different keys of the messages, where the product has keys; 0: none has a key.
     pub keys: u32,
-    /// Unsettled messages at most; `None`: the product's default.
+    /// Unsettled messages at most; `None`: the consumer's default.
     pub prefetch: Option<u16>,
     /// Pending events at the start of a relay's run.
     pub events: u32,
@@ -62,7 +70,7 @@ impl Options {
         Self {
             subject,
             products: Product::ALL.to_vec(),
-            cells: subject.cells(),
+            cells: subject.default_cells(),
             rounds: 5,
             messages: 6_000,
             memory_messages: 200_000,
@@ -88,6 +96,12 @@ impl Options {
         let mut arguments = arguments.into_iter();
         let subject = match arguments.next().as_deref() {
             None | Some("help" | "-h" | "--help") => return Ok(Call::Explain(usage::BOTH)),
+            Some(child::COMMAND) => {
+                let (Some(broker), Some(queue)) = (arguments.next(), arguments.next()) else {
+                    return Err(Error::new(format!("{} needs a broker and a queue", child::COMMAND)));
+                };
+                return Ok(Call::Consume { broker: product(&broker)?, queue });
+            }
             Some(name) => subject(name)?,
         };
         let mut options = Self::new(subject);
@@ -156,7 +170,7 @@ mod tests {
     fn options(line: &str) -> Options {
         match parsed(line).unwrap() {
             Call::Measure(options) => options,
-            Call::Explain(text) => panic!("{text}"),
+            other => panic!("{other:?}"),
         }
     }
 
@@ -170,6 +184,12 @@ mod tests {
         assert_eq!((inbox.products.as_slice(), inbox.keys), ([Product::Kafka].as_slice(), 0));
         let relay = options("relay --cells held --events 2000 --rows 0");
         assert_eq!((relay.cells.as_slice(), relay.events, relay.rows), ([Cell::Held].as_slice(), 2000, 0));
+    }
+
+    #[test]
+    fn the_default_inbox_cells_are_those_with_a_threshold() {
+        let cells = [Cell::One, Cell::Batch, Cell::Set, Cell::Contended, Cell::Recovery, Cell::Latency];
+        assert_eq!(options("inbox").cells, cells);
     }
 
     #[test]

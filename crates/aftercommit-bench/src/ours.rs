@@ -95,7 +95,7 @@ pub(crate) async fn broker(place: &Place, queue: &str) -> Result<Arc<dyn Broker>
     Ok(match place.product {
         Product::RabbitMq => aftercommit_rabbitmq::connect(aftercommit_rabbitmq::Config::new(url)?).await?,
         Product::Kafka => {
-            let config = aftercommit_kafka::Config::new(url)?.with_partitions(1)?;
+            let config = aftercommit_kafka::Config::new(&format!("{url}?{}", place.kafka_query))?;
             aftercommit_kafka::connect(config.with_group(group(queue))).await?
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
@@ -141,7 +141,7 @@ async fn apply_all(db: &mut PgConnection, messages: &[&Message]) -> Result<Vec<H
     Ok(vec![Handled::Applied; messages.len()])
 }
 
-fn text(message: &Message) -> &str {
+pub(crate) fn text(message: &Message) -> &str {
     message.id.as_deref().and_then(|id| std::str::from_utf8(id).ok()).unwrap_or_default()
 }
 

@@ -50,6 +50,8 @@ pub struct Place {
     pub(crate) url: String,
     /// How many keys the messages of a product have that has keys; 0: none.
     pub(crate) keys: u32,
+    /// Settings of aftercommit's Kafka client, as a URL query.
+    pub(crate) kafka_query: &'static str,
 }
 
 /// What was found there, for the report.
@@ -83,7 +85,7 @@ impl Place {
                 "AFTERCOMMIT_PULSAR_URL: only pulsar://HOST:PORT?admin=http://HOST:PORT can be measured",
             ));
         }
-        Ok(Self { postgres, product, url, keys })
+        Ok(Self { postgres, product, url, keys, kafka_query: "partitions=1" })
     }
 
     /// Kafka's hosts and ports.

@@ -20,6 +20,10 @@ pub enum Cell {
     Batch,
     /// Batches with a handler per batch.
     Set,
+    /// Batches whose messages update the same rows.
+    Contended,
+    /// The rate after the consumer was killed.
+    Recovery,
     /// Batches of nothing but duplicates.
     Duplicates,
     /// A slow stream.
@@ -70,8 +74,10 @@ impl Subject {
                 ("one", Cell::One),
                 ("batch", Cell::Batch),
                 ("set", Cell::Set),
-                ("duplicates", Cell::Duplicates),
+                ("contended", Cell::Contended),
+                ("recovery", Cell::Recovery),
                 ("latency", Cell::Latency),
+                ("duplicates", Cell::Duplicates),
                 ("growth", Cell::Growth),
                 ("memory", Cell::Memory),
             ],
@@ -87,8 +93,9 @@ impl Subject {
         }
     }
 
-    pub(super) fn cells(self) -> Vec<Cell> {
-        self.named_cells().iter().map(|(_, cell)| *cell).collect()
+    pub(super) fn default_cells(self) -> Vec<Cell> {
+        let opt_in = [Cell::Duplicates, Cell::Growth, Cell::Memory];
+        self.named_cells().iter().map(|(_, cell)| *cell).filter(|cell| !opt_in.contains(cell)).collect()
     }
 
     pub(super) fn cell(self, name: &str) -> Result<Cell> {

@@ -1,19 +1,28 @@
 pub(super) const BOTH: &str = "\
-aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, ours ÷ hand-written loops
-aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, ours ÷ loops that only publish
+aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, aftercommit ÷ hand-written loops
+aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, aftercommit ÷ loops that only publish
 
 --help after either shows its options.";
 
 pub(super) const INBOX: &str = "\
-aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, ours ÷ hand-written loops
+aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, aftercommit ÷ hand-written loops
 
   --broker A,B        rabbitmq, kafka, pulsar, one after the other (all)
-  --cells A,B         one, batch, set, duplicates, latency, growth, memory (all)
+  --cells A,B         which cells to measure (the first six)
+                        one         one message per transaction, 16 connections ÷ plain
+                        batch       max_batch(50), 4 connections ÷ plain at 16
+                        set         batch handler ÷ plain-batch
+                        contended   max_batch(50) ÷ max_batch(1), each message updating one of 100 rows
+                        recovery    the 10 s after a kill -9 ÷ before
+                        latency     p99 at 100 messages a second ÷ plain
+                        duplicates  duplicates ÷ new messages
+                        growth      2, 4 and 8 connections ÷ half as many
+                        memory      resident memory at the end of a backlog ÷ at its start
   --rounds N          rounds, aftercommit and baseline taking turns (5)
-  --messages N        messages a run of the slowest loop, others get more in proportion (6000)
+  --messages N        messages per unbatched run; other runs are sized in proportion (6000)
   --memory-messages N messages that wait in the memory cell (200000)
   --keys N            keys of the messages on Kafka (1000), 0: none has a key
-  --prefetch N        unsettled messages at most (twice connections × batch)
+  --prefetch N        unsettled messages at most (2 × lanes × max_batch, at least 400); not in the recovery cell
   --json              the report as JSON
   --write FILE        puts the report between the markers of a Markdown file, too
   --no-bar            exit code 0 even when a cell misses its threshold
@@ -22,7 +31,7 @@ Servers: AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_U
 starts and sets them.";
 
 pub(super) const RELAY: &str = "\
-aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, ours ÷ loops that only publish
+aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, aftercommit ÷ loops that only publish
 
   --broker A,B        rabbitmq, kafka, pulsar, one after the other (all)
   --cells A,B         bare, alone, halves, two, published, held, stuck (all)

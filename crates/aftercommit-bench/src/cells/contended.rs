@@ -1,0 +1,113 @@
+//! Batches whose messages update the same few rows, so that lanes block or deadlock each other.
+
+use std::hash::{DefaultHasher, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::Failure;
+use aftercommit_inbox::{Consumer, Handled, handler_fn};
+use aftercommit_sql::PgInbox;
+use sqlx::{Connection as _, PgConnection};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::throughput::shape;
+use crate::arena::Arena;
+use crate::error::{Error, Result};
+use crate::meter::Meter;
+use crate::options::Options;
+use crate::ours;
+use crate::place::Place;
+use crate::plain::Shape;
+use crate::report::Row;
+use crate::rounds::in_turn;
+
+const TITLE: &str = "100 contended rows: `max_batch(50)` ÷ `max_batch(1)`";
+const ROWS: i64 = 100;
+/// A consumer that keeps deadlocking would need many minutes for the backlog.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+pub(super) async fn shared_rows(place: &Place, options: &Options) -> Result<Row> {
+    let batched = shape(options, 4, 50)?;
+    let sides = [batched, Shape { batch: 1, ..batched }];
+    let mut rates = Vec::with_capacity(options.rounds);
+    for round in 1..=options.rounds {
+        let [a, b] = in_turn(round, sides, async |shape| run(place, shape, options.messages).await).await?;
+        eprintln!("{TITLE}: round {round} of {}: {a:.0}/s ÷ {b:.0}/s = {:.2}", options.rounds, a / b);
+        rates.push([a, b]);
+    }
+    Ok(Row::of_rates(TITLE, &rates, Some(0.8), Some(1.0)))
+}
+
+/// Messages per second, until the last acknowledgement or the time limit.
+async fn run(place: &Place, shape: Shape, messages: u32) -> Result<f64> {
+    let mut arena = Arena::open(place).await?;
+    let mut db = PgConnection::connect_with(&arena.postgres()).await?;
+    sqlx::query("CREATE TABLE totals (id bigint PRIMARY KEY, total integer NOT NULL)")
+        .execute(&mut db)
+        .await?;
+    sqlx::query("INSERT INTO totals SELECT generate_series(0, $1 - 1), 0")
+        .bind(ROWS)
+        .execute(&mut db)
+        .await?;
+    ours::declare(&arena).await?;
+    arena.fill(messages).await?;
+    arena.settle_database().await?;
+
+    let (meter, measured) = (Arc::new(Meter::new(messages as usize)), CancellationToken::new());
+    let store = ours::store(place, &arena.name, shape.connections).await?;
+    let consumer = updating(store, measured.clone()).lanes(shape.connections).max_batch(shape.batch);
+    let running = ours::start_metered(&arena, consumer, shape.prefetch, &meter).await?;
+    let finished = timeout(TIME_LIMIT, meter.done().cancelled()).await.is_ok();
+    let elapsed = meter.took().map_or_else(|| meter.elapsed(), |(took, _)| took);
+    let applied = verified_sum(&mut db).await?;
+    measured.cancel();
+
+    if elapsed.is_zero() {
+        return Err(Error::new(format!("no message was delivered in {TIME_LIMIT:?}")));
+    }
+    if !finished {
+        eprintln!("max_batch({}) stopped after {TIME_LIMIT:?} at {applied} of {messages}", shape.batch);
+    } else if applied == messages {
+        arena.holds().await?;
+    } else {
+        return Err(Error::new(format!("{messages} messages were acknowledged, but the sum is {applied}")));
+    }
+    arena.close(running.stop().await?).await?;
+    Ok(f64::from(applied) / elapsed.as_secs_f64())
+}
+
+/// Stops updating once the run is `measured`, so that further deadlocks cannot delay the shutdown.
+fn updating(store: PgInbox, measured: CancellationToken) -> Consumer<PgInbox> {
+    Consumer::new(
+        store,
+        handler_fn(move |db, message| {
+            Box::pin(increment(db, (!measured.is_cancelled()).then(|| row_of(ours::text(message)))))
+        }),
+    )
+}
+
+async fn increment(db: &mut PgConnection, row: Option<i64>) -> Result<Handled, Failure> {
+    if let Some(row) = row {
+        sqlx::query("UPDATE totals SET total = total + 1 WHERE id = $1").bind(row).execute(db).await?;
+    }
+    Ok(Handled::Applied)
+}
+
+/// A hash, because round-robin would have all batches lock rows in the same order. It is independent of
+/// the Kafka key, which would confine each row to one lane.
+fn row_of(id: &str) -> i64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(id.as_bytes());
+    hasher.finish().cast_signed().rem_euclid(ROWS)
+}
+
+/// One statement reads both tables from the same snapshot, so the consumer may still be running.
+async fn verified_sum(db: &mut PgConnection) -> Result<u32> {
+    let sql = "SELECT sum(total), (SELECT count(*) FROM inbox_messages) FROM totals";
+    let (sum, records): (i64, i64) = sqlx::query_as(sql).fetch_one(db).await?;
+    if sum != records {
+        return Err(Error::new(format!("{records} inbox records, but the sum is {sum}")));
+    }
+    Ok(u32::try_from(sum)?)
+}

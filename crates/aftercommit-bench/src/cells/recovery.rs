@@ -1,0 +1,120 @@
+//! The rate of a consumer that replaces a killed one, measured from the database.
+
+use std::time::{Duration, Instant};
+
+use sqlx::{Connection as _, PgConnection};
+use tokio::time::sleep;
+
+use crate::arena::Arena;
+use crate::child::{ChildConsumer, KAFKA_QUERY};
+use crate::error::{Error, Result};
+use crate::options::Options;
+use crate::ours;
+use crate::place::Place;
+use crate::report::Row;
+
+const TITLE: &str = "the 10 s after a kill -9 ÷ before";
+/// Excluded before the kill only: a slow start would lower the baseline.
+const WARM_UP: Duration = Duration::from_secs(1);
+const BEFORE: Duration = Duration::from_secs(3);
+const AFTER: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) async fn after_kill(place: &Place, options: &Options) -> Result<Row> {
+    let place = Place { kafka_query: KAFKA_QUERY, ..place.clone() };
+    let mut backlog = options.messages * 10;
+    let mut rates = Vec::with_capacity(options.rounds);
+    while rates.len() < options.rounds {
+        let round = format!("{TITLE}: round {} of {}", rates.len() + 1, options.rounds);
+        if let Some([after, before]) = run(&place, backlog).await? {
+            eprintln!("{round}: {after:.0}/s ÷ {before:.0}/s = {:.2}", after / before);
+            rates.push([after, before]);
+        } else {
+            eprintln!("{round}: a backlog of {backlog} is too small; repeating with twice as many");
+            backlog *= 2;
+        }
+    }
+    let note = format!("backlog of {backlog} messages; none applied twice");
+    Ok(Row { note, ..Row::of_rates(TITLE, &rates, Some(0.5), Some(0.9)) })
+}
+
+/// The rates after and before the kill; `None` if the backlog did not outlast both windows.
+async fn run(place: &Place, backlog: u32) -> Result<Option<[f64; 2]>> {
+    let mut arena = Arena::open(place).await?;
+    let dead_letters = ours::declare(&arena).await?;
+    arena.fill(backlog).await?;
+    arena.settle_database().await?;
+    let mut db = PgConnection::connect_with(&arena.postgres()).await?;
+    let rates = kill_and_restart(&arena, &mut db, backlog).await?;
+    verify(&mut db).await?;
+    arena.close(Some(dead_letters)).await?;
+    Ok(rates)
+}
+
+async fn kill_and_restart(arena: &Arena, db: &mut PgConnection, backlog: u32) -> Result<Option<[f64; 2]>> {
+    let mut first = start(arena, db).await?;
+    sleep(WARM_UP).await;
+    let Some(before) = rate(db, BEFORE, backlog).await? else {
+        return first.shut_down().map(|()| None);
+    };
+    first.check_running()?;
+    // Sends SIGKILL.
+    drop(first);
+    wait_for_disconnect(db, &arena.name).await?;
+    let second = start(arena, db).await?;
+    let after = rate(db, AFTER, backlog).await?;
+    second.shut_down()?;
+    Ok(after.map(|after| [after, before]))
+}
+
+/// Starts a consumer and waits for its first commit.
+async fn start(arena: &Arena, db: &mut PgConnection) -> Result<ChildConsumer> {
+    let (initial, since) = (applied(db).await?, Instant::now());
+    let mut child = ChildConsumer::spawn(arena)?;
+    while applied(db).await? == initial {
+        child.check_running()?;
+        if since.elapsed() > TIMEOUT {
+            return Err(Error::new(format!("the consumer process committed nothing in {TIMEOUT:?}")));
+        }
+        sleep(POLL).await;
+    }
+    Ok(child)
+}
+
+/// A commit in flight at the kill must not count as the next consumer's first.
+async fn wait_for_disconnect(db: &mut PgConnection, application: &str) -> Result<()> {
+    let sql = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)";
+    let since = Instant::now();
+    while sqlx::query_scalar(sql).bind(application).fetch_one(&mut *db).await? {
+        if since.elapsed() > TIMEOUT {
+            return Err(Error::new("the killed consumer still has database sessions"));
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// `None` if less than 5% of the backlog remains, because lanes may be idle near its end.
+async fn rate(db: &mut PgConnection, window: Duration, backlog: u32) -> Result<Option<f64>> {
+    // The clock is read first because a count reflects the moment its query begins.
+    let (since, first) = (Instant::now(), applied(db).await?);
+    sleep(window).await;
+    let (elapsed, last) = (since.elapsed(), applied(db).await?);
+    Ok((last < backlog - backlog / 20).then(|| f64::from(last - first) / elapsed.as_secs_f64()))
+}
+
+async fn applied(db: &mut PgConnection) -> Result<u32> {
+    let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM effects").fetch_one(db).await?;
+    Ok(u32::try_from(rows)?)
+}
+
+async fn verify(db: &mut PgConnection) -> Result<()> {
+    let sql =
+        "SELECT count(*), count(DISTINCT message_id), (SELECT count(*) FROM inbox_messages) FROM effects";
+    let (rows, ids, records): (i64, i64, i64) = sqlx::query_as(sql).fetch_one(db).await?;
+    if rows != ids || rows != records {
+        return Err(Error::new(format!("{records} inbox records, but {rows} rows of {ids} ids")));
+    }
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! A consumer in a child process, so that it can be killed. The child is this program, executed again.
+
+use std::io;
+use std::process::{Child, Command, Stdio};
+
+use tokio::sync::oneshot;
+use tokio::task::block_in_place;
+
+use crate::arena::Arena;
+use crate::error::{Error, Result};
+use crate::ours;
+use crate::place::{Place, Product};
+
+/// The child's first argument.
+pub(crate) const COMMAND: &str = "consume";
+
+/// Recovery costs grow with the partitions. The session timeout is the lowest that a default broker accepts.
+pub(crate) const KAFKA_QUERY: &str = "partitions=100&session_timeout=6000";
+
+/// Gives the pool sqlx's default size of 10.
+const MAX_LANES: usize = 8;
+
+/// The parent's handle. Dropping it kills the child with SIGKILL.
+pub(crate) struct ChildConsumer(Child);
+
+impl ChildConsumer {
+    pub(crate) fn spawn(arena: &Arena) -> Result<Self> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args([COMMAND, arena.place.product.name(), &arena.name]);
+        Ok(Self(command.stdin(Stdio::piped()).spawn()?))
+    }
+
+    pub(crate) fn check_running(&mut self) -> Result<()> {
+        match self.0.try_wait()? {
+            None => Ok(()),
+            Some(status) => Err(Error::new(format!("the consumer process ended early ({status})"))),
+        }
+    }
+
+    /// Shuts down gracefully, so that Kafka's group can be deleted without waiting for a session timeout.
+    pub(crate) fn shut_down(mut self) -> Result<()> {
+        drop(self.0.stdin.take());
+        let status = block_in_place(|| self.0.wait())?;
+        if !status.success() {
+            return Err(Error::new(format!("the consumer process failed to shut down ({status})")));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for ChildConsumer {
+    fn drop(&mut self) {
+        // These fail only if the process no longer exists.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Consumes with default settings until standard input closes, which it also does if the parent dies.
+///
+/// # Errors
+/// When the consumer fails to start, run or shut down.
+///
+/// # Cancel safety
+/// Dropping the future begins a graceful shutdown in the background.
+pub async fn consume(broker: Product, queue: &str) -> Result<()> {
+    let mut place = Place { kafka_query: KAFKA_QUERY, ..Place::from_env(broker, 0)? };
+    // The parent finds this process's sessions by that name.
+    place.postgres = place.postgres.application_name(queue);
+    let (close, closed) = oneshot::channel();
+    // Not `spawn_blocking`: after an error the runtime would wait for the read.
+    std::thread::Builder::new().spawn(move || close.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
+    let consumer = ours::inserting(ours::store(&place, queue, MAX_LANES).await?);
+    let broker = ours::broker(&place, queue).await?;
+    Ok(consumer.run(broker, ours::subscription(queue)?, async { drop(closed.await) }).await?)
+}
