@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use sqlx::SqlSafeStr;
-use sqlx::postgres::{PgConnection, PgTransactionManager};
+use sqlx::postgres::{PgConnection, PgRow, PgTransactionManager};
+use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
 
 use super::statements::Sql;
@@ -20,6 +20,21 @@ pub(super) async fn begin(conn: &mut PgConnection, sql: Sql) -> Result<(), sqlx:
     } else {
         sqlx::raw_sql(sql).execute(conn).await.map(drop)
     }
+}
+
+/// [`begin`] and a statement that returns at most one row. They share a round trip unless sqlx must count the transaction.
+pub(super) async fn begin_and_fetch(
+    conn: &mut PgConnection,
+    begin_sql: Sql,
+    statement: String,
+) -> Result<Option<PgRow>, sqlx::Error> {
+    let sql = if PgTransactionManager::get_transaction_depth(conn) == 0 {
+        begin(conn, begin_sql).await?;
+        statement
+    } else {
+        format!("{}; {statement}", begin_sql.0)
+    };
+    conn.fetch_optional(sqlx::raw_sql(AssertSqlSafe(sql))).await
 }
 
 /// A call that is not answered in time ends like a lost connection.

@@ -9,6 +9,7 @@ mod migrate;
 mod options;
 mod outbox;
 mod pooler;
+mod prepared;
 mod proof;
 mod protocol;
 mod sequences;

@@ -10,53 +10,128 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
 
 use super::fault;
+use super::prepared::{Literal, Prepared, inline};
+use crate::names::Tables;
 
-/// Fails with 22P02 when the marker has been reset, and with 42704 when this server process never had it.
-pub(super) const SAME_TRANSACTION: &str = "SELECT current_setting('aftercommit.begun')::bool";
+/// Is 1. Fails with 22P02 when the marker has been reset, and with 42704 when this server process never had it.
+const MARKER: &str = "current_setting('aftercommit.begun')::int";
 
-/// `chr(0)` fails with 54000.
-const DURABLE: &str = ", chr(CASE current_setting('synchronous_commit') WHEN 'off' THEN 0 \
-    WHEN 'local' THEN (current_setting('synchronous_standby_names') = '')::int ELSE 1 END)";
+/// Is 1 when a commit is durable, else 2.
+const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' THEN 2 \
+    WHEN 'local' THEN CASE current_setting('synchronous_standby_names') WHEN '' THEN 1 ELSE 2 END ELSE 1 END";
+
+const ONE_CLAIM: &str = "EXISTS (SELECT FROM {messages} WHERE ctid = $1::tid)";
+const ALL_CLAIMS: &str = "(SELECT count(*) FROM {messages} WHERE ctid = ANY ($1::tid[])) >= $2::bigint";
+
+/// From this size on, the planner prefers fetching one row by its `ctid` to scanning the table.
+const LARGE_TABLE_PAGES: u32 = 8;
 
 /// The claims of one transaction.
 #[derive(Default)]
 pub(super) struct Claims {
-    /// The `ctid` of each inserted row, as the server wrote it. The proof takes no parameters, and these keep message ids out of
-    /// its text.
-    rows: Vec<String>,
+    /// The `ctid` of each inserted row, joined by [`Self::SEPARATOR`].
+    rows: String,
     /// How many of the rows have not been unclaimed.
     pub(super) held: usize,
 }
 
 impl Claims {
-    pub(super) fn add(&mut self, mut rows: Vec<String>) {
-        self.held += rows.len();
-        self.rows.append(&mut rows);
+    /// What stands between two elements of an array literal.
+    pub(super) const SEPARATOR: &str = r#"",""#;
+
+    pub(super) fn add(&mut self, rows: &str, count: usize) {
+        if count > 0 && !self.rows.is_empty() {
+            self.rows.push_str(Self::SEPARATOR);
+        }
+        self.rows.push_str(rows);
+        self.held += count;
+    }
+
+    fn first(&self) -> &str {
+        self.rows.split(Self::SEPARATOR).next().unwrap_or_default()
+    }
+
+    fn is_one(&self) -> bool {
+        self.held == 1 && self.first() == self.rows
+    }
+
+    fn is_in_large_table(&self) -> bool {
+        let page = self.rows.trim_start_matches('(').split(',').next();
+        page.and_then(|page| page.parse().ok()).is_some_and(|page: u32| page >= LARGE_TABLE_PAGES)
     }
 }
 
-/// The proof. A missing claim is a division by zero, 22012.
-pub(super) fn sql(table: &str, claims: &Claims, allow_unsafe_commit: bool) -> String {
-    let durable = if allow_unsafe_commit { "" } else { DURABLE };
-    let checks = format!("{SAME_TRANSACTION}{durable}");
-    match (claims.rows.as_slice(), claims.held) {
-        (_, 0) => checks,
-        ([row], _) => format!("{checks}, 1 / EXISTS (SELECT FROM {table} WHERE ctid = '{row}')::int"),
-        // One lookup per row: for a list the planner prefers to scan small tables, which conflicts under SERIALIZABLE.
-        (rows, held) => format!(
-            "{checks}, 1 / (count((SELECT 1 FROM {table} WHERE ctid = t LIMIT 1)) >= {held})::int FROM unnest('{{\"{}\"}}'::tid[]) t",
-            rows.join("\",\"")
-        ),
+/// The proof for one claim, which is cheaper, and for any number.
+pub(super) struct Proofs {
+    pub(super) one: Prepared,
+    pub(super) all: Prepared,
+}
+
+impl Proofs {
+    pub(super) fn new(allow_unsafe_commit: bool) -> Self {
+        let durable = if allow_unsafe_commit { "1" } else { DURABLE };
+        // A missing claim divides by zero (22012), and an unsafe commit makes `chr(1 / 2)` fail (54000). The server sets up
+        // each function and result column on every run, so there are as few as possible.
+        let sql = |claims| {
+            format!("SELECT WHERE chr({MARKER} / CASE WHEN {claims} THEN {durable} ELSE 0 END) IS NULL")
+        };
+        Self {
+            one: Prepared::new("aftercommit_prove_one", sql(ONE_CLAIM)),
+            all: Prepared::new("aftercommit_prove_all", sql(ALL_CLAIMS)),
+        }
+    }
+
+    /// The statements that prove these claims. `call` returns the SQL that runs a prepared statement.
+    pub(super) fn of(&self, claims: &Claims, call: impl Fn(&Prepared, &[Literal]) -> String) -> Vec<String> {
+        let proof = if claims.is_one() {
+            call(&self.one, &[Literal::numeric(&claims.rows)])
+        } else {
+            let rows = if claims.rows.is_empty() { String::new() } else { format!(r#""{}""#, claims.rows) };
+            call(
+                &self.all,
+                &[Literal::numeric(&format!("{{{rows}}}")), Literal::numeric(&claims.held.to_string())],
+            )
+        };
+        if claims.is_one() && claims.is_in_large_table() {
+            return vec![proof];
+        }
+        // A plan that scans a small table stays cached while the table grows, and it conflicts under SERIALIZABLE.
+        vec![
+            "SET LOCAL enable_seqscan = off".to_owned(),
+            proof,
+            "SET LOCAL enable_seqscan TO DEFAULT".to_owned(),
+        ]
     }
 }
 
-/// Runs a query that starts with the proof. `proved` tells whether an error came from a later statement.
-pub(super) async fn run(conn: &mut PgConnection, sql: String, proved: &mut bool) -> Result<(), sqlx::Error> {
+/// The part of the proof that fails when the transaction has ended or failed.
+pub(super) fn same_transaction() -> String {
+    format!("SELECT {MARKER}")
+}
+
+/// Runs the statements as one query. `completed` counts those that succeeded.
+pub(super) async fn run(
+    conn: &mut PgConnection,
+    sql: String,
+    completed: &mut usize,
+) -> Result<(), sqlx::Error> {
     let mut results = sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(conn);
     while results.try_next().await?.is_some() {
-        *proved = true;
+        *completed += 1;
     }
     Ok(())
+}
+
+/// Rolls back after a failed handler, and begins an empty transaction. Returns whether the handler had committed the claims.
+/// Unlike ROLLBACK, it fails outside a transaction.
+pub(super) async fn were_committed(
+    conn: &mut PgConnection,
+    tables: &Tables,
+    claims: &Claims,
+) -> Result<bool, sqlx::Error> {
+    let exists = inline(ONE_CLAIM, tables, &[Literal::numeric(claims.first())]);
+    let sql = format!("ROLLBACK AND CHAIN; SELECT {exists}");
+    sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(conn).await?.try_get(0)
 }
 
 /// What a failed proof found.

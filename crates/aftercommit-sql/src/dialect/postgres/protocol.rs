@@ -1,8 +1,8 @@
 //! The SQL that begins and ends a handler's transaction.
 //!
-//! One message takes the round trips of a hand-written loop: BEGIN, the claim (which also sets the timeouts), the handler's
-//! statements, and COMMIT (which follows the [proof](super::proof) in one query). A batch adds two protections, because it has
-//! other messages to protect from a handler that ends the transaction: [`DECLARE_GUARD`] and [`READ_ONLY_AFTERWARDS`].
+//! One message takes one round trip less than a hand-written loop: BEGIN with the claim (which also sets the timeouts), the
+//! handler's statements, and the [proof](super::proof) with COMMIT. A batch adds two protections, because it has other
+//! messages to protect from a handler that ends the transaction: [`DECLARE_GUARD`] and [`READ_ONLY_AFTERWARDS`].
 
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ use sqlx::{AssertSqlSafe, Row};
 
 use super::fault;
 use super::options::PgInboxOptions;
+use super::prepared::Prepared;
+use super::proof::{Claims, Proofs};
 use super::statements::{Setting, set_local, timeouts};
 use crate::names::Tables;
 
@@ -37,25 +39,30 @@ const CONNECTION_CHECK: Setting = ("client_connection_check_interval", 1000);
 /// Lasts until the transaction ends, however it ends.
 const MARKER: Setting = ("aftercommit.begun", 1);
 
-/// The condition is evaluated before the insert can wait for a lock.
+/// The condition is evaluated before the insert can wait for a row lock.
 const CLAIM_ONE: &str = "INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT $1, $2 WHERE num_nulls({settings}) = 0 \
-    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING ctid::text";
+    SELECT $1::text, $2::text WHERE num_nulls({settings}) = 0 \
+    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING ctid";
 
-/// Rows are inserted in the order of the array, which is sorted, so claims cannot deadlock. `{then}` is evaluated after them.
+/// Rows are inserted in the order of the array, which is sorted, so claims cannot deadlock. `{first}` is evaluated before
+/// them and `{then}` after them. The ids are returned only if some were duplicates.
 const CLAIM: &str = "WITH claimed AS (INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT $1, unnest($2::text[]) ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id, ctid) \
-    SELECT coalesce(array_agg(message_id), '{}'), coalesce(array_agg(ctid::text), '{}'){then} FROM claimed";
+    SELECT $1, unnest($2::text[]){first} ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id, ctid) \
+    SELECT CASE WHEN count(*) < cardinality($2) THEN (SELECT coalesce(array_agg(message_id), '{}') FROM claimed) END, \
+    coalesce(string_agg(ctid::text, '{separator}'), ''){then} FROM claimed";
 
 pub(super) struct Protocol {
     /// Whether the connections have a server process to themselves. Behind a pooler, session state would reach other clients.
     pub(super) is_dedicated: bool,
+    /// Prepares a connection for `claim_one` and `proofs`. `None` where it cannot keep prepared statements.
+    pub(super) setup: Option<Arc<str>>,
     pub(super) begin: Arc<str>,
     pub(super) claim: Arc<str>,
     pub(super) begin_one: Arc<str>,
-    pub(super) claim_one: Arc<str>,
+    pub(super) claim_one: Prepared,
     pub(super) begin_batch: Arc<str>,
     pub(super) claim_batch: Arc<str>,
+    pub(super) proofs: Proofs,
     pub(super) commit_batch: String,
 }
 
@@ -67,26 +74,43 @@ impl Protocol {
         tables: &Tables,
     ) -> Result<Self, sqlx::Error> {
         let is_dedicated = sqlx::raw_sql(IS_DEDICATED).fetch_one(&mut *conn).await?.try_get(0)?;
-        let [statement_timeout, lock_timeout, idle_timeout] = timeouts(options);
-        let mut settings = vec![lock_timeout, idle_timeout, MARKER];
+        let timeouts @ [statement_timeout, ..] = timeouts(options);
+        let mut settings = [&timeouts[..], &[MARKER]].concat();
         if accepts(conn, CONNECTION_CHECK).await? {
             settings.push(CONNECTION_CHECK);
         }
-        // A statement cannot set its own timeout, so this one is sent with BEGIN.
-        let first = set_local(&[statement_timeout]);
-        let all = format!("{first}; {}", set_local(&settings));
+        let local = set_config(&settings);
+        let claim_one = Prepared::new("aftercommit_claim", CLAIM_ONE.replace("{settings}", &local));
+        let proofs = Proofs::new(options.allow_unsafe_commit);
+        // The claim cannot set its own timeout. It comes from the session where there is a setup, else from BEGIN's query.
+        let (setup, claim_timeout) = if is_dedicated && options.named_statements {
+            let prepare = [&claim_one, &proofs.one, &proofs.all].map(|it| it.prepare(tables)).join("; ");
+            (
+                Some(format!("SET statement_timeout = {}; {prepare}", statement_timeout.1).into()),
+                String::new(),
+            )
+        } else {
+            (None, format!("; {}", set_local(&[statement_timeout])))
+        };
+        let claim = |first: &str, then: &str| {
+            let sql = CLAIM.replace("{separator}", Claims::SEPARATOR);
+            tables.fill(&sql.replace("{first}", first).replace("{then}", then)).into()
+        };
         let short_lock_timeout = ("lock_timeout", options.lock_timeout.min(BATCH_LOCK_TIMEOUT).as_millis());
         let (before, after) = if is_dedicated { (READ_ONLY_AFTERWARDS, READ_WRITE_AGAIN) } else { ("", "") };
         Ok(Self {
             is_dedicated,
-            begin: format!("BEGIN; {all}").into(),
-            claim: tables.fill(&CLAIM.replace("{then}", "")).into(),
-            begin_one: format!("BEGIN; {first}").into(),
-            claim_one: tables.fill(&CLAIM_ONE.replace("{settings}", &set_config(&settings))).into(),
-            begin_batch: format!("BEGIN; {before}{all}; {DECLARE_GUARD}").into(),
-            claim_batch: tables
-                .fill(&CLAIM.replace("{then}", &format!(", {}", set_config(&[short_lock_timeout]))))
-                .into(),
+            setup,
+            begin: format!("BEGIN; {}", set_local(&settings)).into(),
+            claim: claim("", ""),
+            begin_one: format!("BEGIN{claim_timeout}").into(),
+            claim_one,
+            begin_batch: format!("BEGIN; {before}{DECLARE_GUARD}{claim_timeout}").into(),
+            claim_batch: claim(
+                &format!(" WHERE num_nulls({local}) = 0"),
+                &format!(", {}", set_config(&[short_lock_timeout])),
+            ),
+            proofs,
             commit_batch: format!("CLOSE aftercommit_guard; {after}; COMMIT"),
         })
     }

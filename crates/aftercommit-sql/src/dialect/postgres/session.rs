@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
-use sqlx::Connection as _;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
+use sqlx::{Connection as _, Row as _};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, IN_SAVEPOINT, IN_TRANSACTION, roll_back, roll_back_to_savepoint, within};
 use super::installation::Installation;
+use super::prepared::{Literal, Prepared};
 use super::proof::{self, Claims, Violation};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::statements::{Sql, safe};
@@ -21,7 +22,7 @@ use crate::phase::Phase;
 
 /// One connection to PostgreSQL. See [`Session`].
 ///
-/// When dropped, the connection is closed if it is in a transaction or has committed a consumer's handlers, which may have
+/// When dropped, the connection is closed if it is in a transaction or has run a consumer's handlers, which may have
 /// changed its session state. Otherwise it returns to its pool.
 #[must_use]
 pub struct PgSession {
@@ -35,6 +36,8 @@ pub struct PgSession {
     is_batch: bool,
     /// Whether sqlx's cached statements and type ids may predate a schema change: at first, and after a handler failed.
     may_be_stale: bool,
+    /// Whether the protocol's setup has run on this connection.
+    is_prepared: bool,
     expires_at: Option<Instant>,
 }
 
@@ -57,6 +60,7 @@ impl PgSession {
             claims: Claims::default(),
             is_batch: false,
             may_be_stale: true,
+            is_prepared: false,
             expires_at,
         }
     }
@@ -112,30 +116,59 @@ impl PgSession {
         Err(self.broken(Phase::Failed, what))
     }
 
-    async fn begin_with(&mut self, sql: Sql, is_batch: bool) -> Result<(), StoreError> {
+    /// Readies the connection for handlers, outside their transaction.
+    async fn prepare(&mut self) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Rest], "begin")?;
+        let Some(setup) = self.protocol.setup.as_ref().filter(|_| !self.is_prepared).map(safe) else {
+            return Ok(());
+        };
+        self.close_on_drop();
+        let answer = within(self.enter(), sqlx::raw_sql(setup).execute(self.conn())).await;
+        let prepared = self.leave("preparing the claim", answer, fault::of_statement, Phase::Rest);
+        // No rollback undoes a PREPARE, so a setup that failed half-way cannot be repeated.
+        prepared.inspect_err(|_| self.phase = Phase::Dead)?;
+        self.is_prepared = true;
+        Ok(())
+    }
+
+    fn call(&self, statement: &Prepared, arguments: &[Literal]) -> String {
+        if self.is_prepared {
+            statement.execute(arguments)
+        } else {
+            statement.inline(&self.installed.tables, arguments)
+        }
+    }
+
+    /// Forgets the previous transaction.
+    async fn reset(&mut self, is_batch: bool) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Rest], "begin")?;
         (self.claims, self.is_batch) = (Claims::default(), is_batch);
-        let clear_cache = std::mem::take(&mut self.may_be_stale);
-        let (limit, conn) = (self.enter(), self.conn());
-        let begin = async {
-            if clear_cache {
-                conn.clear_cached_statements().await?;
-            }
-            driver::begin(conn, sql).await
-        };
-        let answer = within(limit, begin).await;
+        if std::mem::take(&mut self.may_be_stale) {
+            let answer = within(self.enter(), self.conn().clear_cached_statements()).await;
+            self.leave("begin", answer, fault::of_statement, Phase::Rest)?;
+        }
+        Ok(())
+    }
+
+    async fn begin_with(&mut self, sql: Sql, is_batch: bool) -> Result<(), StoreError> {
+        self.reset(is_batch).await?;
+        let answer = within(self.enter(), driver::begin(self.conn(), sql)).await;
         self.leave("begin", answer, fault::of_statement, Phase::Open)
     }
 
-    async fn claim_one(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<bool, StoreError> {
-        let query = sqlx::query_scalar(safe(&self.protocol.claim_one))
-            .bind(consumer.as_str())
-            .bind(id.as_str())
-            .persistent(self.shared.options.named_statements);
-        let answer = within(self.enter(), query.fetch_optional(self.conn())).await;
+    async fn begin_and_claim_one(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+    ) -> Result<bool, StoreError> {
+        self.reset(false).await?;
+        let claim = self.call(&self.protocol.claim_one, &[consumer.as_str(), id.as_str()].map(Literal::text));
+        let begin = safe(&self.protocol.begin_one);
+        let answer = within(self.enter(), driver::begin_and_fetch(self.conn(), begin, claim)).await;
+        // sqlx has no type for a tid, which arrives as text here.
+        let answer = answer.and_then(|row| row.map(|row| row.try_get_unchecked::<String, _>(0)).transpose());
         let row = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
-        self.claims.add(Vec::from_iter(row));
-        Ok(self.claims.held == 1)
+        Ok(row.inspect(|row| self.claims.add(row, 1)).is_some())
     }
 
     async fn claim_with(
@@ -144,24 +177,24 @@ impl PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        let query = sqlx::query_as(sql)
+        let query = sqlx::query_as::<_, (Option<Vec<String>>, String)>(sql)
             .bind(consumer.as_str())
             .bind(texts(ids))
             .persistent(self.shared.options.named_statements);
         let answer = within(self.enter(), query.fetch_one(self.conn())).await;
         let (inserted, rows) = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
-        self.claims.add(rows);
-        Ok(answers(ids, inserted))
+        self.claims.add(&rows, inserted.as_ref().map_or(ids.len(), Vec::len));
+        Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| answers(ids, inserted)))
     }
 
-    /// Makes the checks that need no server, and returns the proof's SQL.
-    fn proof(&mut self, ids: &[&MessageId]) -> Result<String, StoreError> {
+    /// Makes the checks that need no server, and returns the proof's statements.
+    fn proof(&mut self, ids: &[&MessageId]) -> Result<Vec<String>, StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
         self.at_top("the last statement")?;
         if self.claims.held != ids.len() {
             return Err(self.broken(Phase::Failed, Violation::ClaimMissing.description()));
         }
-        Ok(proof::sql(&self.installed.tables.messages, &self.claims, self.shared.options.allow_unsafe_commit))
+        Ok(self.protocol.proofs.of(&self.claims, |statement, arguments| self.call(statement, arguments)))
     }
 
     /// [`leave`](Self::leave) for a statement that fails when it finds a [`Violation`].
@@ -187,19 +220,36 @@ impl PgSession {
         Err(self.broken(phase, violation.description()))
     }
 
-    /// Commits in one query, after a statement that checks the transaction.
-    async fn commit_after(&mut self, check: &str) -> Result<(), StoreError> {
-        let sql = format!("{check}; {}", if self.is_batch { &self.protocol.commit_batch } else { "COMMIT" });
-        if let Some(conn) = &mut self.conn {
-            // sqlx will count the transaction as still open, so no other user of the pool may get this connection.
-            conn.close_on_drop();
-        }
-        let mut proved = false;
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut proved)).await;
-        if proved {
+    /// Commits in one query, after statements that check the transaction.
+    async fn commit_after(&mut self, checks: &[String]) -> Result<(), StoreError> {
+        let commit = if self.is_batch { &self.protocol.commit_batch } else { "COMMIT" };
+        let sql = format!("{}; {commit}", checks.join("; "));
+        // sqlx will count the transaction as still open.
+        self.close_on_drop();
+        let mut completed = 0;
+        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut completed)).await;
+        if completed >= checks.len() {
             self.leave("commit", answer, fault::of_commit, Phase::Rest)
         } else {
             self.leave_check("commit", answer, proof::fault_with_commit, Phase::Rest).await
+        }
+    }
+
+    /// Rolls back after a failed handler, and fails if that handler had ended the transaction.
+    async fn expect_uncommitted(&mut self) -> Result<(), StoreError> {
+        let (installed, claims) = (Arc::clone(&self.installed), std::mem::take(&mut self.claims));
+        let answer =
+            within(self.enter(), proof::were_committed(self.conn(), &installed.tables, &claims)).await;
+        if matches!(answer, Ok(true)) {
+            return Err(self.broken(Phase::Dead, Violation::Ended.description()));
+        }
+        self.leave_check("rollback", answer.map(drop), fault::of_statement, Phase::Open).await
+    }
+
+    /// No other user of the pool may get this connection.
+    fn close_on_drop(&mut self) {
+        if let Some(conn) = &mut self.conn {
+            conn.close_on_drop();
         }
     }
 
@@ -230,9 +280,9 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
+        self.prepare().await?;
         if let [id] = ids {
-            self.begin_with(safe(&self.protocol.begin_one), false).await?;
-            Ok(vec![self.claim_one(consumer, id).await?])
+            Ok(vec![self.begin_and_claim_one(consumer, id).await?])
         } else {
             self.begin_with(safe(&self.protocol.begin_batch), true).await?;
             self.claim_with(safe(&self.protocol.claim_batch), consumer, ids).await
@@ -246,8 +296,8 @@ impl Session for PgSession {
         if self.is_batch && self.protocol.is_dedicated {
             return Ok(());
         }
-        let answer = within(self.enter(), sqlx::raw_sql(proof::SAME_TRANSACTION).execute(self.conn())).await;
-        self.leave_check(CALL, answer.map(drop), proof::fault, Phase::Open).await
+        let answer = within(self.enter(), proof::run(self.conn(), proof::same_transaction(), &mut 0)).await;
+        self.leave_check(CALL, answer, proof::fault, Phase::Open).await
     }
 
     fn connection(&mut self) -> &mut PgConnection {
@@ -304,8 +354,8 @@ impl Session for PgSession {
     }
 
     async fn prove(&mut self, _: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        let sql = self.proof(ids)?;
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut false)).await;
+        let sql = self.proof(ids)?.join("; ");
+        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut 0)).await;
         self.leave_check("the last statement", answer, proof::fault, Phase::Proved).await
     }
 
@@ -320,7 +370,7 @@ impl Session for PgSession {
     async fn commit(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
         if self.is_batch {
-            return self.commit_after(proof::SAME_TRANSACTION).await;
+            return self.commit_after(&[proof::same_transaction()]).await;
         }
         let limit = self.enter();
         let answer = within(limit, PgTransactionManager::commit(self.conn())).await;
@@ -332,13 +382,11 @@ impl Session for PgSession {
         let handler_failed = self.phase == Phase::Open && self.claims.held > 0;
         self.may_be_stale |= handler_failed;
         let is_read_only = self.is_batch && self.protocol.is_dedicated;
-        let is_nested = self.depth() > IN_TRANSACTION;
+        if handler_failed && self.depth() <= IN_TRANSACTION {
+            self.expect_uncommitted().await?;
+        }
         let (limit, conn) = (self.enter(), self.conn());
         let rollback = async {
-            if handler_failed && !is_nested {
-                // Unlike ROLLBACK, this fails if the handler has ended the transaction.
-                sqlx::raw_sql("ROLLBACK AND CHAIN").execute(&mut *conn).await?;
-            }
             roll_back(conn).await?;
             if is_read_only {
                 sqlx::raw_sql(READ_WRITE_AGAIN).execute(conn).await?;

@@ -1,0 +1,87 @@
+//! Statements that share a round trip with BEGIN or COMMIT.
+//!
+//! sqlx sends each statement that has bound parameters in a round trip of its own. These statements use SQL's PREPARE and
+//! EXECUTE instead, which can be part of a longer query. Behind a transaction pooler they are sent in full.
+
+use crate::names::Tables;
+
+/// A statement with the parameters `$1` to `$9`.
+pub(super) struct Prepared {
+    name: &'static str,
+    template: String,
+}
+
+impl Prepared {
+    pub(super) const fn new(name: &'static str, template: String) -> Self {
+        Self { name, template }
+    }
+
+    pub(super) fn prepare(&self, tables: &Tables) -> String {
+        format!("PREPARE {} AS {}", self.name, tables.fill(&self.template))
+    }
+
+    pub(super) fn execute(&self, arguments: &[Literal]) -> String {
+        let arguments: Vec<_> = arguments.iter().map(|argument| argument.0.as_str()).collect();
+        format!("EXECUTE {}({})", self.name, arguments.join(", "))
+    }
+
+    /// The statement with its arguments in place, for a connection that has not prepared it.
+    pub(super) fn inline(&self, tables: &Tables, arguments: &[Literal]) -> String {
+        inline(&self.template, tables, arguments)
+    }
+}
+
+pub(super) fn inline(template: &str, tables: &Tables, arguments: &[Literal]) -> String {
+    let numbered = (1..).zip(arguments);
+    let sql = numbered.fold(template.to_owned(), |sql, (n, it)| sql.replace(&format!("${n}"), &it.0));
+    // The tables come last, because a schema's name may contain `$1`.
+    tables.fill(&sql)
+}
+
+/// The SQL of an argument. No constructor lets a quote or a backslash of its input through.
+pub(super) struct Literal(String);
+
+impl Literal {
+    /// Any text. It is sent in hexadecimal unless each character is known to be harmless.
+    pub(super) fn text(text: &str) -> Self {
+        if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte)) {
+            return Self(format!("'{text}'"));
+        }
+        let nibbles = text.bytes().flat_map(|byte| [byte >> 4, byte & 0xf]);
+        let hex: String = nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect();
+        Self(format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"))
+    }
+
+    /// A `tid`, an array of them or a number, as the server writes it.
+    pub(super) fn numeric(text: &str) -> Self {
+        let mut literal = text.to_owned();
+        literal.retain(|c| c.is_ascii_digit() || matches!(c, '(' | ')' | ',' | '{' | '}' | '"'));
+        Self(format!("'{literal}'"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::Name;
+
+    #[test]
+    fn an_argument_cannot_end_its_quotes() {
+        assert_eq!(Literal::text("order-1.a_B:2").0, "'order-1.a_B:2'");
+        for (text, hex) in [("a'", "6127"), ("\\", "5c"), ("é", "c3a9"), ("$2", "2432"), ("\n", "0a")] {
+            assert_eq!(Literal::text(text).0, format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"));
+        }
+        assert_eq!(Literal::numeric("(1,2)'; --\\").0, "'(1,2)'");
+    }
+
+    #[test]
+    fn a_statement_is_executed_by_name_or_sent_in_full() {
+        let statement = Prepared::new("p", "SELECT $1, $2 FROM {messages}".to_owned());
+        let arguments = ["a", "b"].map(Literal::text);
+        assert_eq!(statement.execute(&arguments), "EXECUTE p('a', 'b')");
+        assert_eq!(
+            statement.inline(&Tables::new(Some("$1"), &Name::default()), &arguments),
+            r#"SELECT 'a', 'b' FROM "$1"."inbox_messages""#
+        );
+    }
+}
