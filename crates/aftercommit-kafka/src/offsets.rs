@@ -66,8 +66,9 @@ impl Offsets {
 
     /// Notes that a delivered offset is settled.
     pub(crate) fn settle(&mut self, offset: i64) -> Settling {
-        let found = self.window.binary_search_by_key(&offset, |entry| entry.offset);
-        let Some(entry) = found.ok().and_then(|at| self.window.get_mut(at)) else { return Settling::Unknown };
+        let Some(entry) = self.index_of(offset).and_then(|at| self.window.get_mut(at)) else {
+            return Settling::Unknown;
+        };
         if entry.settled {
             return Settling::Unknown;
         }
@@ -78,6 +79,14 @@ impl Offsets {
             self.window.pop_front();
         }
         if lowest == Some(offset) { Settling::Covered } else { Settling::Behind }
+    }
+
+    fn index_of(&self, offset: i64) -> Option<usize> {
+        let without_gaps = usize::try_from(offset - self.window.front()?.offset).ok()?;
+        if self.window.get(without_gaps).is_some_and(|entry| entry.offset == offset) {
+            return Some(without_gaps);
+        }
+        self.window.binary_search_by_key(&offset, |entry| entry.offset).ok()
     }
 
     /// The offset to commit: the lowest unsettled one or, if all are settled, one past the last

@@ -8,6 +8,7 @@ mod commits;
 mod condition;
 mod learn;
 mod membership;
+mod pacing;
 mod poller;
 mod queues;
 mod remembered;

@@ -18,7 +18,7 @@ pub(super) fn from_record<R: Record>(record: &R) -> Message {
     message.body = record.payload().map(Bytes::copy_from_slice);
     message.headers = record.headers().map(headers).unwrap_or_default();
     if let Some(millis) = record.timestamp().to_millis() {
-        message.native.append(native::TIMESTAMP, HeaderValue::I64(millis));
+        message.native = Headers::from_iter([(native::TIMESTAMP.to_owned(), HeaderValue::I64(millis))]);
     }
     message.origin = Origin {
         destination: record.topic().to_owned(),

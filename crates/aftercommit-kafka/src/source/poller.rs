@@ -14,6 +14,7 @@ use super::bell::{Bell, Bells};
 use super::commits::News;
 use super::condition::Part;
 use super::membership::Terms;
+use super::pacing::pace;
 use super::remembered::remembered;
 use crate::context::Context;
 
@@ -87,8 +88,10 @@ impl Poller {
         let run = move || {
             bell.listen();
             while !done.load(Ordering::Acquire) {
+                let shelf = &client.context().shelf;
+                shelf.take_settlements();
                 match client.context().commit(&client) {
-                    Ok(true) => {}
+                    Ok(true) => pace(shelf),
                     Ok(false) => Bell::sleep(IDLE),
                     Err(_) => thread::sleep(PAUSE),
                 }

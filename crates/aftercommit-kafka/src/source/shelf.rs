@@ -1,6 +1,6 @@
 //! Deliveries between the polling thread and `recv`, and the account of what is settled.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -33,11 +33,13 @@ pub(crate) struct Shelf {
 
 #[derive(Debug, Default)]
 struct State {
-    partitions: HashMap<Partition, Account>,
+    partitions: BTreeMap<Partition, Account>,
     ready: VecDeque<Item>,
     /// By due time; the number keeps those of one instant apart and in order.
     held: BTreeMap<(Instant, u64), Item>,
     numbers: u64,
+    /// Deliveries settled since the committing thread last asked.
+    settlements: usize,
     /// The polling thread left messages where they were, because the shelf was full.
     starved: bool,
     failed: Option<End>,
@@ -212,6 +214,7 @@ impl Shelf {
             Settling::Behind => false,
             Settling::Unknown => return Err(SettleError::lost(LOST)),
         };
+        state.settlements += 1;
         let starved = std::mem::take(&mut state.starved);
         drop(state);
         if starved {
@@ -260,6 +263,20 @@ impl Shelf {
         let state = self.lock();
         let news = state.partitions.values();
         news.filter_map(|known| Some((Arc::clone(&known.assigned), known.news()?))).collect()
+    }
+
+    /// How many deliveries were settled since the last call.
+    pub(crate) fn take_settlements(&self) -> usize {
+        std::mem::take(&mut self.lock().settlements)
+    }
+
+    /// Whether more settlements are to come, and neither a delivery nor a rebalance waits for the committing thread.
+    pub(crate) fn can_postpone_commit(&self) -> bool {
+        let state = self.lock();
+        let is_urgent =
+            |account: &Account| !account.is_learnt() || account.is_short() || account.assigned.is_leaving();
+        state.partitions.values().any(|account| account.offsets.open() > 0)
+            && !state.partitions.values().any(is_urgent)
     }
 
     /// What goes into the next commit, of all partitions that have something for one.

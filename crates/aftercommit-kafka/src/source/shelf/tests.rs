@@ -273,3 +273,25 @@ async fn a_place_that_the_broker_would_forget_is_told_again() {
     assert!(shelf.news().is_empty());
     assert_eq!(take(&shelf, 10).await.len(), 1, "an earlier owner may have had the first");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_is_postponed_only_while_nothing_waits_for_it() {
+    let shelf = shelf(20, 20);
+    assign(&shelf, ZERO);
+    assert!(!shelf.can_postpone_commit(), "no settlement is to come");
+    lay(&shelf, ZERO, 0..3);
+    assert!(!shelf.can_postpone_commit(), "deliveries wait for their reservation");
+    reserve(&shelf);
+    assert!(shelf.can_postpone_commit());
+    for acker in take(&shelf, 3).await.split_off(1) {
+        assert_eq!(ack(acker).await.unwrap(), Settled::Staged);
+    }
+    assert_eq!([shelf.take_settlements(), shelf.take_settlements()], [2, 0]);
+
+    shelf.assign(ONE);
+    assert!(!shelf.can_postpone_commit(), "a new partition waits for its committed offset");
+    assign(&shelf, ONE);
+    assert!(shelf.can_postpone_commit());
+    shelf.leave(&[ONE]);
+    assert!(!shelf.can_postpone_commit(), "a rebalance waits");
+}
