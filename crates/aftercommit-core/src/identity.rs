@@ -3,6 +3,7 @@
 mod policy;
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 pub use policy::{Field, IdPolicy, IdSource, MissingId, Resolved};
 
@@ -74,7 +75,7 @@ impl std::fmt::Display for ConsumerName {
 /// The id by which a message is known: 1 to 255 bytes of UTF-8 without U+0000, not only white
 /// space. Compared byte by byte, never cut, never trimmed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct MessageId(String);
+pub struct MessageId(Arc<str>);
 
 impl MessageId {
     /// Checks an id.
@@ -92,7 +93,7 @@ impl MessageId {
         if id.contains('\0') {
             return Err(IdError::Nul);
         }
-        Ok(Self(id))
+        Ok(Self(id.into()))
     }
 
     /// The id.

@@ -97,7 +97,12 @@ impl<S: InboxStore> Lane<S> {
                 }
             }
             Fault::Aborted | Fault::Refused => {
-                rounds.after_failure(group, None, Failed::transient(chain(&error)))
+                let broke_transaction = error.fault() == Fault::Aborted;
+                rounds.after_failure(
+                    group,
+                    None,
+                    Failed { broke_transaction, ..Failed::transient(chain(&error)) },
+                );
             }
             Fault::Unavailable | Fault::Full | Fault::Unknown | Fault::Unsafe | Fault::Schema => {
                 if error.fault() == Fault::Unknown {

@@ -17,6 +17,8 @@ use crate::job::Sorted;
 use blocked::{Blocked, Parking, Queue, Until};
 use in_flight::InFlight;
 
+const BACKLOG_PER_LANE: usize = 10;
+
 /// Hands deliveries to lanes. One key always goes to the same lane, so that messages of a key never
 /// overtake each other; messages without a key go to whichever lane is free. It holds no more than
 /// the source's prefetch: nothing in it is settled, and what a reconnect made void goes when its
@@ -58,20 +60,22 @@ impl Dispatch {
         Self { state: Mutex::new(state), wake: (0..lanes).map(|_| Arc::default()).collect() }
     }
 
-    /// Adds a delivery. Answers how many void ones went.
-    pub(crate) fn push(&self, delivery: Delivery) -> usize {
+    /// Adds deliveries, and returns how many lost ones it dropped.
+    pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) -> usize {
         let mut state = self.lock();
         let now = Instant::now();
-        let void;
-        let woken = if let Some(key) = &delivery.message.key {
-            let lane = lane_of(key, state.keyed.len());
-            void = state.push_keyed(lane, now, delivery);
-            state.wake(|idle| idle.lane == lane)
-        } else {
-            void = forget_void(&mut state.shared);
-            state.shared.push_back((now, delivery));
-            state.wake(|_| true)
-        };
+        let (mut void, mut woken) = (0, Vec::new());
+        for delivery in deliveries {
+            if let Some(key) = &delivery.message.key {
+                let lane = lane_of(key, state.keyed.len());
+                void += state.push_keyed(lane, now, delivery);
+                woken.extend(state.wake(|idle| idle.lane == lane));
+            } else {
+                void += forget_void(&mut state.shared);
+                state.shared.push_back((now, delivery));
+                woken.extend(state.wake(|_| true));
+            }
+        }
         drop(state);
         self.wake_up(woken);
         void
@@ -110,6 +114,13 @@ impl Dispatch {
         }
     }
 
+    /// Whether the lanes have enough queued work that slightly later acknowledgements will not leave them idle.
+    pub(crate) fn has_backlog(&self) -> bool {
+        let state = self.lock();
+        let queued = state.shared.len() + state.keyed.iter().map(VecDeque::len).sum::<usize>();
+        queued >= BACKLOG_PER_LANE * state.keyed.len()
+    }
+
     /// A lane begins with a batch. What another lane is working on is taken out of it, and handed out again when that
     /// is done.
     pub(crate) fn begin(&self, sorted: &mut Sorted) -> Vec<MessageId> {
@@ -119,8 +130,8 @@ impl Dispatch {
     /// The lane is done with what it began.
     pub(crate) fn done(&self, ids: &[MessageId]) {
         let waiting = self.lock().in_flight.leave(ids);
-        for delivery in waiting {
-            self.push(delivery);
+        if !waiting.is_empty() {
+            self.push(waiting);
         }
     }
 
@@ -162,8 +173,8 @@ impl Dispatch {
         left
     }
 
-    fn wake_up(&self, lane: Option<usize>) {
-        if let Some(lane) = lane {
+    fn wake_up(&self, lanes: impl IntoIterator<Item = usize>) {
+        for lane in lanes {
             self.wake[lane].notify_one();
         }
     }

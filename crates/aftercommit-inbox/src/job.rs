@@ -52,17 +52,23 @@ impl Job {
 pub(crate) struct Failed {
     pub(crate) class: FailureClass,
     pub(crate) error: String,
+    /// The handler ended or aborted its transaction, and may have committed its own claim.
+    pub(crate) broke_transaction: bool,
 }
 
 impl Failed {
+    pub(crate) fn new(class: FailureClass, error: impl Into<String>) -> Self {
+        Self { class, error: error.into(), broke_transaction: false }
+    }
+
     pub(crate) fn transient(error: impl Into<String>) -> Self {
-        Self { class: FailureClass::Transient, error: error.into() }
+        Self::new(FailureClass::Transient, error)
     }
 }
 
 impl From<Failure> for Failed {
     fn from(failure: Failure) -> Self {
-        Self { class: failure.class(), error: failure.chain() }
+        Self::new(failure.class(), failure.chain())
     }
 }
 
@@ -81,7 +87,7 @@ pub(crate) struct Sorted {
 
 /// Sorts a batch. The same id twice becomes one job: the first delivery counts.
 pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy) -> Sorted {
-    let mut sorted = Sorted::default();
+    let mut sorted = Sorted { jobs: Vec::with_capacity(deliveries.len()), ..Sorted::default() };
     let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
     for delivery in deliveries {
         if delivery.is_lost() {
@@ -91,16 +97,16 @@ pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy) -> Sorted {
         let (id, made_up_key) = match identify(&delivery, policy) {
             Ok(ids) => ids,
             Err(error) => {
-                let failed = Failed { class: FailureClass::Poison, error: error.to_string() };
+                let failed = Failed::new(FailureClass::Poison, error.to_string());
                 sorted.nameless.push((delivery, failed));
                 continue;
             }
         };
-        if let Some(&index) = known.get(&id) {
-            sorted.jobs[index].deliveries.push(delivery);
+        let index = *known.entry(id.clone()).or_insert(sorted.jobs.len());
+        if let Some(job) = sorted.jobs.get_mut(index) {
+            job.deliveries.push(delivery);
             continue;
         }
-        known.insert(id.clone(), sorted.jobs.len());
         let message = Arc::clone(&delivery.message);
         sorted.made_up += usize::from(made_up_key.is_some());
         sorted.jobs.push(Job { id, message, deliveries: vec![delivery], made_up_key });
@@ -125,10 +131,9 @@ pub(crate) fn decode_caught(
 ) -> Result<(), Failed> {
     match catch_unwind(AssertUnwindSafe(|| decode(message))) {
         Ok(decoded) => decoded.map_err(Failed::from),
-        Err(panic) => Err(Failed {
-            class: FailureClass::Poison,
-            error: format!("decoding panicked: {}", panic_text(&*panic)),
-        }),
+        Err(panic) => {
+            Err(Failed::new(FailureClass::Poison, format!("decoding panicked: {}", panic_text(&*panic))))
+        }
     }
 }
 

@@ -18,6 +18,9 @@ use crate::transaction::is_known;
 /// How long a message waits that conflicted too often.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
 
+const PARTLY_APPLIED: &str =
+    "its inbox record is committed, so the message may be partly applied and a replay will skip it";
+
 impl<S: InboxStore> Lane<S> {
     /// Settles what was decided: confirmations first, since counting a failure may have to wait for
     /// the database. Failures are counted here, on the lane's connection, after its transaction has
@@ -37,7 +40,12 @@ impl<S: InboxStore> Lane<S> {
                 Verdict::Failed(failed) => failures.push((job, failed)),
             }
         }
-        self.settler.submit(actions);
+        if matches!(actions[..], [(_, Action::Committed | Action::Duplicate)]) && self.dispatch.has_backlog()
+        {
+            self.settler.submit_soon(actions);
+        } else {
+            self.settler.submit(actions);
+        }
         for (job, failed) in failures {
             let mut actions = Vec::new();
             self.fail(job, failed, &mut actions).await;
@@ -94,6 +102,17 @@ impl<S: InboxStore> Lane<S> {
         let Some(failures) = self.count(&job, &failed.error).await else {
             return self.give_back(job, Redelivery::Now, actions);
         };
+        if failed.broke_transaction {
+            // A retry would skip the message as a duplicate and hide what its handler left undone.
+            match self.ask(&job).await {
+                Some(true) => {
+                    let error = format!("{}; {PARTLY_APPLIED}", failed.error);
+                    return self.park(job, Failed::new(failed.class, error), failures, actions);
+                }
+                Some(false) => {}
+                None => return self.give_back(job, Redelivery::Now, actions),
+            }
+        }
         match self.retry.next(failed.class, failures.count) {
             Next::After(delay) => {
                 tracing::warn!(
@@ -146,13 +165,13 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    fn diagnostics(&self, job: &Job, failed: Failed, failures: Failures) -> Diagnostics {
+    fn diagnostics(&self, job: &Job, failed: Failed, failures: Failures) -> Box<Diagnostics> {
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), failed.class, failed.error);
         diagnostics.message_id = Some(job.counter_key().as_str().to_owned());
         diagnostics.attempts = failures.count;
         diagnostics.first_failed_at = Some(failures.first_at);
         diagnostics.last_failed_at = Some(failures.last_at);
-        diagnostics
+        Box::new(diagnostics)
     }
 
     /// A message without a usable id: nothing can be counted for it, and nothing can be claimed.
@@ -163,7 +182,7 @@ impl<S: InboxStore> Lane<S> {
         let now = Some(SystemTime::now().into());
         diagnostics.first_failed_at = now;
         diagnostics.last_failed_at = now;
-        (delivery, Action::Park { diagnostics, id: None, parking: None })
+        (delivery, Action::Park { diagnostics: Box::new(diagnostics), id: None, parking: None })
     }
 
     /// Whether the inbox knows a message. `None`: the consumer stops.

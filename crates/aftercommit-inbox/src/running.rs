@@ -140,14 +140,14 @@ impl Parts {
             let Some(received) = self.stop.run_until_cancelled(self.source.recv(prefetch)).await else {
                 return Ok(());
             };
-            for delivery in received? {
-                self.metrics.received(&delivery);
+            let deliveries = received?.into_vec();
+            for delivery in &deliveries {
+                self.metrics.received(delivery);
                 if delivery.redelivered == Redelivered::Yes {
                     self.waiting.came_again();
                 }
-                let void = self.dispatch.push(delivery);
-                self.metrics.lost(void);
             }
+            self.metrics.lost(self.dispatch.push(deliveries));
         }
     }
 }

@@ -39,6 +39,9 @@ const DEFAULT_LANES: usize = 4;
 /// handlers at the default deadline of 60 s, the last message still finishes within RabbitMQ's 30-minute timeout.
 const PREFETCH_PER_LANE: usize = 25;
 
+/// The default prefetch in batches per lane. Keys spread unevenly over the lanes, so with only two, batches are not full.
+const BATCHES_PER_LANE: usize = 3;
+
 /// The longest that a batch may be told to wait.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
@@ -79,7 +82,7 @@ impl Settings {
             });
         }
         let least = lanes.saturating_mul(self.max_batch);
-        let default = least.saturating_mul(2).max(lanes.saturating_mul(PREFETCH_PER_LANE));
+        let default = least.saturating_mul(BATCHES_PER_LANE).max(lanes.saturating_mul(PREFETCH_PER_LANE));
         let prefetch = prefetch.unwrap_or_else(|| u16::try_from(default).unwrap_or(u16::MAX));
         if usize::from(prefetch) < least {
             return Err(ConfigError::TooSmall {
@@ -121,7 +124,7 @@ mod tests {
         assert_eq!(settings.sizes(8, None), Ok(Sizes { lanes: 3, prefetch: 75 }));
         assert_eq!(Settings::default().sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 100 }));
         let batched = Settings { max_batch: 50, ..Settings::default() };
-        assert_eq!(batched.sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 400 }));
+        assert_eq!(batched.sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 600 }));
         assert_eq!(settings.sizes(8, Some(30)), Ok(Sizes { lanes: 3, prefetch: 30 }));
         assert!(matches!(settings.sizes(8, Some(29)), Err(ConfigError::TooSmall { least: 30, .. })));
         assert!(matches!(settings.sizes(2, None), Err(ConfigError::TooLarge { most: 2, .. })));

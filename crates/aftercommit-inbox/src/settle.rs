@@ -1,6 +1,6 @@
 //! Settling, and moving messages to a tier or to the dead letters, outside the lanes: no connection waits for a broker's answer.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::Detail;
@@ -8,7 +8,7 @@ use aftercommit_core::{
     Broker, Delivery, Destination, Diagnostics, MessageId, Outgoing, PublishError, Publisher, Receipt,
     Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain,
 };
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +20,9 @@ use crate::parked::{self, OnParked};
 use crate::pause::{Gate, Paused};
 use crate::waiting::Waiting;
 
+/// How long [`Settler::submit_soon`] collects settlements.
+const LINGER: Duration = Duration::from_millis(8);
+
 /// What the broker is told about a delivery.
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -30,9 +33,9 @@ pub(crate) enum Action {
     /// Hand it out again.
     GiveBack(Redelivery),
     /// Copy it to the tier of this delay, then confirm it.
-    Defer { diagnostics: Diagnostics, delay: Duration },
+    Defer { diagnostics: Box<Diagnostics>, delay: Duration },
     /// Copy it to the dead letters, then confirm it. A key that waits for that goes on when it has ended.
-    Park { diagnostics: Diagnostics, id: Option<MessageId>, parking: Option<Arc<Parking>> },
+    Park { diagnostics: Box<Diagnostics>, id: Option<MessageId>, parking: Option<Arc<Parking>> },
 }
 
 /// Forgets the counters of a message; made by the consumer, which knows the store.
@@ -62,15 +65,15 @@ struct Shared {
     tasks: TaskTracker,
     parking: Gate,
     deferring: Gate,
+    lingering: Mutex<Vec<(Delivery, Action)>>,
 }
 
 impl Settler {
     pub(crate) fn new(tools: Tools) -> Self {
         let dead_letter = tools.broker.dead_letter(&tools.subscription);
         let (parking, deferring) = (Gate::new("dead letters"), Gate::new("tiers"));
-        Self {
-            shared: Arc::new(Shared { tools, dead_letter, tasks: TaskTracker::new(), parking, deferring }),
-        }
+        let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
+        Self { shared: Arc::new(Shared { tools, dead_letter, tasks, parking, deferring, lingering }) }
     }
 
     /// Down while a message cannot be parked, or not be moved to its tier.
@@ -86,12 +89,12 @@ impl Settler {
             match action {
                 Action::Park { diagnostics, id, parking } => {
                     self.shared.tasks.spawn(async move {
-                        shared.park(delivery, diagnostics, id).await;
+                        shared.park(delivery, *diagnostics, id).await;
                         drop(parking);
                     });
                 }
                 Action::Defer { diagnostics, delay } => {
-                    self.shared.tasks.spawn(async move { shared.defer(delivery, diagnostics, delay).await });
+                    self.shared.tasks.spawn(async move { shared.defer(delivery, *diagnostics, delay).await });
                 }
                 Action::Committed | Action::Duplicate | Action::GiveBack(_) => quick.push((delivery, action)),
             }
@@ -99,9 +102,32 @@ impl Settler {
         if !quick.is_empty() {
             let shared = Arc::clone(&self.shared);
             self.shared.tasks.spawn(async move {
-                join_all(quick.into_iter().map(|(delivery, action)| shared.settle(delivery, action))).await;
+                // Most settlements finish at once on some brokers, and joining costs more than they do.
+                let mut pending = Vec::new();
+                for (delivery, action) in quick {
+                    let mut settling = Box::pin(shared.settle(delivery, action));
+                    if poll_immediate(&mut settling).await.is_none() {
+                        pending.push(settling);
+                    }
+                }
+                join_all(pending).await;
             });
         }
+    }
+
+    /// Like [`submit`](Self::submit), together with whatever follows within [`LINGER`]. A burst of acknowledgements costs
+    /// the client and the broker far less than single ones.
+    pub(crate) fn submit_soon(&self, mut actions: Vec<(Delivery, Action)>) {
+        let mut lingering = self.shared.lingering();
+        if lingering.is_empty() {
+            let settler = self.clone();
+            self.shared.tasks.spawn(async move {
+                tokio::time::sleep(LINGER).await;
+                let actions = std::mem::take(&mut *settler.shared.lingering());
+                settler.submit(actions);
+            });
+        }
+        lingering.append(&mut actions);
     }
 
     /// Waits until everything submitted is settled.
@@ -114,6 +140,10 @@ impl Settler {
 }
 
 impl Shared {
+    fn lingering(&self) -> MutexGuard<'_, Vec<(Delivery, Action)>> {
+        self.lingering.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn settle(&self, delivery: Delivery, action: Action) {
         let settled = match action {
             Action::Committed => {

@@ -51,9 +51,9 @@ impl<S: InboxStore> Lane<S> {
         self.decide_in_order(jobs, &started).await;
         self.forget_starts(&started).await;
         // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
-        let look_ahead =
-            started.len() == taken && began.elapsed() < BATCH_BUDGET && self.settings.max_wait.is_zero();
-        self.lookahead = if look_ahead { (taken * 2).min(MAX_LOOKAHEAD) } else { 0 };
+        let next = if began.elapsed() < BATCH_BUDGET { taken * 2 } else { taken / 2 };
+        let look_ahead = !started.is_empty() && self.settings.max_wait.is_zero();
+        self.lookahead = if look_ahead { next.min(MAX_LOOKAHEAD) } else { 0 };
     }
 
     /// Isolates the suspects that are not in `started`. Messages that fail to decode go last unless their key blocks, so
@@ -107,7 +107,7 @@ impl<S: InboxStore> Lane<S> {
             Some(0) if job.made_up_key.is_none() => self.conclude(vec![(job, Verdict::Duplicate)]).await,
             Some(starts) if starts > self.retry.starts() => {
                 let error = format!("its process ended {starts} times while it was handled");
-                let failed = Failed { class: FailureClass::Crash, error };
+                let failed = Failed::new(FailureClass::Crash, error);
                 return self.conclude(vec![(job, Verdict::Failed(failed))]).await;
             }
             Some(_) => {

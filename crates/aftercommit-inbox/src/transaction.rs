@@ -154,6 +154,7 @@ impl<S: InboxStore> Transaction<'_, S> {
                 // The handler's own error may only be a consequence of ending the transaction.
                 if let (Fault::Aborted, Ended::Failed { failed, .. }) = (error.fault(), &mut ended) {
                     failed.error = format!("{error}: {}", failed.error);
+                    failed.broke_transaction = true;
                 }
             }
         }

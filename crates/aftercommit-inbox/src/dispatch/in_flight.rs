@@ -1,6 +1,7 @@
 //! Ids that are being worked on.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use aftercommit_core::{Delivery, MessageId};
 
@@ -17,13 +18,14 @@ impl InFlight {
     /// Enters the ids of a batch. What another lane is working on is taken out of it and waits.
     pub(super) fn enter(&mut self, sorted: &mut Sorted) -> Vec<MessageId> {
         let mut entered = Vec::with_capacity(sorted.jobs.len());
-        sorted.jobs.retain_mut(|job| match self.0.get_mut(&job.id) {
-            None => {
-                self.0.insert(job.id.clone(), Vec::new());
+        sorted.jobs.retain_mut(|job| match self.0.entry(job.id.clone()) {
+            Entry::Vacant(vacant) => {
+                vacant.insert(Vec::new());
                 entered.push(job.id.clone());
                 true
             }
-            Some(waiting) => {
+            Entry::Occupied(occupied) => {
+                let waiting = occupied.into_mut();
                 // Each reconnect brings another one, and voids those before.
                 waiting.retain(|delivery| !delivery.is_lost());
                 waiting.append(&mut job.deliveries);

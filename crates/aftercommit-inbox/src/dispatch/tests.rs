@@ -36,7 +36,7 @@ pub(super) fn ids(deliveries: &[Delivery]) -> Vec<String> {
 async fn a_key_stays_on_its_lane_in_order() {
     let dispatch = Dispatch::new(3);
     for n in 0..30 {
-        dispatch.push(delivery(&n.to_string(), Some(if n % 2 == 0 { "even" } else { "odd" })));
+        dispatch.push([delivery(&n.to_string(), Some(if n % 2 == 0 { "even" } else { "odd" }))]);
     }
     let mut seen = Vec::new();
     for lane in 0..3 {
@@ -60,7 +60,7 @@ async fn a_burst_is_shared_with_idle_lanes() {
         tokio::task::yield_now().await;
     }
     for n in 0..10 {
-        dispatch.push(delivery(&n.to_string(), None));
+        dispatch.push([delivery(&n.to_string(), None)]);
     }
     let first = dispatch.take(0, 100, Duration::ZERO).await.unwrap().len();
     let second = other.await.unwrap().unwrap();
@@ -73,14 +73,14 @@ async fn a_burst_is_shared_with_idle_lanes() {
 async fn a_batch_waits_for_the_age_of_its_oldest_only() {
     let dispatch = Dispatch::new(1);
     let start = Instant::now();
-    dispatch.push(delivery("1", None));
+    dispatch.push([delivery("1", None)]);
     let wait = Duration::from_millis(50);
     let batch = dispatch.take(0, 10, wait).await.unwrap();
     assert_eq!(batch.len(), 1);
     assert!(start.elapsed() >= wait && start.elapsed() < 2 * wait);
 
     for n in 0..10 {
-        dispatch.push(delivery(&n.to_string(), None));
+        dispatch.push([delivery(&n.to_string(), None)]);
     }
     let start = Instant::now();
     assert_eq!(dispatch.take(0, 10, wait).await.unwrap().len(), 10);
@@ -99,6 +99,15 @@ async fn closing_ends_takers_and_answers_the_rest() {
     }
     assert!(dispatch.close().is_empty());
     assert!(taker.await.unwrap());
-    dispatch.push(delivery("late", Some("k")));
+    dispatch.push([delivery("late", Some("k"))]);
     assert_eq!(ids(&dispatch.close()), ["late"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_counts_keyed_and_unkeyed_deliveries() {
+    let dispatch = Dispatch::new(2);
+    dispatch.push((1..2 * BACKLOG_PER_LANE).map(|n| delivery(&n.to_string(), Some("key"))));
+    assert!(!dispatch.has_backlog());
+    dispatch.push([delivery("unkeyed", None)]);
+    assert!(dispatch.has_backlog());
 }

@@ -45,10 +45,10 @@ async fn ends_the_transaction<S: InboxStore>(scene: Scene<S>, batch_handler: boo
     scene.send_ids(0..ALL).await?;
     scene.until_empty().await?;
     player.counted(Outcome::Applied, 12)?;
-    let parked = usize::try_from(player.tally.outcome(Outcome::Parked))?;
     scene.stop(player).await?;
+    let recorded = scene.ledger.handled().await?;
     let mut applied = ids(0..ALL);
-    for letter in scene.letters(parked).await? {
+    for letter in scene.letters(ALL - 12).await? {
         let (name, error) = (name_of(&letter), text(&letter, header::ERROR));
         let cause = match step(&name) {
             Step::Raw(_) => "a handler ended the transaction",
@@ -56,7 +56,10 @@ async fn ends_the_transaction<S: InboxStore>(scene: Scene<S>, batch_handler: boo
             _ => return Err(format!("the healthy message {name} was dead-lettered: {error}").into()),
         };
         ensure!(error.contains(cause), "{name} failed with {error:?}");
-        applied.retain(|id| *id != name);
+        // Where the database cannot refuse a lone handler's COMMIT, the effect is stored with the claim.
+        let committed = matches!(step(&name), Step::Raw(sql) if sql.starts_with("COMMIT"))
+            && recorded.iter().any(|(_, id)| *id == name);
+        applied.retain(|id| committed || *id != name);
     }
     scene.each_once(applied).await
 }

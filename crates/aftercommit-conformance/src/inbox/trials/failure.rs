@@ -210,7 +210,7 @@ async fn a_swallowed_sql_error_is_never_confirmed_as_applied<S: InboxStore>(scen
     never_applied(scene, Step::Swallow, 0).await
 }
 
-/// The handler's COMMIT may have taken the claim along, effect and all: then it is known.
+/// The handler's COMMIT may have stored its claim and its effect. The message is dead-lettered all the same.
 async fn a_raw_commit_is_never_confirmed_as_applied<S: InboxStore>(scene: Scene<S>) -> Done {
     never_applied(scene, Step::Raw("COMMIT"), 1).await
 }
@@ -232,8 +232,8 @@ async fn never_applied<S: InboxStore>(scene: Scene<S>, how: Step, most_effects: 
     let effects = scene.ledger.effects().await?;
     let bad = effects.iter().filter(|effect| effect.id == b"bad").count();
     ensure!(bad <= most_effects, "{bad} effects of a handler that broke its transaction");
-    // Not lost either: what has no effect has a letter.
-    scene.letters(1 - bad).await?;
+    let error = text(&scene.letters(1).await?[0], header::ERROR);
+    ensure!(error.contains("a handler ended the transaction"), "it failed with {error:?}");
     let ids = ids(0..6).into_iter().chain((0..bad).map(|_| "bad".to_owned()));
     scene.each_once(ids).await
 }

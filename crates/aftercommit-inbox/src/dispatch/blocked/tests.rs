@@ -67,11 +67,11 @@ fn in_a_minute() -> Until {
 async fn later_ones_of_a_key_wait_behind_the_one_that_failed() {
     let (dispatch, wire) = (Dispatch::new(1), Connection::default());
     for (id, key) in [("3", "k"), ("other", "o"), ("4", "k")] {
-        dispatch.push(wire.delivery(id, key));
+        dispatch.push([wire.delivery(id, key)]);
     }
     block(&dispatch, in_a_minute(), vec![wire.delivery("1", "k"), wire.delivery("2", "k")]);
-    dispatch.push(wire.delivery("5", "k"));
-    dispatch.push(delivery("without", None));
+    dispatch.push([wire.delivery("5", "k")]);
+    dispatch.push([delivery("without", None)]);
     assert_eq!(take(&dispatch), ["other", "without"]);
     assert_eq!(dispatch.in_line(), (5, Some(Instant::now() + MINUTE)));
 
@@ -79,7 +79,7 @@ async fn later_ones_of_a_key_wait_behind_the_one_that_failed() {
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
     assert_eq!(ids(&batch), ["1", "2", "3", "4", "5"]);
     assert_eq!(start.elapsed(), MINUTE, "not before its time, and not long after");
-    dispatch.push(wire.delivery("6", "k"));
+    dispatch.push([wire.delivery("6", "k")]);
     assert_eq!(take(&dispatch), ["6"], "the key is free");
 }
 
@@ -90,8 +90,8 @@ async fn a_line_is_void_with_its_connection() {
     wire.end();
     assert_eq!(dispatch.in_line().0, 0, "they take no place");
     let wire = Connection::default();
-    dispatch.push(wire.delivery("1", "k"));
-    dispatch.push(wire.delivery("2", "k"));
+    dispatch.push([wire.delivery("1", "k")]);
+    dispatch.push([wire.delivery("2", "k")]);
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
     let ours: Vec<_> = batch.into_iter().filter(|delivery| !delivery.is_lost()).collect();
     assert_eq!(ids(&ours), ["1", "2"]);
@@ -114,7 +114,7 @@ async fn the_first_that_comes_again_goes_before_those_that_do_not_know_yet() {
     let (dispatch, first, others) = (Dispatch::new(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![first.delivery("1", "k"), others.delivery("2", "k")]);
     first.end();
-    dispatch.push(others.delivery("1", "k"));
+    dispatch.push([others.delivery("1", "k")]);
     assert_eq!(take(&dispatch), ["1", "2"]);
 }
 
@@ -124,7 +124,7 @@ async fn a_later_one_does_not_pass_those_whose_connection_goes_on() {
     let (dispatch, ended, other) = (Dispatch::new(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![ended.delivery("1", "k"), other.delivery("2", "k")]);
     ended.end();
-    dispatch.push(other.delivery("3", "k"));
+    dispatch.push([other.delivery("3", "k")]);
     assert_eq!(take(&dispatch).last_chunk(), Some(&["2".to_owned(), "3".to_owned()]));
 }
 
@@ -133,7 +133,7 @@ async fn a_key_goes_on_when_its_dead_letter_is_written() {
     let (dispatch, wire) = (Arc::new(Dispatch::new(1)), Connection::default());
     let (parking, until) = dispatch.parking(0);
     block(&dispatch, until, Vec::new());
-    dispatch.push(wire.delivery("2", "k"));
+    dispatch.push([wire.delivery("2", "k")]);
     assert!(take(&dispatch).is_empty());
     let waiting = Arc::clone(&dispatch);
     let taker = tokio::spawn(async move { waiting.take(0, 100, Duration::ZERO).await.unwrap() });
@@ -152,7 +152,7 @@ async fn a_key_goes_on_when_its_dead_letter_is_written() {
 #[tokio::test(start_paused = true)]
 async fn what_is_stopped_begins_no_more_and_is_given_back_in_order() {
     let (dispatch, wire) = (Dispatch::new(1), Connection::default());
-    dispatch.push(wire.delivery("2", "k"));
+    dispatch.push([wire.delivery("2", "k")]);
     block(&dispatch, Until::Stopped, vec![wire.delivery("1", "k")]);
     tokio::time::advance(100 * MINUTE).await;
     assert!(take(&dispatch).is_empty());

@@ -34,6 +34,11 @@ fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap().with_retry(RetryPolicy::new([]).unwrap())
 }
 
+/// Every other id has characters that are special in SQL.
+fn id(number: i64) -> String {
+    if number % 2 == 0 { format!("{number}'); --\\é $1 {{messages}}") } else { number.to_string() }
+}
+
 impl Service {
     async fn start(tune: Tune) -> Self {
         Self::start_with(PgPoolOptions::new(), |server| server, tune).await
@@ -73,13 +78,13 @@ impl Service {
         let publisher = self.broker.publisher().await.unwrap();
         for body in bodies {
             self.sent += 1;
-            let message = Message::new((*body).to_owned()).with_id(self.sent.to_string());
+            let message = Message::new((*body).to_owned()).with_id(id(self.sent));
             publisher
                 .publish(self.broker.again(&subscription(), message, Duration::ZERO).unwrap())
                 .await
                 .unwrap();
         }
-        let claims = "SELECT count(*) FROM {s}.inbox_messages";
+        let claims = "SELECT count(*) FROM {s}.inbox_messages WHERE consumer_name = 'billing'";
         within(PATIENCE, "all are decided", async {
             while self.number(claims).await + i64::try_from(self.errors().len()).unwrap() < self.sent {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -106,6 +111,38 @@ impl Service {
     }
 }
 
+const DIRECT: fn(PgConnectOptions) -> PgConnectOptions = |server| server;
+/// Without this startup parameter the store assumes a transaction pooler, and keeps no session state.
+const POOLED: fn(PgConnectOptions) -> PgConnectOptions = |server| server.extra_float_digits(None);
+
+#[tokio::test]
+async fn ids_are_stored_as_they_were_sent() {
+    for server in [DIRECT, POOLED] {
+        let mut service =
+            Service::start_with(PgPoolOptions::new(), server, |consumer| consumer.lanes(1)).await;
+        service.handle(&[EFFECT; 4]).await;
+        let sql = format!("SELECT message_id FROM {}.inbox_messages ORDER BY 1", service.stage.schema());
+        let ids: Vec<String> =
+            sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all(&mut service.observer).await.unwrap();
+        assert_eq!(ids, [1, 2, 3, 4].map(id));
+        service.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn the_proof_caches_no_plan_that_scans_a_small_inbox() {
+    let mut service = Service::start(|consumer| consumer.lanes(1)).await;
+    let plan = "CREATE FUNCTION {s}.plan() RETURNS SETOF text LANGUAGE plpgsql AS \
+        $$ BEGIN RETURN QUERY EXECUTE 'EXPLAIN EXECUTE aftercommit_prove_one(''(0,1)'')'; END $$";
+    service.stage.outside(plan).await.unwrap();
+    service.handle(&["SELECT"]).await;
+    service.stage.outside("ANALYZE {s}.inbox_messages").await.unwrap();
+    service.handle(&["SELECT"; 10]).await;
+    service.handle(&["INSERT INTO effects SELECT plan()"]).await;
+    let plan = service.stop().await.join("\n");
+    assert!(plan.contains("Tid Scan"), "{plan}");
+}
+
 const FOUR_AT_ONCE: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(PATIENCE);
 
 #[tokio::test]
@@ -123,9 +160,12 @@ const TIMEOUTS: &str = "INSERT INTO effects VALUES (concat_ws(' ', current_setti
 
 #[tokio::test]
 async fn handlers_run_under_the_timeouts() {
-    let mut service = Service::start(|consumer| consumer.lanes(1)).await;
-    service.handle(&[TIMEOUTS, "SET lock_timeout = 0", TIMEOUTS]).await;
-    assert_eq!(service.stop().await, ["30s 10s 1min 1s"; 2]);
+    for server in [DIRECT, POOLED] {
+        let mut service =
+            Service::start_with(PgPoolOptions::new(), server, |consumer| consumer.lanes(1)).await;
+        service.handle(&[TIMEOUTS, "SET lock_timeout = 0; SET statement_timeout = 0", TIMEOUTS]).await;
+        assert_eq!(service.stop().await, ["30s 10s 1min 1s"; 2]);
+    }
     let mut service = Service::start(FOUR_AT_ONCE).await;
     service.handle(&[TIMEOUTS, "SELECT", "SELECT", "SELECT"]).await;
     assert_eq!(service.stop().await, ["30s 50ms 1min 1s"]);
@@ -133,11 +173,13 @@ async fn handlers_run_under_the_timeouts() {
 
 #[tokio::test]
 async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_the_cause() {
-    // Without this startup parameter the store assumes a transaction pooler, and keeps no session state.
-    let servers: [fn(PgConnectOptions) -> _; 2] = [|server| server, |server| server.extra_float_digits(None)];
-    for server in servers {
+    for (server, other_records) in [(DIRECT, 0), (DIRECT, 3000), (POOLED, 0)] {
         let tune: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(Duration::from_millis(200));
         let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
+        // The proof takes a shorter path in a large table.
+        let fill =
+            format!("INSERT INTO {{s}}.inbox_messages SELECT 'other', generate_series(1, {other_records})");
+        service.stage.outside(&fill).await.unwrap();
         let cases = [
             ("ROLLBACK", "ended the transaction"),
             ("ROLLBACK AND CHAIN", "ended the transaction"),
@@ -153,6 +195,26 @@ async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_t
         }
         assert_eq!(service.stop().await.len(), 3 * cases.len());
     }
+}
+
+#[tokio::test]
+async fn a_handler_that_commits_part_of_its_work_is_dead_lettered() {
+    let mut service = Service::start(|consumer| consumer).await;
+    let endings =
+        ["COMMIT", "COMMIT; SELECT 1 / 0", "COMMIT; BEGIN; SELECT 1 / 0", "COMMIT AND CHAIN; SELECT 1 / 0"];
+    for ending in endings {
+        service.handle(&[&format!("{EFFECT}; {ending}")]).await;
+    }
+    within(PATIENCE, "all are dead-lettered", async {
+        while service.errors().len() < endings.len() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    for error in service.errors() {
+        assert!(error.contains("ended the transaction") && error.contains("partly applied"), "{error}");
+    }
+    assert_eq!(service.stop().await.len(), endings.len());
 }
 
 #[tokio::test]
