@@ -1,4 +1,4 @@
-//! What the kernel says about this process.
+//! Resource usage of this process and of the machine.
 
 use std::fs;
 use std::time::Duration;
@@ -24,6 +24,30 @@ pub(crate) fn cpu() -> Result<Duration> {
     ticks.map(|ticks| TICK * ticks).ok_or_else(|| Error::new("/proc/self/stat is not understood"))
 }
 
+/// Waits a few seconds at most for the machine to become idle. After a queue is filled, brokers keep flushing and compiling.
+pub(crate) async fn wait_until_idle() -> Result<()> {
+    const SAMPLE: Duration = Duration::from_millis(200);
+    const MAX_SAMPLES: usize = 20;
+    for _ in 0..MAX_SAMPLES {
+        let (idle_before, all_before) = machine_ticks()?;
+        tokio::time::sleep(SAMPLE).await;
+        let (idle, all) = machine_ticks()?;
+        if (idle - idle_before) * 5 >= (all - all_before) * 4 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Idle and total CPU time of the machine.
+fn machine_ticks() -> Result<(u64, u64)> {
+    let stat = fs::read_to_string("/proc/stat")?;
+    let ticks: Vec<u64> =
+        stat.split_whitespace().skip(1).take(7).map_while(|field| field.parse().ok()).collect();
+    let idle = ticks.get(3).ok_or_else(|| Error::new("failed to parse the CPU times in /proc/stat"))?;
+    Ok((*idle, ticks.iter().sum()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -31,6 +55,8 @@ mod tests {
     #[test]
     fn the_kernel_is_understood() {
         assert!(resident().unwrap() > 0.1);
+        let (idle, all) = machine_ticks().unwrap();
+        assert!(idle < all);
         let before = cpu().unwrap();
         while cpu().unwrap() == before {
             std::hint::spin_loop();

@@ -11,6 +11,7 @@ use crate::meter::Meter;
 use crate::ours::{self, Ours, Workload};
 use crate::place::Place;
 use crate::plain::{self, Shape};
+use crate::process::wait_until_idle;
 
 /// Who drains the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +72,7 @@ impl Side {
     pub(crate) async fn fill_and_drain(&self, arena: &mut Arena) -> Result<(Run, Option<String>)> {
         arena.fill(self.messages).await?;
         arena.settle().await?;
+        wait_until_idle().await?;
         let meter = Arc::new(Meter::new(self.messages as usize));
         let started = self.start(arena, &meter).await?;
         let more = started.finish(arena, &meter).await?;

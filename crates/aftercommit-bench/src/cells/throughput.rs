@@ -13,7 +13,7 @@ const OURS: Who = Who::Ours(Workload::Insert);
 
 /// The prefetch is the consumer's default, computed here so that the baseline gets the same.
 pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Result<Shape> {
-    let prefetch = options.prefetch.map_or_else(|| u16::try_from((2 * connections * batch).max(400)), Ok);
+    let prefetch = options.prefetch.map_or_else(|| u16::try_from((3 * connections * batch).max(400)), Ok);
     let prefetch = prefetch.map_err(|_| Error::new("prefetch is too large"))?;
     Ok(Shape { connections, prefetch, batch })
 }

@@ -22,7 +22,7 @@ aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, aftercommit ÷ h
   --messages N        messages per unbatched run; other runs are sized in proportion (6000)
   --memory-messages N messages that wait in the memory cell (200000)
   --keys N            keys of the messages on Kafka (1000), 0: none has a key
-  --prefetch N        unsettled messages at most (2 × lanes × max_batch, at least 400); not in the recovery cell
+  --prefetch N        unsettled messages at most (3 × lanes × max_batch, at least 400); not in the recovery cell
   --json              the report as JSON
   --write FILE        puts the report between the markers of a Markdown file, too
   --no-bar            exit code 0 even when a cell misses its threshold

@@ -13,7 +13,7 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::block_in_place;
 
-use super::offset_commits::{Mark, TIMEOUT};
+use super::offset_commits::{Mark, TIMEOUT, end_offset};
 use super::{Kept, Queue};
 use crate::error::{Error, Result};
 use crate::payload::{body, id, key};
@@ -100,14 +100,7 @@ impl Queue for Topic {
         for made in self.admin.create_topics([&topic], &AdminOptions::new()).await? {
             made.map_err(|(topic, code)| Error::new(format!("{topic} was not made: {code}")))?;
         }
-        let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) = block_in_place(|| self.looker.fetch_watermarks(&self.name, 0, TIMEOUT)) {
-            if Instant::now() > deadline {
-                return Err(error.into());
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        Ok(())
+        block_in_place(|| end_offset(&self.looker, &self.name, 0)).map(drop)
     }
 
     async fn publish(&self, number: u32) -> Result<()> {

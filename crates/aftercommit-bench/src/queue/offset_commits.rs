@@ -1,6 +1,6 @@
 //! Offset commits, counted where the broker itself keeps them: the same for whoever commits.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
@@ -23,7 +23,7 @@ impl Mark {
     pub(super) fn now(looker: &BaseConsumer, group: &str) -> Result<Self> {
         // A broker that never had a group has no such topic yet.
         let Some(partition) = partition(looker, group)? else { return Ok(Self(0)) };
-        Ok(Self(looker.fetch_watermarks(OFFSETS, partition, TIMEOUT)?.1))
+        end_offset(looker, OFFSETS, partition).map(Self)
     }
 
     /// How often the group committed since then: a record for each commit and partition, of which the
@@ -50,6 +50,18 @@ impl Mark {
             return Err(Error::new(format!("no commit of {group} is in {OFFSETS}")));
         }
         Ok(commits)
+    }
+}
+
+/// Blocks until the partition has a leader, which a new topic does not have at once.
+pub(super) fn end_offset(looker: &BaseConsumer, topic: &str, partition: i32) -> Result<i64> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match looker.fetch_watermarks(topic, partition, TIMEOUT) {
+            Ok((_, end)) => return Ok(end),
+            Err(error) if Instant::now() > deadline => return Err(error.into()),
+            Err(_) => std::thread::sleep(Duration::from_millis(20)),
+        }
     }
 }
 
