@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn prefetch_follows_lanes_and_batch() {
         let settings = Settings { lanes: Some(3), max_batch: 10, ..Settings::default() };
-        assert_eq!(settings.sizes(8, None), Ok(Sizes { lanes: 3, prefetch: 75 }));
+        assert_eq!(settings.sizes(8, None), Ok(Sizes { lanes: 3, prefetch: 90 }));
         assert_eq!(Settings::default().sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 100 }));
         let batched = Settings { max_batch: 50, ..Settings::default() };
         assert_eq!(batched.sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 600 }));

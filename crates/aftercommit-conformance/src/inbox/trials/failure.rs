@@ -220,6 +220,7 @@ async fn a_raw_rollback_is_never_confirmed_as_applied<S: InboxStore>(scene: Scen
 }
 
 async fn never_applied<S: InboxStore>(scene: Scene<S>, how: Step, most_effects: usize) -> Done {
+    let swallows = matches!(how, Step::Swallow);
     let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
     let probe = scene.probe(move |call| step(call.id == "bad"));
     let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
@@ -233,7 +234,9 @@ async fn never_applied<S: InboxStore>(scene: Scene<S>, how: Step, most_effects: 
     let bad = effects.iter().filter(|effect| effect.id == b"bad").count();
     ensure!(bad <= most_effects, "{bad} effects of a handler that broke its transaction");
     let error = text(&scene.letters(1).await?[0], header::ERROR);
-    ensure!(error.contains("a handler ended the transaction"), "it failed with {error:?}");
+    // A failed statement aborts the transaction on some databases and ends it on others.
+    let ignored = swallows && error.contains("a handler ignored a failed statement");
+    ensure!(ignored || error.contains("a handler ended the transaction"), "it failed with {error:?}");
     let ids = ids(0..6).into_iter().chain((0..bad).map(|_| "bad".to_owned()));
     scene.each_once(ids).await
 }
