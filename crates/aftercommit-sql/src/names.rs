@@ -30,9 +30,11 @@ impl Tables {
     }
 
     /// SQL of ours with the tables' names in place of `{messages}`, `{attempts}`, `{events}`, `{sequences}` and `{versions}`,
-    /// and what names start with in place of `{prefix}`.
+    /// what names start with in place of `{prefix}`, and PostgreSQL's constant for the inbox in place of `{messages_regclass}`.
     pub(crate) fn fill(&self, sql: &str) -> String {
+        let escaped = self.messages.replace('\\', r"\\").replace('\'', "''");
         sql.replace("{prefix}", &self.prefix)
+            .replace("{messages_regclass}", &format!("E'{escaped}'::regclass"))
             .replace("{messages}", &self.messages)
             .replace("{attempts}", &self.attempts)
             .replace("{events}", &self.events)
@@ -99,6 +101,8 @@ mod tests {
             tables.fill("{messages} {attempts}"),
             r#""shop"."a_inbox_messages" "shop"."a_inbox_attempts""#
         );
+        let tables = Tables::new(Some(r"a'b\c"), &Name::default());
+        assert_eq!(tables.fill("{messages_regclass}"), r#"E'"a''b\\c"."inbox_messages"'::regclass"#);
         let tables = Tables::new(None, &Name::default());
         assert_eq!(tables.versions, r#""inbox_schema_versions""#);
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use sqlx::postgres::{PgConnection, PgRow, PgTransactionManager};
+use sqlx::postgres::{PgConnection, PgTransactionManager};
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
 
@@ -22,19 +22,20 @@ pub(super) async fn begin(conn: &mut PgConnection, sql: Sql) -> Result<(), sqlx:
     }
 }
 
-/// [`begin`] and a statement that returns at most one row. They share a round trip unless sqlx must count the transaction.
-pub(super) async fn begin_and_fetch(
+/// [`begin`] and a statement, whose number of affected rows it returns. They share a round trip unless sqlx must count the
+/// transaction.
+pub(super) async fn begin_and_execute(
     conn: &mut PgConnection,
     begin_sql: Sql,
     statement: String,
-) -> Result<Option<PgRow>, sqlx::Error> {
+) -> Result<u64, sqlx::Error> {
     let sql = if PgTransactionManager::get_transaction_depth(conn) == 0 {
         begin(conn, begin_sql).await?;
         statement
     } else {
-        format!("{}; {statement}", begin_sql.0)
+        [&begin_sql.0, "; ", &statement].concat()
     };
-    conn.fetch_optional(sqlx::raw_sql(AssertSqlSafe(sql))).await
+    Ok(conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?.rows_affected())
 }
 
 /// A call that is not answered in time ends like a lost connection.

@@ -20,14 +20,17 @@ impl Prepared {
         format!("PREPARE {} AS {}", self.name, tables.fill(&self.template))
     }
 
-    pub(super) fn execute(&self, arguments: &[Literal]) -> String {
-        let arguments: Vec<_> = arguments.iter().map(|argument| argument.0.as_str()).collect();
-        format!("EXECUTE {}({})", self.name, arguments.join(", "))
+    /// The SQL that runs it: by name on a connection that has prepared it, else in full.
+    pub(super) fn call(&self, is_prepared: bool, tables: &Tables, arguments: &[Literal]) -> String {
+        if is_prepared { self.execute(arguments) } else { inline(&self.template, tables, arguments) }
     }
 
-    /// The statement with its arguments in place, for a connection that has not prepared it.
-    pub(super) fn inline(&self, tables: &Tables, arguments: &[Literal]) -> String {
-        inline(&self.template, tables, arguments)
+    fn execute(&self, arguments: &[Literal]) -> String {
+        if arguments.is_empty() {
+            return format!("EXECUTE {}", self.name);
+        }
+        let arguments: Vec<_> = arguments.iter().map(|argument| argument.0.as_str()).collect();
+        ["EXECUTE ", self.name, "(", &arguments.join(", "), ")"].concat()
     }
 }
 
@@ -45,18 +48,11 @@ impl Literal {
     /// Any text. It is sent in hexadecimal unless each character is known to be harmless.
     pub(super) fn text(text: &str) -> Self {
         if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte)) {
-            return Self(format!("'{text}'"));
+            return Self(["'", text, "'"].concat());
         }
         let nibbles = text.bytes().flat_map(|byte| [byte >> 4, byte & 0xf]);
         let hex: String = nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect();
         Self(format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"))
-    }
-
-    /// A `tid`, an array of them or a number, as the server writes it.
-    pub(super) fn numeric(text: &str) -> Self {
-        let mut literal = text.to_owned();
-        literal.retain(|c| c.is_ascii_digit() || matches!(c, '(' | ')' | ',' | '{' | '}' | '"'));
-        Self(format!("'{literal}'"))
     }
 }
 
@@ -71,7 +67,6 @@ mod tests {
         for (text, hex) in [("a'", "6127"), ("\\", "5c"), ("é", "c3a9"), ("$2", "2432"), ("\n", "0a")] {
             assert_eq!(Literal::text(text).0, format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"));
         }
-        assert_eq!(Literal::numeric("(1,2)'; --\\").0, "'(1,2)'");
     }
 
     #[test]
@@ -79,8 +74,9 @@ mod tests {
         let statement = Prepared::new("p", "SELECT $1, $2 FROM {messages}".to_owned());
         let arguments = ["a", "b"].map(Literal::text);
         assert_eq!(statement.execute(&arguments), "EXECUTE p('a', 'b')");
+        assert_eq!(statement.execute(&[]), "EXECUTE p");
         assert_eq!(
-            statement.inline(&Tables::new(Some("$1"), &Name::default()), &arguments),
+            statement.call(false, &Tables::new(Some("$1"), &Name::default()), &arguments),
             r#"SELECT 'a', 'b' FROM "$1"."inbox_messages""#
         );
     }

@@ -1,107 +1,79 @@
-//! The last statement before COMMIT.
+//! The checks before COMMIT.
 //!
 //! PostgreSQL reports success for COMMIT in a failed transaction and outside any transaction. The proof raises an error
 //! instead, so a COMMIT that follows it in the same query does not run. Plain SQL cannot choose a SQLSTATE, so each check uses
 //! an operation that fails with a code of its own.
+//!
+//! The proof also checks that the claims still exist:
+//!
+//! - The *quick* proof compares the server's count of this connection's writes to the inbox with the count just after the
+//!   claim. It reads no rows, and is sent with COMMIT.
+//! - If the counts differ, the *full* proof claims the ids again, which must insert nothing. They also differ when a handler
+//!   wrote other inbox rows, and when the server does not count (`track_counts = off`, a partitioned table).
 
 use aftercommit_inbox::Fault;
 use futures_util::TryStreamExt as _;
 use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::{Row, SqlSafeStr};
 
 use super::fault;
 use super::prepared::{Literal, Prepared, inline};
 use crate::names::Tables;
 
-/// Is 1. Fails with 22P02 when the marker has been reset, and with 42704 when this server process never had it.
-const MARKER: &str = "current_setting('aftercommit.begun')::int";
+/// A setting that the claim sets until the transaction ends, however it ends. For the quick proof it holds [`WRITES`].
+pub(super) const BEGUN: &str = "aftercommit.begun";
+
+/// A setting with the id of the last single message whose claim was committed on this connection.
+pub(super) const COMMITTED: &str = "aftercommit.committed";
+
+/// How many inbox rows this server process has written since it last reported its statistics, which it does only between
+/// transactions.
+pub(super) const WRITES: &str = "(pg_stat_get_xact_tuples_inserted({messages_regclass}) + \
+    pg_stat_get_xact_tuples_updated({messages_regclass}) + pg_stat_get_xact_tuples_deleted({messages_regclass}))";
+
+/// Fails with 22P02 when [`BEGUN`] has been reset, and with 42704 when this server process never had it.
+const MARKER: &str = "current_setting('aftercommit.begun')::bigint";
 
 /// Is 1 when a commit is durable, else 2.
 const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' THEN 2 \
     WHEN 'local' THEN CASE current_setting('synchronous_standby_names') WHEN '' THEN 1 ELSE 2 END ELSE 1 END";
 
-const ONE_CLAIM: &str = "EXISTS (SELECT FROM {messages} WHERE ctid = $1::tid)";
-const ALL_CLAIMS: &str = "(SELECT count(*) FROM {messages} WHERE ctid = ANY ($1::tid[])) >= $2::bigint";
+/// Precedes the quick proof, so that the transaction survives an inconclusive one.
+pub(super) const BEFORE_QUICK: &str = "SAVEPOINT aftercommit_proof";
+pub(super) const UNDO_QUICK: &str = "ROLLBACK TO aftercommit_proof; RELEASE aftercommit_proof";
 
-/// From this size on, the planner prefers fetching one row by its `ctid` to scanning the table.
-const LARGE_TABLE_PAGES: u32 = 8;
+/// The savepoint and the quick proof.
+pub(super) const QUICK_STATEMENTS: usize = 2;
 
 /// The claims of one transaction.
 #[derive(Default)]
 pub(super) struct Claims {
-    /// The `ctid` of each inserted row, joined by [`Self::SEPARATOR`].
-    rows: String,
-    /// How many of the rows have not been unclaimed.
+    /// How many were inserted and not unclaimed.
     pub(super) held: usize,
+    /// Whether [`BEGUN`] counts all of the store's own writes, as the quick proof requires.
+    pub(super) are_counted: bool,
+    /// The consumer and id of a message that is not in a batch.
+    pub(super) single: Option<[Literal; 2]>,
 }
 
-impl Claims {
-    /// What stands between two elements of an array literal.
-    pub(super) const SEPARATOR: &str = r#"",""#;
-
-    pub(super) fn add(&mut self, rows: &str, count: usize) {
-        if count > 0 && !self.rows.is_empty() {
-            self.rows.push_str(Self::SEPARATOR);
-        }
-        self.rows.push_str(rows);
-        self.held += count;
-    }
-
-    fn first(&self) -> &str {
-        self.rows.split(Self::SEPARATOR).next().unwrap_or_default()
-    }
-
-    fn is_one(&self) -> bool {
-        self.held == 1 && self.first() == self.rows
-    }
-
-    fn is_in_large_table(&self) -> bool {
-        let page = self.rows.trim_start_matches('(').split(',').next();
-        page.and_then(|page| page.parse().ok()).is_some_and(|page: u32| page >= LARGE_TABLE_PAGES)
-    }
+pub(super) fn quick(allow_unsafe_commit: bool) -> Prepared {
+    Prepared::new("aftercommit_prove", check(&format!("{MARKER} = {WRITES}"), allow_unsafe_commit))
 }
 
-/// The proof for one claim, which is cheaper, and for any number.
-pub(super) struct Proofs {
-    pub(super) one: Prepared,
-    pub(super) all: Prepared,
+/// The first statement of the full proof.
+pub(super) fn without_claims(allow_unsafe_commit: bool) -> String {
+    check(&format!("{MARKER} >= 0"), allow_unsafe_commit)
 }
 
-impl Proofs {
-    pub(super) fn new(allow_unsafe_commit: bool) -> Self {
-        let durable = if allow_unsafe_commit { "1" } else { DURABLE };
-        // A missing claim divides by zero (22012), and an unsafe commit makes `chr(1 / 2)` fail (54000). The server sets up
-        // each function and result column on every run, so there are as few as possible.
-        let sql = |claims| {
-            format!("SELECT WHERE chr({MARKER} / CASE WHEN {claims} THEN {durable} ELSE 0 END) IS NULL")
-        };
-        Self {
-            one: Prepared::new("aftercommit_prove_one", sql(ONE_CLAIM)),
-            all: Prepared::new("aftercommit_prove_all", sql(ALL_CLAIMS)),
-        }
-    }
+/// A false condition divides by zero (22012), and an unsafe commit makes `chr(1 / 2)` fail (54000). The server sets up each
+/// function and result column on every run, so there are as few as possible.
+fn check(condition: &str, allow_unsafe_commit: bool) -> String {
+    let durable = if allow_unsafe_commit { "1" } else { DURABLE };
+    format!("SELECT WHERE chr(1 / CASE WHEN {condition} THEN {durable} ELSE 0 END) IS NULL")
+}
 
-    /// The statements that prove these claims. `call` returns the SQL that runs a prepared statement.
-    pub(super) fn of(&self, claims: &Claims, call: impl Fn(&Prepared, &[Literal]) -> String) -> Vec<String> {
-        let proof = if claims.is_one() {
-            call(&self.one, &[Literal::numeric(&claims.rows)])
-        } else {
-            let rows = if claims.rows.is_empty() { String::new() } else { format!(r#""{}""#, claims.rows) };
-            call(
-                &self.all,
-                &[Literal::numeric(&format!("{{{rows}}}")), Literal::numeric(&claims.held.to_string())],
-            )
-        };
-        if claims.is_one() && claims.is_in_large_table() {
-            return vec![proof];
-        }
-        // A plan that scans a small table stays cached while the table grows, and it conflicts under SERIALIZABLE.
-        vec![
-            "SET LOCAL enable_seqscan = off".to_owned(),
-            proof,
-            "SET LOCAL enable_seqscan TO DEFAULT".to_owned(),
-        ]
-    }
+pub(super) fn is_inconclusive(error: &sqlx::Error) -> bool {
+    fault::code(error) == Some("22012")
 }
 
 /// The part of the proof that fails when the transaction has ended or failed.
@@ -112,26 +84,27 @@ pub(super) fn same_transaction() -> String {
 /// Runs the statements as one query. `completed` counts those that succeeded.
 pub(super) async fn run(
     conn: &mut PgConnection,
-    sql: String,
+    sql: impl SqlSafeStr,
     completed: &mut usize,
 ) -> Result<(), sqlx::Error> {
-    let mut results = sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(conn);
+    let mut results = sqlx::raw_sql(sql).execute_many(conn);
     while results.try_next().await?.is_some() {
         *completed += 1;
     }
     Ok(())
 }
 
-/// Rolls back after a failed handler, and begins an empty transaction. Returns whether the handler had committed the claims.
-/// Unlike ROLLBACK, it fails outside a transaction.
-pub(super) async fn were_committed(
-    conn: &mut PgConnection,
-    tables: &Tables,
-    claims: &Claims,
-) -> Result<bool, sqlx::Error> {
-    let exists = inline(ONE_CLAIM, tables, &[Literal::numeric(claims.first())]);
-    let sql = format!("ROLLBACK AND CHAIN; SELECT {exists}");
-    sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(conn).await?.try_get(0)
+/// Rolls back after a failed handler, and begins an empty transaction. Unlike ROLLBACK, it fails outside a transaction.
+/// Returns a row if the handler had committed the claim of a single message; a batch's guard prevents that.
+///
+/// Another instance may have committed the same id since our claim was released. [`COMMITTED`] tells the two apart. Behind a
+/// pooler it is not set, and the message is dead-lettered in both cases.
+pub(super) fn was_committed(tables: &Tables, claims: &Claims, is_dedicated: bool) -> String {
+    let Some(arguments) = &claims.single else { return "ROLLBACK AND CHAIN".to_owned() };
+    let by_us =
+        if is_dedicated { format!("current_setting('{COMMITTED}', true) = $2") } else { "true".to_owned() };
+    let sql = "ROLLBACK AND CHAIN; SELECT FROM {messages} WHERE consumer_name = $1 AND message_id = $2";
+    inline(&format!("{sql} AND {by_us}"), tables, arguments)
 }
 
 /// What a failed proof found.
@@ -149,7 +122,6 @@ impl Violation {
             "22P02" | "42704" | "25P01" => Self::Ended,
             "25P02" => Self::IgnoredError,
             "54000" => Self::NotDurable,
-            "22012" => Self::ClaimMissing,
             _ => return None,
         })
     }

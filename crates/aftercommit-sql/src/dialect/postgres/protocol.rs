@@ -14,7 +14,7 @@ use sqlx::{AssertSqlSafe, Row};
 use super::fault;
 use super::options::PgInboxOptions;
 use super::prepared::Prepared;
-use super::proof::{Claims, Proofs};
+use super::proof::{self, BEFORE_QUICK, BEGUN, COMMITTED, WRITES};
 use super::statements::{Setting, set_local, timeouts};
 use crate::names::Tables;
 
@@ -36,25 +36,22 @@ const IS_DEDICATED: &str = "SELECT count(*) = 3 FROM pg_settings \
 /// Ends the statement of a client that has died, which frees its claims. Refused before PostgreSQL 14 and on Windows.
 const CONNECTION_CHECK: Setting = ("client_connection_check_interval", 1000);
 
-/// Lasts until the transaction ends, however it ends.
-const MARKER: Setting = ("aftercommit.begun", 1);
-
 /// The condition is evaluated before the insert can wait for a row lock.
 const CLAIM_ONE: &str = "INSERT INTO {messages} (consumer_name, message_id) \
     SELECT $1::text, $2::text WHERE num_nulls({settings}) = 0 \
-    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING ctid";
+    ON CONFLICT (consumer_name, message_id) DO NOTHING";
 
 /// Rows are inserted in the order of the array, which is sorted, so claims cannot deadlock. `{first}` is evaluated before
 /// them and `{then}` after them. The ids are returned only if some were duplicates.
 const CLAIM: &str = "WITH claimed AS (INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT $1, unnest($2::text[]){first} ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id, ctid) \
-    SELECT CASE WHEN count(*) < cardinality($2) THEN (SELECT coalesce(array_agg(message_id), '{}') FROM claimed) END, \
-    coalesce(string_agg(ctid::text, '{separator}'), ''){then} FROM claimed";
+    SELECT $1, unnest($2::text[]){first} ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id) \
+    SELECT CASE WHEN count(*) < cardinality($2) THEN (SELECT coalesce(array_agg(message_id), '{}') FROM claimed) END\
+    {then} FROM claimed";
 
 pub(super) struct Protocol {
     /// Whether the connections have a server process to themselves. Behind a pooler, session state would reach other clients.
     pub(super) is_dedicated: bool,
-    /// Prepares a connection for `claim_one` and `proofs`. `None` where it cannot keep prepared statements.
+    /// Prepares a connection for `claim_one` and the quick proof. `None` where it cannot keep prepared statements.
     pub(super) setup: Option<Arc<str>>,
     pub(super) begin: Arc<str>,
     pub(super) claim: Arc<str>,
@@ -62,8 +59,12 @@ pub(super) struct Protocol {
     pub(super) claim_one: Prepared,
     pub(super) begin_batch: Arc<str>,
     pub(super) claim_batch: Arc<str>,
-    pub(super) proofs: Proofs,
-    pub(super) commit_batch: String,
+    /// The quick proof and COMMIT.
+    pub(super) finish_one: Arc<str>,
+    pub(super) finish_batch: Arc<str>,
+    /// The first statement of the full proof.
+    pub(super) check: Arc<str>,
+    pub(super) commit_batch: Arc<str>,
 }
 
 impl Protocol {
@@ -75,16 +76,21 @@ impl Protocol {
     ) -> Result<Self, sqlx::Error> {
         let is_dedicated = sqlx::raw_sql(IS_DEDICATED).fetch_one(&mut *conn).await?.try_get(0)?;
         let timeouts @ [statement_timeout, ..] = timeouts(options);
-        let mut settings = [&timeouts[..], &[MARKER]].concat();
+        let mut settings = timeouts.to_vec();
         if accepts(conn, CONNECTION_CHECK).await? {
             settings.push(CONNECTION_CHECK);
         }
         let local = set_config(&settings);
-        let claim_one = Prepared::new("aftercommit_claim", CLAIM_ONE.replace("{settings}", &local));
-        let proofs = Proofs::new(options.allow_unsafe_commit);
+        // The insert that follows is one more write.
+        let mut marked = format!("{local}, set_config('{BEGUN}', ({WRITES} + 1)::text, true)");
+        if is_dedicated {
+            marked = format!("{marked}, set_config('{COMMITTED}', $2::text, false)");
+        }
+        let claim_one = Prepared::new("aftercommit_claim", CLAIM_ONE.replace("{settings}", &marked));
+        let quick = proof::quick(options.allow_unsafe_commit);
         // The claim cannot set its own timeout. It comes from the session where there is a setup, else from BEGIN's query.
         let (setup, claim_timeout) = if is_dedicated && options.named_statements {
-            let prepare = [&claim_one, &proofs.one, &proofs.all].map(|it| it.prepare(tables)).join("; ");
+            let prepare = [&claim_one, &quick].map(|it| it.prepare(tables)).join("; ");
             (
                 Some(format!("SET statement_timeout = {}; {prepare}", statement_timeout.1).into()),
                 String::new(),
@@ -93,25 +99,31 @@ impl Protocol {
             (None, format!("; {}", set_local(&[statement_timeout])))
         };
         let claim = |first: &str, then: &str| {
-            let sql = CLAIM.replace("{separator}", Claims::SEPARATOR);
-            tables.fill(&sql.replace("{first}", first).replace("{then}", then)).into()
+            tables.fill(&CLAIM.replace("{first}", first).replace("{then}", then)).into()
         };
         let short_lock_timeout = ("lock_timeout", options.lock_timeout.min(BATCH_LOCK_TIMEOUT).as_millis());
         let (before, after) = if is_dedicated { (READ_ONLY_AFTERWARDS, READ_WRITE_AGAIN) } else { ("", "") };
+        let commit_batch = format!("CLOSE aftercommit_guard; {after}; COMMIT");
+        let quick = format!("{BEFORE_QUICK}; {}", quick.call(setup.is_some(), tables, &[]));
         Ok(Self {
             is_dedicated,
             setup,
-            begin: format!("BEGIN; {}", set_local(&settings)).into(),
+            begin: format!("BEGIN; {}; SET LOCAL {BEGUN} = 0", set_local(&settings)).into(),
             claim: claim("", ""),
             begin_one: format!("BEGIN{claim_timeout}").into(),
             claim_one,
             begin_batch: format!("BEGIN; {before}{DECLARE_GUARD}{claim_timeout}").into(),
             claim_batch: claim(
                 &format!(" WHERE num_nulls({local}) = 0"),
-                &format!(", {}", set_config(&[short_lock_timeout])),
+                &format!(
+                    ", {}, set_config('{BEGUN}', {WRITES}::text, true)",
+                    set_config(&[short_lock_timeout])
+                ),
             ),
-            proofs,
-            commit_batch: format!("CLOSE aftercommit_guard; {after}; COMMIT"),
+            finish_one: format!("{quick}; COMMIT").into(),
+            finish_batch: format!("{quick}; {commit_batch}").into(),
+            check: proof::without_claims(options.allow_unsafe_commit).into(),
+            commit_batch: commit_batch.into(),
         })
     }
 }

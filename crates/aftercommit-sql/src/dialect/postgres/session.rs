@@ -1,3 +1,5 @@
+mod commit;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -6,13 +8,13 @@ use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
-use sqlx::{Connection as _, Row as _};
+use sqlx::{AssertSqlSafe, Connection as _};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, IN_SAVEPOINT, IN_TRANSACTION, roll_back, roll_back_to_savepoint, within};
 use super::installation::Installation;
-use super::prepared::{Literal, Prepared};
-use super::proof::{self, Claims, Violation};
+use super::prepared::Literal;
+use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::statements::{Sql, safe};
 use super::store::Shared;
@@ -32,6 +34,8 @@ pub struct PgSession {
     protocol: Arc<Protocol>,
     pub(super) phase: Phase,
     claims: Claims,
+    /// How many more transactions skip the quick proof.
+    full_proofs_left: u32,
     /// Whether this transaction has the protections of a batch.
     is_batch: bool,
     /// Whether sqlx's cached statements and type ids may predate a schema change: at first, and after a handler failed.
@@ -58,6 +62,7 @@ impl PgSession {
             protocol,
             phase: Phase::Rest,
             claims: Claims::default(),
+            full_proofs_left: 0,
             is_batch: false,
             may_be_stale: true,
             is_prepared: false,
@@ -131,14 +136,6 @@ impl PgSession {
         Ok(())
     }
 
-    fn call(&self, statement: &Prepared, arguments: &[Literal]) -> String {
-        if self.is_prepared {
-            statement.execute(arguments)
-        } else {
-            statement.inline(&self.installed.tables, arguments)
-        }
-    }
-
     /// Forgets the previous transaction.
     async fn reset(&mut self, is_batch: bool) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Rest], "begin")?;
@@ -162,13 +159,13 @@ impl PgSession {
         id: &MessageId,
     ) -> Result<bool, StoreError> {
         self.reset(false).await?;
-        let claim = self.call(&self.protocol.claim_one, &[consumer.as_str(), id.as_str()].map(Literal::text));
+        let arguments = [consumer.as_str(), id.as_str()].map(Literal::text);
+        let claim = self.protocol.claim_one.call(self.is_prepared, &self.installed.tables, &arguments);
         let begin = safe(&self.protocol.begin_one);
-        let answer = within(self.enter(), driver::begin_and_fetch(self.conn(), begin, claim)).await;
-        // sqlx has no type for a tid, which arrives as text here.
-        let answer = answer.and_then(|row| row.map(|row| row.try_get_unchecked::<String, _>(0)).transpose());
-        let row = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
-        Ok(row.inspect(|row| self.claims.add(row, 1)).is_some())
+        let answer = within(self.enter(), driver::begin_and_execute(self.conn(), begin, claim)).await;
+        let is_new = self.leave("claim", answer, fault::of_statement, Phase::Open)? > 0;
+        self.claims = Claims { held: is_new.into(), are_counted: true, single: Some(arguments) };
+        Ok(is_new)
     }
 
     async fn claim_with(
@@ -177,73 +174,14 @@ impl PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        let query = sqlx::query_as::<_, (Option<Vec<String>>, String)>(sql)
+        let query = sqlx::query_scalar::<_, Option<Vec<String>>>(sql)
             .bind(consumer.as_str())
             .bind(texts(ids))
             .persistent(self.shared.options.named_statements);
         let answer = within(self.enter(), query.fetch_one(self.conn())).await;
-        let (inserted, rows) = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
-        self.claims.add(&rows, inserted.as_ref().map_or(ids.len(), Vec::len));
+        let inserted = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
+        self.claims.held += inserted.as_ref().map_or(ids.len(), Vec::len);
         Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| answers(ids, inserted)))
-    }
-
-    /// Makes the checks that need no server, and returns the proof's statements.
-    fn proof(&mut self, ids: &[&MessageId]) -> Result<Vec<String>, StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
-        self.at_top("the last statement")?;
-        if self.claims.held != ids.len() {
-            return Err(self.broken(Phase::Failed, Violation::ClaimMissing.description()));
-        }
-        Ok(self.protocol.proofs.of(&self.claims, |statement, arguments| self.call(statement, arguments)))
-    }
-
-    /// [`leave`](Self::leave) for a statement that fails when it finds a [`Violation`].
-    async fn leave_check(
-        &mut self,
-        call: &'static str,
-        answer: Result<(), sqlx::Error>,
-        classify: fn(&sqlx::Error) -> Fault,
-        then: Phase,
-    ) -> Result<(), StoreError> {
-        let Some(violation) = answer.as_ref().err().and_then(Violation::of) else {
-            return self.leave(call, answer, classify, then);
-        };
-        if violation == Violation::NotDurable {
-            let answer = within(self.enter(), proof::is_unsafe_by_default(self.conn())).await;
-            if self.leave("checking synchronous_commit", answer, fault::of_statement, Phase::Failed)? {
-                let what = "a COMMIT can vanish: synchronous_commit was lowered for this server, database or role: \
-                    set it to on again, and reload";
-                return Err(StoreError::new(Fault::Unsafe, what));
-            }
-        }
-        let phase = if violation == Violation::Ended { Phase::Dead } else { Phase::Failed };
-        Err(self.broken(phase, violation.description()))
-    }
-
-    /// Commits in one query, after statements that check the transaction.
-    async fn commit_after(&mut self, checks: &[String]) -> Result<(), StoreError> {
-        let commit = if self.is_batch { &self.protocol.commit_batch } else { "COMMIT" };
-        let sql = format!("{}; {commit}", checks.join("; "));
-        // sqlx will count the transaction as still open.
-        self.close_on_drop();
-        let mut completed = 0;
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut completed)).await;
-        if completed >= checks.len() {
-            self.leave("commit", answer, fault::of_commit, Phase::Rest)
-        } else {
-            self.leave_check("commit", answer, proof::fault_with_commit, Phase::Rest).await
-        }
-    }
-
-    /// Rolls back after a failed handler, and fails if that handler had ended the transaction.
-    async fn expect_uncommitted(&mut self) -> Result<(), StoreError> {
-        let (installed, claims) = (Arc::clone(&self.installed), std::mem::take(&mut self.claims));
-        let answer =
-            within(self.enter(), proof::were_committed(self.conn(), &installed.tables, &claims)).await;
-        if matches!(answer, Ok(true)) {
-            return Err(self.broken(Phase::Dead, Violation::Ended.description()));
-        }
-        self.leave_check("rollback", answer.map(drop), fault::of_statement, Phase::Open).await
     }
 
     /// No other user of the pool may get this connection.
@@ -272,6 +210,7 @@ impl Session for PgSession {
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Open], "claim")?;
         self.at_top("claim")?;
+        self.claims.are_counted = false;
         self.claim_with(safe(&self.protocol.claim), consumer, ids).await
     }
 
@@ -285,6 +224,7 @@ impl Session for PgSession {
             Ok(vec![self.begin_and_claim_one(consumer, id).await?])
         } else {
             self.begin_with(safe(&self.protocol.begin_batch), true).await?;
+            self.claims.are_counted = true;
             self.claim_with(safe(&self.protocol.claim_batch), consumer, ids).await
         }
     }
@@ -296,7 +236,8 @@ impl Session for PgSession {
         if self.is_batch && self.protocol.is_dedicated {
             return Ok(());
         }
-        let answer = within(self.enter(), proof::run(self.conn(), proof::same_transaction(), &mut 0)).await;
+        let sql = AssertSqlSafe(proof::same_transaction());
+        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut 0)).await;
         self.leave_check(CALL, answer, proof::fault, Phase::Open).await
     }
 
@@ -337,6 +278,7 @@ impl Session for PgSession {
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
+        self.claims.are_counted = false;
         let query = sqlx::query(self.installed.sql.unclaim())
             .bind(consumer.as_str())
             .bind(texts(ids))
@@ -353,28 +295,20 @@ impl Session for PgSession {
         Ok(())
     }
 
-    async fn prove(&mut self, _: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        let sql = self.proof(ids)?.join("; ");
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut 0)).await;
-        self.leave_check("the last statement", answer, proof::fault, Phase::Proved).await
+    async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+        self.full_proof(consumer, ids).await
     }
 
-    async fn prove_and_commit(&mut self, _: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        let proof = self.proof(ids)?;
-        self.commit_after(&proof).await
+    async fn prove_and_commit(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.finish(consumer, ids).await
     }
 
-    // sqlx does not hand out the command tag, by which PostgreSQL says that it answered COMMIT with
-    // ROLLBACK. It does so only for a transaction that failed before COMMIT, and the last statement
-    // has just succeeded in this one; what fails inside COMMIT itself is answered with an error.
     async fn commit(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Proved], "commit")?;
-        if self.is_batch {
-            return self.commit_after(&[proof::same_transaction()]).await;
-        }
-        let limit = self.enter();
-        let answer = within(limit, PgTransactionManager::commit(self.conn())).await;
-        self.leave("commit", answer, fault::of_commit, Phase::Rest)
+        self.commit_proved().await
     }
 
     async fn rollback(&mut self) -> Result<(), StoreError> {

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_conformance::store::StoreStage;
-use aftercommit_core::{Broker, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::{Consumer, Handled, Running, handler_fn};
+use aftercommit_core::{Broker, ConsumerName, Message, MessageId, RetryPolicy, Subscription};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Running, Session as _, handler_fn};
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};
@@ -129,20 +129,6 @@ async fn ids_are_stored_as_they_were_sent() {
     }
 }
 
-#[tokio::test]
-async fn the_proof_caches_no_plan_that_scans_a_small_inbox() {
-    let mut service = Service::start(|consumer| consumer.lanes(1)).await;
-    let plan = "CREATE FUNCTION {s}.plan() RETURNS SETOF text LANGUAGE plpgsql AS \
-        $$ BEGIN RETURN QUERY EXECUTE 'EXPLAIN EXECUTE aftercommit_prove_one(''(0,1)'')'; END $$";
-    service.stage.outside(plan).await.unwrap();
-    service.handle(&["SELECT"]).await;
-    service.stage.outside("ANALYZE {s}.inbox_messages").await.unwrap();
-    service.handle(&["SELECT"; 10]).await;
-    service.handle(&["INSERT INTO effects SELECT plan()"]).await;
-    let plan = service.stop().await.join("\n");
-    assert!(plan.contains("Tid Scan"), "{plan}");
-}
-
 const FOUR_AT_ONCE: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(PATIENCE);
 
 #[tokio::test]
@@ -173,13 +159,9 @@ async fn handlers_run_under_the_timeouts() {
 
 #[tokio::test]
 async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_the_cause() {
-    for (server, other_records) in [(DIRECT, 0), (DIRECT, 3000), (POOLED, 0)] {
+    for server in [DIRECT, POOLED] {
         let tune: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(Duration::from_millis(200));
         let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
-        // The proof takes a shorter path in a large table.
-        let fill =
-            format!("INSERT INTO {{s}}.inbox_messages SELECT 'other', generate_series(1, {other_records})");
-        service.stage.outside(&fill).await.unwrap();
         let cases = [
             ("ROLLBACK", "ended the transaction"),
             ("ROLLBACK AND CHAIN", "ended the transaction"),
@@ -187,6 +169,7 @@ async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_t
             ("SELECT 1 / 0 -- ignored", "ignored a failed statement"),
             ("SET synchronous_commit = off", "lowered synchronous_commit"),
             ("DELETE FROM inbox_messages", "must not write to the inbox tables"),
+            ("ROLLBACK", "ended the transaction"),
         ];
         for (index, (sql, cause)) in cases.into_iter().enumerate() {
             service.handle(&[EFFECT, sql, EFFECT, EFFECT]).await;
@@ -197,24 +180,107 @@ async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_t
     }
 }
 
+const OWN_CLAIMS: &str = "xmin = pg_current_xact_id()::xid";
+
+#[tokio::test]
+async fn a_handler_that_removes_its_claim_fails() {
+    for sql in [
+        format!("DELETE FROM inbox_messages WHERE {OWN_CLAIMS}"),
+        format!("SAVEPOINT open; DELETE FROM inbox_messages WHERE {OWN_CLAIMS}"),
+        format!("UPDATE inbox_messages SET consumer_name = 'other' WHERE {OWN_CLAIMS}"),
+        format!(
+            "DELETE FROM inbox_messages WHERE {OWN_CLAIMS}; INSERT INTO inbox_messages VALUES ('other', '1')"
+        ),
+        "TRUNCATE inbox_messages".to_owned(),
+    ] {
+        let mut service = Service::start(|consumer| consumer.lanes(1)).await;
+        service.handle(&[EFFECT, EFFECT, &format!("{EFFECT}; {sql}"), EFFECT]).await;
+        let errors = service.errors();
+        assert!(errors.len() == 1 && errors[0].contains("what it claimed"), "{sql}: {errors:?}");
+        assert_eq!(service.stop().await.len(), 3, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_handler_may_write_other_inbox_rows_and_runs_once() {
+    let call = "INSERT INTO effects VALUES (nextval('calls'))";
+    let prune = format!("{call}; DELETE FROM inbox_messages WHERE consumer_name = 'other'");
+    let tunes: [Tune; 2] = [|consumer| consumer.lanes(1), FOUR_AT_ONCE];
+    for (server, tune) in [DIRECT, POOLED].into_iter().flat_map(|server| tunes.map(|tune| (server, tune))) {
+        let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
+        service.stage.outside("CREATE SEQUENCE {s}.calls").await.unwrap();
+        service.stage.outside("INSERT INTO {s}.inbox_messages VALUES ('other', '1')").await.unwrap();
+        service.handle(&[call, &prune, call, call].repeat(2)).await;
+        assert_eq!(service.number("SELECT count(*) FROM {s}.inbox_messages").await, 8);
+        assert_eq!(service.stop().await, ["1", "2", "3", "4", "5", "6", "7", "8"]);
+    }
+}
+
+#[tokio::test]
+async fn claims_are_checked_on_a_server_that_keeps_no_statistics() {
+    let server = |server: PgConnectOptions| server.options([("track_counts", "off")]);
+    let mut service = Service::start_with(PgPoolOptions::new(), server, |consumer| consumer.lanes(1)).await;
+    let delete = format!("{EFFECT}; DELETE FROM inbox_messages WHERE {OWN_CLAIMS}");
+    service.handle(&[&delete, EFFECT, EFFECT, &delete, EFFECT]).await;
+    assert_eq!(service.errors().len(), 2);
+    assert_eq!(service.stop().await.len(), 3);
+}
+
+/// Only the full proof runs the claim a second time, and a statement trigger sees that even though it inserts nothing.
+#[tokio::test]
+async fn an_ordinary_transaction_claims_once() {
+    let count = "CREATE FUNCTION {s}.count_claim() RETURNS trigger LANGUAGE plpgsql AS \
+        $$ BEGIN INSERT INTO {s}.effects VALUES ('claim'); RETURN NULL; END $$; \
+        CREATE TRIGGER count_claim AFTER INSERT ON {s}.inbox_messages EXECUTE FUNCTION {s}.count_claim()";
+    let tunes: [(Tune, usize); 2] = [(|consumer| consumer.lanes(1), 8), (FOUR_AT_ONCE, 2)];
+    for server in [DIRECT, POOLED] {
+        for (tune, transactions) in tunes {
+            let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
+            service.stage.outside(count).await.unwrap();
+            service.handle(&["SELECT"; 8]).await;
+            assert_eq!(service.stop().await.len(), transactions);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_claim_that_another_instance_committed_is_not_taken_for_our_own() {
+    let stage = shared().await;
+    let store =
+        PgInbox::with_options(PgPoolOptions::new().connect_lazy_with(stage.server()), stage.options());
+    store.migrate().await.unwrap();
+    let (consumer, id) = (ConsumerName::new("billing").unwrap(), MessageId::new("1").unwrap());
+    let (mut failing, mut other) = (store.open().await.unwrap(), store.open().await.unwrap());
+    assert_eq!(failing.begin_and_claim(&consumer, &[&id]).await.unwrap(), [true]);
+    // The error releases the claim at once, before the rollback.
+    sqlx::raw_sql("SELECT 1 / 0").execute(failing.connection()).await.unwrap_err();
+    assert_eq!(other.begin_and_claim(&consumer, &[&id]).await.unwrap(), [true]);
+    other.prove_and_commit(&consumer, &[&id]).await.unwrap();
+    failing.rollback().await.unwrap();
+    drop((failing, other));
+    stage.strike().await.unwrap();
+}
+
 #[tokio::test]
 async fn a_handler_that_commits_part_of_its_work_is_dead_lettered() {
-    let mut service = Service::start(|consumer| consumer).await;
     let endings =
         ["COMMIT", "COMMIT; SELECT 1 / 0", "COMMIT; BEGIN; SELECT 1 / 0", "COMMIT AND CHAIN; SELECT 1 / 0"];
-    for ending in endings {
-        service.handle(&[&format!("{EFFECT}; {ending}")]).await;
-    }
-    within(PATIENCE, "all are dead-lettered", async {
-        while service.errors().len() < endings.len() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+    for server in [DIRECT, POOLED] {
+        let mut service = Service::start_with(PgPoolOptions::new(), server, |consumer| consumer).await;
+        for ending in endings {
+            service.handle(&[&format!("{EFFECT}; {ending}")]).await;
         }
-    })
-    .await;
-    for error in service.errors() {
-        assert!(error.contains("ended the transaction") && error.contains("partly applied"), "{error}");
+        within(PATIENCE, "all are dead-lettered", async {
+            while service.errors().len() < endings.len() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        for error in service.errors() {
+            assert!(error.contains("ended the transaction") && error.contains("partly applied"), "{error}");
+        }
+        assert_eq!(service.stop().await.len(), endings.len());
     }
-    assert_eq!(service.stop().await.len(), endings.len());
 }
 
 #[tokio::test]
