@@ -43,7 +43,9 @@ impl Acker for KafkaAcker {
         }
         // The settlement is noted: what waits for it to leave our hands need not wait for the answer.
         drop(out);
-        if item.assigned().covered(item.offset()).await {
+        let (assigned, offset) = (Arc::clone(item.assigned()), item.offset());
+        drop(item);
+        if assigned.covered(offset).await {
             Ok(Settled::Confirmed)
         } else {
             Err(SettleError::lost("its partition left this member before the commit was answered"))

@@ -90,9 +90,11 @@ impl Reservation {
         // A round trip takes as long as it takes, and offsets have gaps: what sufficed is kept.
         let waited = std::mem::take(&mut self.waited);
         if let Some(asked) = self.asked.replace(next) {
-            if waited {
+            let used = next.saturating_sub(asked);
+            // From half of it on, the reservation forces commits that could otherwise be postponed.
+            if waited || used > self.ahead / 2 {
                 self.ahead = self.ahead.saturating_mul(2);
-            } else if next.saturating_sub(asked) < self.ahead / 8 {
+            } else if used < self.ahead / 8 {
                 self.ahead = self.least.max(self.ahead / 2);
             }
         }

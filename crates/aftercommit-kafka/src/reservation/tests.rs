@@ -80,6 +80,19 @@ fn it_grows_while_messages_wait_and_shrinks_when_little_is_used() {
 }
 
 #[test]
+fn a_steady_stream_stops_forcing_commits() {
+    let mut reservation = fresh();
+    let step = i64::try_from(PREFETCH).unwrap() * 3 / 4;
+    let forced = (0..10).filter(|commit| {
+        let reserved = reservation.ask(commit * step);
+        reservation.grant(reserved);
+        reservation.is_due((commit + 1) * step)
+    });
+    assert_eq!(forced.collect::<Vec<_>>(), [0]);
+    assert_eq!(reservation.ahead, 2 * reservation.least);
+}
+
+#[test]
 fn foreign_texts_reserve_nothing() {
     assert_eq!(reserved(5, &text(5, 9)), Some(9));
     assert_eq!(reserved(5, &text(9, 5)), Some(5), "all that was handed out is settled");

@@ -31,6 +31,10 @@ impl Item {
         &self.assigned
     }
 
+    pub(super) const fn message(&self) -> &Arc<Message> {
+        &self.message
+    }
+
     pub(crate) const fn offset(&self) -> i64 {
         self.offset
     }

@@ -179,6 +179,7 @@ impl Queues {
                 room = shelf.room();
             }
         }
+        shelf.free_settled();
         found
     }
 

@@ -38,6 +38,9 @@ struct State {
     /// By due time; the number keeps those of one instant apart and in order.
     held: BTreeMap<(Instant, u64), Item>,
     numbers: u64,
+    /// Settled messages, for the polling thread to free: one for each that it allocates. The allocator then reuses the memory
+    /// from that thread's cache, whereas freeing on another thread takes its slow, shared path.
+    to_free: Vec<Arc<Message>>,
     /// Deliveries settled since the committing thread last asked.
     settlements: usize,
     /// The polling thread left messages where they were, because the shelf was full.
@@ -163,13 +166,21 @@ impl Shelf {
         let item = account.lay(offset, message);
         let (is_ready, is_short) = (item.is_some(), account.is_short());
         ready.extend(item);
+        let settled = state.to_free.pop();
         drop(state);
+        drop(settled);
         if is_ready {
             self.filled.notify_one();
         }
         if is_short {
             self.news.ring();
         }
+    }
+
+    /// Frees the settled messages that no new one has replaced. For the polling thread.
+    pub(crate) fn free_settled(&self) {
+        let settled = std::mem::take(&mut self.lock().to_free);
+        drop(settled);
     }
 
     /// Everything of the partition below this offset was laid down or is never handed out.
@@ -215,6 +226,7 @@ impl Shelf {
             Settling::Unknown => return Err(SettleError::lost(LOST)),
         };
         state.settlements += 1;
+        state.to_free.push(Arc::clone(item.message()));
         let starved = std::mem::take(&mut state.starved);
         drop(state);
         if starved {

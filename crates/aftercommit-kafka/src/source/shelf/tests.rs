@@ -57,6 +57,24 @@ fn reserve(shelf: &Shelf) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn settled_messages_are_freed_as_new_ones_arrive_or_when_none_do() {
+    let shelf = shelf(10, 10);
+    assign(&shelf, ZERO);
+    put(&shelf, ZERO, 0..3);
+    let mut deliveries = shelf.take(3).await.unwrap();
+    let mut settled = Vec::new();
+    for delivery in deliveries.split_off(1) {
+        settled.push(Arc::downgrade(&delivery.message));
+        ack(delivery.into_acker()).await.unwrap();
+    }
+    let in_memory = || settled.iter().filter(|message| message.strong_count() > 0).count();
+    lay(&shelf, ZERO, [3]);
+    assert_eq!(in_memory(), 1);
+    shelf.free_settled();
+    assert_eq!(in_memory(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_ack_waits_for_its_commit_and_one_behind_does_not() {
     let shelf = shelf(10, 10);
     assign(&shelf, ZERO);
