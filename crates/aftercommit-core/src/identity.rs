@@ -83,7 +83,11 @@ impl MessageId {
     /// # Errors
     /// [`IdError`] naming the rule that is broken.
     pub fn new(id: impl Into<String>) -> Result<Self, IdError> {
-        let id = id.into();
+        Self::checked(&id.into())
+    }
+
+    /// [`new`](Self::new) without the intermediate `String`.
+    fn checked(id: &str) -> Result<Self, IdError> {
         if id.trim().is_empty() {
             return Err(IdError::Missing);
         }

@@ -55,18 +55,27 @@ impl<S: InboxStore> Transaction<'_, S> {
     }
 
     async fn try_run(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Ended, Stop> {
-        let claimed = self.claim(session, jobs).await.map_err(Stop::Claim)?;
+        let by_id = self.claim(session, jobs).await.map_err(Stop::Claim)?;
+        let mut claimed = by_id.clone();
+        claimed.sort_unstable();
         let handled = self.handle(session, jobs, &claimed).await?;
         let (done, not_started) = claimed.split_at(handled.len());
+        let decided = not_started.first().copied().unwrap_or(jobs.len());
+        let ids = |is_done: bool| -> Vec<&MessageId> {
+            by_id
+                .iter()
+                .filter(|&&index| (index < decided) == is_done)
+                .map(|&index| &jobs[index].id)
+                .collect()
+        };
         if done.is_empty() {
             session.rollback().await.map_err(Stop::Claim)?;
         } else {
             if !not_started.is_empty() {
-                session.unclaim(self.consumer, &sorted_ids(jobs, not_started)).await?;
+                session.unclaim(self.consumer, &ids(false)).await?;
             }
-            session.prove_and_commit(self.consumer, &sorted_ids(jobs, done)).await?;
+            session.prove_and_commit(self.consumer, &ids(true)).await?;
         }
-        let decided = not_started.first().copied().unwrap_or(jobs.len());
         let mut verdicts: Vec<Verdict> = (0..decided).map(|_| Verdict::Duplicate).collect();
         for (&index, handled) in done.iter().zip(handled) {
             verdicts[index] = verdict(handled);
@@ -74,17 +83,14 @@ impl<S: InboxStore> Transaction<'_, S> {
         Ok(Ended::Committed { verdicts, wrote: !done.is_empty() })
     }
 
-    /// Returns the indexes of the jobs that are not duplicates, in ascending order.
+    /// Returns the indexes of the jobs that are not duplicates, in the order of their ids.
     async fn claim(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Vec<usize>, StoreError> {
         // Sorted, because two batches with the same ids in different orders would deadlock.
         let mut order: Vec<usize> = (0..jobs.len()).collect();
         order.sort_unstable_by_key(|&index| &jobs[index].id);
         let ids: Vec<&MessageId> = order.iter().map(|&index| &jobs[index].id).collect();
         let fresh = claim(session, self.consumer, &ids).await?;
-        let mut claimed: Vec<usize> =
-            order.into_iter().zip(fresh).filter_map(|(index, fresh)| fresh.then_some(index)).collect();
-        claimed.sort_unstable();
-        Ok(claimed)
+        Ok(order.into_iter().zip(fresh).filter_map(|(index, fresh)| fresh.then_some(index)).collect())
     }
 
     /// Handles the claimed jobs in order, until the time budget is spent or a shutdown begins.
@@ -244,12 +250,6 @@ impl From<StoreError> for Stop {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
-}
-
-fn sorted_ids<'a>(jobs: &'a [Job], indexes: &[usize]) -> Vec<&'a MessageId> {
-    let mut ids: Vec<&MessageId> = indexes.iter().map(|&index| &jobs[index].id).collect();
-    ids.sort_unstable();
-    ids
 }
 
 const fn verdict(handled: Handled) -> Verdict {

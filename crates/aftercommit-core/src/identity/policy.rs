@@ -89,7 +89,7 @@ impl IdPolicy {
 
     fn find(&self, message: &Message) -> Result<MessageId, IdError> {
         match &self.source {
-            IdSource::Native => MessageId::new(text(message.id.as_deref().ok_or(IdError::Missing)?)?),
+            IdSource::Native => MessageId::checked(text(message.id.as_deref().ok_or(IdError::Missing)?)?),
             IdSource::CloudEvents => cloud_event(message),
             IdSource::Fields(fields) => joined(fields, message),
         }
