@@ -31,6 +31,7 @@ pub async fn run(place: &Place, options: &Options) -> Result<Report> {
             Cell::Set => rows.push(throughput::set(place, options).await?),
             Cell::Contended => rows.push(contended::shared_rows(place, options).await?),
             Cell::Recovery => rows.push(recovery::after_kill(place, options).await?),
+            Cell::Ceiling => rows.push(throughput::ceiling(place, options).await?),
             Cell::Duplicates => rows.push(throughput::duplicates(place, options).await?),
             Cell::Growth => rows.extend(throughput::growth(place, options).await?),
             Cell::Latency => rows.push(latency::slow_stream(place, options).await?),

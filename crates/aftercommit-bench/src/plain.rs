@@ -48,6 +48,14 @@ pub struct Shape {
     pub batch: usize,
 }
 
+/// How a batch writes its business rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writes {
+    SetBased,
+    /// One statement per message, as a per-message handler does.
+    PerMessage,
+}
+
 /// A loop that runs.
 pub struct Loop {
     workers: JoinSet<Result<()>>,
@@ -74,6 +82,17 @@ pub async fn start(
     shape: Shape,
     meter: &Arc<Meter>,
 ) -> Result<Loop> {
+    start_with(postgres, place, queue, shape, Writes::SetBased, meter).await
+}
+
+pub(crate) async fn start_with(
+    postgres: &PgConnectOptions,
+    place: &Place,
+    queue: &str,
+    shape: Shape,
+    writes: Writes,
+    meter: &Arc<Meter>,
+) -> Result<Loop> {
     sqlx::raw_sql(sql::TABLE).execute(&mut PgConnection::connect_with(postgres).await?).await?;
     let mut databases = Vec::with_capacity(shape.connections);
     for _ in 0..shape.connections {
@@ -81,20 +100,26 @@ pub async fn start(
     }
     Ok(match place.product {
         Product::RabbitMq => {
-            spawn(rabbitmq::open(&place.url, queue, shape.prefetch).await?, databases, shape, meter)
+            spawn(rabbitmq::open(&place.url, queue, shape.prefetch).await?, databases, shape, writes, meter)
         }
         Product::Kafka => {
-            spawn(kafka::open(place.bootstrap(), queue, shape, meter)?, databases, shape, meter)
+            spawn(kafka::open(place.bootstrap(), queue, shape, meter)?, databases, shape, writes, meter)
         }
         Product::Pulsar => {
             let (url, _) = place.pulsar()?;
             let wire = pulsar::open(url, queue, shape.prefetch, meter).await?;
-            spawn(wire, databases, shape, meter)
+            spawn(wire, databases, shape, writes, meter)
         }
     })
 }
 
-fn spawn<D: Delivery>(wire: Wire<D>, databases: Vec<PgConnection>, shape: Shape, meter: &Arc<Meter>) -> Loop {
+fn spawn<D: Delivery>(
+    wire: Wire<D>,
+    databases: Vec<PgConnection>,
+    shape: Shape,
+    writes: Writes,
+    meter: &Arc<Meter>,
+) -> Loop {
     let deliveries = Arc::new(Mutex::new(wire.deliveries));
     let mut workers = JoinSet::new();
     workers.spawn(wire.beside);
@@ -102,7 +127,7 @@ fn spawn<D: Delivery>(wire: Wire<D>, databases: Vec<PgConnection>, shape: Shape,
         let (deliveries, meter) = (Arc::clone(&deliveries), Arc::clone(meter));
         let worker = Worker { database, deliveries, meter };
         if shape.batch > 1 {
-            workers.spawn(worker.batches(shape.batch));
+            workers.spawn(worker.batches(shape.batch, writes));
         } else {
             workers.spawn(worker.singles());
         }

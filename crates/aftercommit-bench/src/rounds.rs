@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::meter::Meter;
 use crate::ours::{self, Ours, Workload};
 use crate::place::Place;
-use crate::plain::{self, Shape};
+use crate::plain::{self, Shape, Writes};
 use crate::process::wait_until_idle;
 
 /// Who drains the queue.
@@ -18,6 +18,8 @@ use crate::process::wait_until_idle;
 pub(crate) enum Who {
     Ours(Workload),
     Plain,
+    /// plain-batch, with one business write per message.
+    PlainShared,
 }
 
 /// One side of a comparison.
@@ -52,7 +54,7 @@ impl Side {
     pub(crate) async fn declare(&self, arena: &Arena) -> Result<()> {
         match self.who {
             Who::Ours(_) => ours::declare(arena).await.map(drop),
-            Who::Plain => arena.declare().await,
+            Who::Plain | Who::PlainShared => arena.declare().await,
         }
     }
 
@@ -61,9 +63,11 @@ impl Side {
             Who::Ours(workload) => {
                 Started::Ours(Box::new(ours::start(arena, self.shape, workload, meter).await?))
             }
-            Who::Plain => {
+            Who::Plain | Who::PlainShared => {
                 let (postgres, place) = (arena.postgres(), &arena.place);
-                let plain = plain::start(&postgres, place, &arena.name, self.shape, meter).await?;
+                let writes = if self.who == Who::Plain { Writes::SetBased } else { Writes::PerMessage };
+                let plain =
+                    plain::start_with(&postgres, place, &arena.name, self.shape, writes, meter).await?;
                 Started::Plain(Box::new(plain))
             }
         })

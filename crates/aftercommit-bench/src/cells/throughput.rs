@@ -29,20 +29,32 @@ pub(super) async fn one(place: &Place, options: &Options) -> Result<Row> {
 /// Shared transactions, against one message per transaction on four times the connections.
 pub(super) async fn batch(place: &Place, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
-    let ours = Side { who: OURS, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
-    let shape = Shape { connections: 16, batch: 1, ..ours.shape };
-    let plain = Side { who: Who::Plain, shape, messages: options.messages };
-    let runs = compare(place, options, title, [ours, plain]).await?;
+    let runs = compare(place, options, title, batched_and_plain(options, OURS)?).await?;
     Ok(match place.product {
         Product::RabbitMq | Product::Pulsar => row(title, &runs, Some(3.0), Some(5.0)),
         Product::Kafka => row(title, &runs, Some(5.0), Some(8.0)),
     })
 }
 
+/// The `batch` cell with a hand-written loop in our place: what sharing a transaction can gain on this machine.
+pub(super) async fn ceiling(place: &Place, options: &Options) -> Result<Row> {
+    let title = "hand-written batches of 50, 4 connections ÷ plain at 16";
+    let runs = compare(place, options, title, batched_and_plain(options, Who::PlainShared)?).await?;
+    Ok(row(title, &runs, None, None))
+}
+
+fn batched_and_plain(options: &Options, who: Who) -> Result<[Side; 2]> {
+    let batched = Side { who, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
+    let shape = Shape { connections: 16, batch: 1, ..batched.shape };
+    Ok([batched, Side { who: Who::Plain, shape, messages: options.messages }])
+}
+
 /// Set-based statements on both sides.
 pub(super) async fn set(place: &Place, options: &Options) -> Result<Row> {
     let title = "batch handler ÷ plain-batch";
-    let plain = Side { who: Who::Plain, shape: shape(options, 4, 100)?, messages: options.messages * 5 };
+    // Kafka is several times faster here, and a run of under a second would mostly measure its start.
+    let messages = options.messages * if place.product == Product::Kafka { 20 } else { 5 };
+    let plain = Side { who: Who::Plain, shape: shape(options, 4, 100)?, messages };
     let ours = Side { who: Who::Ours(Workload::InsertBatch), ..plain };
     let runs = compare(place, options, title, [ours, plain]).await?;
     Ok(row(title, &runs, Some(0.8), Some(1.0)))

@@ -24,6 +24,8 @@ pub enum Cell {
     Contended,
     /// The rate after the consumer was killed.
     Recovery,
+    /// Hand-written batches with a write per message.
+    Ceiling,
     /// Batches of nothing but duplicates.
     Duplicates,
     /// A slow stream.
@@ -77,6 +79,7 @@ impl Subject {
                 ("contended", Cell::Contended),
                 ("recovery", Cell::Recovery),
                 ("latency", Cell::Latency),
+                ("ceiling", Cell::Ceiling),
                 ("duplicates", Cell::Duplicates),
                 ("growth", Cell::Growth),
                 ("memory", Cell::Memory),
@@ -94,7 +97,7 @@ impl Subject {
     }
 
     pub(super) fn default_cells(self) -> Vec<Cell> {
-        let opt_in = [Cell::Duplicates, Cell::Growth, Cell::Memory];
+        let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth, Cell::Memory];
         self.named_cells().iter().map(|(_, cell)| *cell).filter(|cell| !opt_in.contains(cell)).collect()
     }
 

@@ -15,6 +15,7 @@ aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, aftercommit ÷ h
                         contended   max_batch(50) ÷ max_batch(1), each message updating one of 100 rows
                         recovery    the 10 s after a kill -9 ÷ before
                         latency     p99 at 100 messages a second ÷ plain
+                        ceiling     the batch cell with a hand-written loop in place of aftercommit
                         duplicates  duplicates ÷ new messages
                         growth      2, 4 and 8 connections ÷ half as many
                         memory      resident memory at the end of a backlog ÷ at its start

@@ -3,25 +3,25 @@ use std::collections::HashSet;
 use futures_util::future::try_join_all;
 use sqlx::Connection as _;
 
-use super::sql::{CLAIMS, EFFECTS};
+use super::sql::{CLAIMS, EFFECT, EFFECTS};
 use super::wire::Delivery;
-use super::{CONSUMER, Worker};
+use super::{CONSUMER, Worker, Writes};
 use crate::error::Result;
 
 impl<D: Delivery> Worker<D> {
-    /// One transaction for up to `max` messages with set-based statements, then a confirmation for each.
-    pub(super) async fn batches(mut self, max: usize) -> Result<()> {
+    /// One transaction for up to `max` messages with one claim, then an acknowledgement for each.
+    pub(super) async fn batches(mut self, max: usize, writes: Writes) -> Result<()> {
         loop {
             let deliveries = self.receive(max).await?;
             if deliveries.is_empty() {
                 return Ok(());
             }
-            self.apply_all(&deliveries).await?;
+            self.apply_all(&deliveries, writes).await?;
             try_join_all(deliveries.iter().map(|delivery| delivery.confirm(&self.meter))).await?;
         }
     }
 
-    async fn apply_all(&mut self, deliveries: &[D]) -> Result<()> {
+    async fn apply_all(&mut self, deliveries: &[D], writes: Writes) -> Result<()> {
         let mut all = deliveries.iter().map(D::id).collect::<Result<Vec<_>>>()?;
         all.sort_unstable();
         let mut transaction = self.database.begin().await?;
@@ -39,7 +39,13 @@ impl<D: Delivery> Worker<D> {
         if ids.is_empty() {
             return Ok(transaction.rollback().await?);
         }
-        sqlx::query(EFFECTS).bind(&ids).bind(&bodies).execute(&mut *transaction).await?;
+        if writes == Writes::SetBased {
+            sqlx::query(EFFECTS).bind(&ids).bind(&bodies).execute(&mut *transaction).await?;
+        } else {
+            for (id, body) in ids.into_iter().zip(bodies) {
+                sqlx::query(EFFECT).bind(id).bind(body).execute(&mut *transaction).await?;
+            }
+        }
         Ok(transaction.commit().await?)
     }
 }
