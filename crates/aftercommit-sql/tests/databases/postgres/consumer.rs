@@ -232,14 +232,25 @@ async fn an_ordinary_transaction_claims_once() {
     let count = "CREATE FUNCTION {s}.count_claim() RETURNS trigger LANGUAGE plpgsql AS \
         $$ BEGIN INSERT INTO {s}.effects VALUES ('claim'); RETURN NULL; END $$; \
         CREATE TRIGGER count_claim AFTER INSERT ON {s}.inbox_messages EXECUTE FUNCTION {s}.count_claim()";
-    let tunes: [(Tune, usize); 2] = [(|consumer| consumer.lanes(1), 8), (FOUR_AT_ONCE, 2)];
+    let consumer = ConsumerName::new("billing").unwrap();
     for server in [DIRECT, POOLED] {
-        for (tune, transactions) in tunes {
-            let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
-            service.stage.outside(count).await.unwrap();
-            service.handle(&["SELECT"; 8]).await;
-            assert_eq!(service.stop().await.len(), transactions);
+        let stage = shared().await;
+        let pool = PgPoolOptions::new().connect_lazy_with(server(stage.server()));
+        let store = PgInbox::with_options(pool, stage.options());
+        store.migrate().await.unwrap();
+        stage.outside(count).await.unwrap();
+        let mut session = store.open().await.unwrap();
+        // Single messages and batches, one of which has a duplicate.
+        let transactions = [&["1"][..], &["2"], &["3", "4"], &["4", "5", "6"], &["7"]];
+        for ids in transactions {
+            let ids: Vec<_> = ids.iter().map(|id| MessageId::new(*id).unwrap()).collect();
+            let is_new = session.begin_and_claim(&consumer, &Vec::from_iter(&ids)).await.unwrap();
+            let claimed: Vec<_> = ids.iter().zip(is_new).filter_map(|(id, new)| new.then_some(id)).collect();
+            session.prove_and_commit(&consumer, &claimed).await.unwrap();
         }
+        drop(session);
+        assert_eq!(stage.effects().await.unwrap().len(), transactions.len());
+        stage.strike().await.unwrap();
     }
 }
 
