@@ -102,18 +102,21 @@ impl<S: InboxStore> Lane<S> {
         let Some(failures) = self.count(&job, &failed.error).await else {
             return self.give_back(job, Redelivery::Now, actions);
         };
-        if failed.broke_transaction {
-            // A retry would skip the message as a duplicate and hide what its handler left undone.
+        let next = self.retry.next(failed.class, failures.count);
+        if failed.broke_transaction || matches!(next, Next::Exhausted) {
             match self.ask(&job).await {
-                Some(true) => {
+                // A retry would skip the message as a duplicate and hide what its handler left undone.
+                Some(true) if failed.broke_transaction => {
                     let error = format!("{}; {PARTLY_APPLIED}", failed.error);
                     return self.park(job, Failed::new(failed.class, error), failures, actions);
                 }
+                // Another instance applied it while our transaction failed, so it is not dead-lettered.
+                Some(true) => return self.confirm(job, Outcome::Duplicate, actions),
                 Some(false) => {}
                 None => return self.give_back(job, Redelivery::Now, actions),
             }
         }
-        match self.retry.next(failed.class, failures.count) {
+        match next {
             Next::After(delay) => {
                 tracing::warn!(
                     consumer = %self.consumer, message_id = %job.counter_key(), attempt = failures.count,
@@ -126,13 +129,7 @@ impl<S: InboxStore> Lane<S> {
                     self.give_back(job, Redelivery::After(delay), actions);
                 }
             }
-            // Somebody else may have applied it while our transaction failed: what is done is never
-            // parked.
-            Next::Exhausted => match self.ask(&job).await {
-                Some(true) => self.confirm(job, Outcome::Duplicate, actions),
-                Some(false) => self.park(job, failed, failures, actions),
-                None => self.give_back(job, Redelivery::Now, actions),
-            },
+            Next::Exhausted => self.park(job, failed, failures, actions),
         }
     }
 
