@@ -7,6 +7,7 @@ use aftercommit_core::ConfigError;
 pub(crate) struct Tables {
     prefix: String,
     pub(crate) messages: String,
+    messages_regclass: String,
     pub(crate) attempts: String,
     pub(crate) events: String,
     pub(crate) sequences: String,
@@ -19,9 +20,12 @@ impl Tables {
             let schema = schema.map(|schema| format!("{}.", quoted(schema))).unwrap_or_default();
             format!("{schema}{}", quoted(&format!("{}{name}", prefix.as_str())))
         };
+        let messages = table("inbox_messages");
+        let escaped = messages.replace('\\', r"\\").replace('\'', "''");
         Self {
             prefix: prefix.as_str().to_owned(),
-            messages: table("inbox_messages"),
+            messages,
+            messages_regclass: format!("E'{escaped}'::regclass"),
             attempts: table("inbox_attempts"),
             events: table("outbox_events"),
             sequences: table("inbox_sequences"),
@@ -32,9 +36,8 @@ impl Tables {
     /// SQL of ours with the tables' names in place of `{messages}`, `{attempts}`, `{events}`, `{sequences}` and `{versions}`,
     /// what names start with in place of `{prefix}`, and PostgreSQL's constant for the inbox in place of `{messages_regclass}`.
     pub(crate) fn fill(&self, sql: &str) -> String {
-        let escaped = self.messages.replace('\\', r"\\").replace('\'', "''");
         sql.replace("{prefix}", &self.prefix)
-            .replace("{messages_regclass}", &format!("E'{escaped}'::regclass"))
+            .replace("{messages_regclass}", &self.messages_regclass)
             .replace("{messages}", &self.messages)
             .replace("{attempts}", &self.attempts)
             .replace("{events}", &self.events)
