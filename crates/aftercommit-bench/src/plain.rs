@@ -50,7 +50,9 @@ pub struct Shape {
 
 /// How a batch writes its business rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Writes {
+#[non_exhaustive]
+pub enum Writes {
+    /// One statement per batch.
     SetBased,
     /// One statement per message, as a per-message handler does.
     PerMessage,
@@ -76,16 +78,6 @@ struct Worker<D> {
 /// # Cancel safety
 /// A dropped future has consumed nothing.
 pub async fn start(
-    postgres: &PgConnectOptions,
-    place: &Place,
-    queue: &str,
-    shape: Shape,
-    meter: &Arc<Meter>,
-) -> Result<Loop> {
-    start_with(postgres, place, queue, shape, Writes::SetBased, meter).await
-}
-
-pub(crate) async fn start_with(
     postgres: &PgConnectOptions,
     place: &Place,
     queue: &str,

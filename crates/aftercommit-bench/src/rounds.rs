@@ -66,8 +66,7 @@ impl Side {
             Who::Plain | Who::PlainShared => {
                 let (postgres, place) = (arena.postgres(), &arena.place);
                 let writes = if self.who == Who::Plain { Writes::SetBased } else { Writes::PerMessage };
-                let plain =
-                    plain::start_with(&postgres, place, &arena.name, self.shape, writes, meter).await?;
+                let plain = plain::start(&postgres, place, &arena.name, self.shape, writes, meter).await?;
                 Started::Plain(Box::new(plain))
             }
         })
