@@ -63,6 +63,8 @@ fn is_there(_: &str) -> Result<(), LabError> {
 const NAMES: &str = "are --source and --consumer written as the consumer has them? it makes the place of its dead letters when its \
     subscription is declared";
 const TABLES: &str = "is that the consumer's database, with the schema that it uses (--schema NAME)?";
+const STALLED: &str = "nothing is lost: check for a quota on this client, another reader of these dead letters or an open \
+    transaction, and run it again (a --wait above 60s waits longer)";
 const AGAIN: &str = "nothing is lost: mend that, and run it again";
 
 /// For `map_err`.
@@ -70,6 +72,7 @@ fn failed(error: LettersError) -> LabError {
     let remedy = match &error {
         LettersError::Broker(BrokerError::Topology { .. }) => NAMES,
         LettersError::Store(_) => TABLES,
+        LettersError::Stalled { .. } => STALLED,
         _ => AGAIN,
     };
     LabError::advised(error.to_string(), remedy)(error)

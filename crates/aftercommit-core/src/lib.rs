@@ -57,7 +57,7 @@ pub use message::{Message, Origin};
 pub use publisher::{Destination, Outgoing, PublishError, Publisher, Receipt};
 pub use retry::{Next, RetryPolicy};
 pub use secret::Secret;
-pub use source::{Source, SourceError};
+pub use source::{Backlog, Source, SourceError};
 pub use subscription::{Binding, ConfigError, Subscription};
 pub use waiting::Waiting;
 

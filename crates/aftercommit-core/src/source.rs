@@ -41,6 +41,24 @@ pub trait Source: Send {
     /// Cancel safe: a dropped future has taken no delivery.
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError>;
 
+    /// Asks the broker whether [`recv`](Self::recv) has returned every message that was stored when
+    /// this source was opened. Sources of [dead letters](crate::Broker::dead_letters) implement it,
+    /// so that a slow or throttled broker is not mistaken for an empty one. The default answer is
+    /// [`Backlog::Unknown`].
+    ///
+    /// Messages in transit or buffered in the client count as remaining; deliveries that `recv` has
+    /// returned do not, settled or not. Messages stored later, and those that another reader holds,
+    /// may count either way. It is called when `recv` has been idle, not once per message.
+    ///
+    /// # Errors
+    /// [`SourceError::Backend`] when the broker cannot be asked.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it takes no delivery.
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        Ok(Backlog::Unknown)
+    }
+
     /// Ends the subscription. What was staged is flushed first; what is unsettled goes back to the
     /// broker. Ackers that are still out answer `Lost` afterwards.
     ///
@@ -51,6 +69,18 @@ pub trait Source: Send {
     /// # Cancel safety
     /// A dropped future ends the subscription without the flush.
     async fn close(self: Box<Self>) -> Result<(), SourceError>;
+}
+
+/// The answer of [`Source::backlog`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Backlog {
+    /// This source cannot tell. Readers fall back on an idle timeout.
+    Unknown,
+    /// The broker has messages that `recv` has not returned yet.
+    Remaining,
+    /// `recv` has returned everything that was stored when the source was opened.
+    Drained,
 }
 
 /// Why a source ended.

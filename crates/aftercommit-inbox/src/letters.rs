@@ -96,9 +96,12 @@ impl DeadLetters {
         self
     }
 
-    /// How long nothing may come before all letters count as read; for the first one three times as long. Default: 1 s.
+    /// How long nothing may come before the broker is asked whether letters remain; for the first one three times as long.
+    /// Default: 1 s.
     ///
-    /// No broker says "that was the last one". What somebody else has in hand at the same time does not come.
+    /// While some remain ([`Source::backlog`](aftercommit_core::Source::backlog)), the reading continues, and fails with
+    /// [`LettersError::Stalled`] after a minute without a delivery. Where the broker cannot tell, this timeout ends the reading.
+    /// What somebody else has in hand at the same time does not come.
     #[must_use]
     pub const fn silence(mut self, time: Duration) -> Self {
         self.silence = time;

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use aftercommit_core::{Batch, Capabilities, Signal, Source, SourceError};
+use aftercommit_core::{Backlog, Batch, Capabilities, Signal, Source, SourceError};
 
 use super::acker::FaultyAcker;
 use super::script::{Action, Injected, Script, Seam, Side};
@@ -68,6 +68,10 @@ impl Source for FaultySource {
             return Err(injected(Injected::AnswerLost));
         }
         received.and_then(|batch| self.wrap(batch))
+    }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        if self.received.is_some() { Ok(Backlog::Remaining) } else { self.inner.backlog().await }
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {

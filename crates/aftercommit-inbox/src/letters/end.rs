@@ -2,8 +2,8 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum End {
-    /// Nothing came for a while ([`DeadLetters::silence`](super::DeadLetters::silence)): these were all, but for those that
-    /// somebody else has in hand.
+    /// Nothing came for a while ([`DeadLetters::silence`](super::DeadLetters::silence)), and the broker reports no more: these
+    /// were all, but for those that somebody else has in hand.
     Silence,
     /// As many were there as the [`Filter`](super::Filter) allows. There may be more.
     Limit,

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use aftercommit_core::{BrokerError, PublishError, SettleError, SourceError};
 
 use crate::store::StoreError;
@@ -14,6 +16,12 @@ pub enum LettersError {
     Away {
         /// What the source says.
         reason: String,
+    },
+    /// The broker reports more dead letters and does not deliver them.
+    #[error("the broker has more dead letters but delivered none for {} s", idle.as_secs())]
+    Stalled {
+        /// For how long nothing arrived.
+        idle: Duration,
     },
     /// The source ended.
     #[error("the dead letters cannot be read any more")]
@@ -42,7 +50,7 @@ impl LettersError {
             Self::Broker(error) => error.is_retryable(),
             Self::Store(error) => error.is_retryable(),
             Self::NotSent(error) | Self::NotMoved(error) => error.is_retryable(),
-            Self::Away { .. } | Self::Source(_) | Self::NotSettled(_) => true,
+            Self::Away { .. } | Self::Stalled { .. } | Self::Source(_) | Self::NotSettled(_) => true,
         }
     }
 

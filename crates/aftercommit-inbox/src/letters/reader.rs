@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, Delivery, Signal, Source};
+use aftercommit_core::{Backlog, Capabilities, Delivery, Signal, Source};
 use time::OffsetDateTime;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::end::End;
 use super::error::LettersError;
@@ -17,7 +17,8 @@ const BATCH: usize = 100;
 const TICK: Duration = Duration::from_millis(20);
 /// How much longer than between two letters nothing may come before the first.
 const FIRST: u32 = 3;
-/// For how long the source may not be subscribed. A broker may keep letters as long for a reader that has died.
+/// For how long the source may not be subscribed, or deliver nothing although letters remain. A broker may keep letters as long
+/// for a reader that has died.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Reader {
@@ -92,19 +93,31 @@ impl Reader {
         }
         let health = self.source.health();
         let silence = if self.has_begun { self.silence } else { self.silence.saturating_mul(FIRST) };
-        tokio::select! {
-            biased;
-            batch = self.source.recv(BATCH) => {
-                self.received.extend(batch?);
-                self.open += self.received.len();
-                self.has_begun = true;
+        let since = Instant::now();
+        loop {
+            tokio::select! {
+                biased;
+                batch = self.source.recv(BATCH) => {
+                    self.received.extend(batch?);
+                    self.open += self.received.len();
+                    self.has_begun = true;
+                    return Ok(());
+                }
+                silent = silent(&health, silence) => silent.map_err(|reason| LettersError::Away { reason })?,
             }
-            silent = silent(&health, silence) => {
-                silent.map_err(|reason| LettersError::Away { reason })?;
+            // A throttled broker is idle too, so the timeout decides only where the broker cannot be asked.
+            let idle = since.elapsed();
+            let backlog = timeout(PATIENCE, self.source.backlog()).await.map_err(|_| LettersError::Away {
+                reason: format!("the broker did not say within {PATIENCE:?} whether more remain"),
+            })?;
+            if backlog? != Backlog::Remaining {
                 self.end = Some(End::Silence);
+                return Ok(());
+            }
+            if idle >= PATIENCE {
+                return Err(LettersError::Stalled { idle });
             }
         }
-        Ok(())
     }
 }
 

@@ -56,7 +56,7 @@ impl Taking {
     /// The next letter that is meant; `None` when there are no more, for the reason that [`end`](Self::end) gives.
     ///
     /// # Errors
-    /// [`LettersError::Away`], [`LettersError::Source`].
+    /// [`LettersError::Away`], [`LettersError::Stalled`], [`LettersError::Source`].
     ///
     /// # Cancel safety
     /// Cancel safe.
