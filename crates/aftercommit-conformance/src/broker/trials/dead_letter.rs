@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{BoxError, Diagnostics, FailureClass, Message, Outgoing, Redelivery};
+use aftercommit_core::{Backlog, BoxError, Diagnostics, FailureClass, Message, Outgoing, Redelivery};
 
 use super::cases;
 use super::message::{every_type, same};
@@ -14,6 +14,7 @@ cases! { "dead_letter":
     a_parked_message_is_read_back_exactly,
     looking_at_a_dead_letter_keeps_it,
     taking_a_dead_letter_removes_it,
+    the_backlog_is_drained_only_after_the_last_dead_letter,
     two_consumers_have_their_own [Copies],
 }
 
@@ -85,6 +86,24 @@ async fn taking_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> Done {
     let left = scene.take_one(&mut letters).await?;
     ensure!(body(&left) == "second", "first was taken, {} is left", body(&left));
     scene.nothing_comes(&mut letters).await
+}
+
+/// A source may always answer `Unknown`; one that knows must be right, also about letters in its client's buffer.
+async fn the_backlog_is_drained_only_after_the_last_dead_letter(stage: Arc<dyn Stage>) -> Done {
+    let scene = Scene::open(stage).await?;
+    park(&scene, &Message::new("first")).await?;
+    park(&scene, &Message::new("second")).await?;
+    let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
+    let (mut unsettled, mut before) = (Vec::new(), Backlog::Unknown);
+    for left in [2, 1] {
+        before = scene.within("the backlog", letters.backlog()).await??;
+        ensure!(before != Backlog::Drained, "the backlog is drained with {left} dead letters left");
+        unsettled.push(scene.within("a dead letter", letters.recv(1)).await??);
+    }
+    let after = scene.within("the backlog", letters.backlog()).await??;
+    let expected = if before == Backlog::Unknown { Backlog::Unknown } else { Backlog::Drained };
+    ensure!(after == expected, "after the last dead letter the backlog is {after:?}, not {expected:?}");
+    scene.close(letters).await
 }
 
 async fn two_consumers_have_their_own(stage: Arc<dyn Stage>) -> Done {
