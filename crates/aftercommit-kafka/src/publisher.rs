@@ -13,10 +13,11 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::link::with_link;
 use crate::message::prepare;
+use crate::topology::is_retry_or_dead_letter;
 use lane::{Batches, Lane};
 use outcome::Failure;
 
-/// Two producers, the second of which is made when it is first needed.
+/// Three producers, each created when it is first needed.
 pub(crate) struct KafkaPublisher {
     config: Arc<Config>,
     /// Sends messages as they come, many in one batch.
@@ -24,6 +25,8 @@ pub(crate) struct KafkaPublisher {
     /// Sends each message in a batch of its own: brokers refuse a batch as a whole for one bad message in it, or because
     /// messages that each would fit are too large together.
     alone: Lane,
+    /// The last attempt for a retry or dead letter, whose original may have been compressed better than `alone` does it.
+    densest: Lane,
 }
 
 impl KafkaPublisher {
@@ -31,7 +34,8 @@ impl KafkaPublisher {
         with_link(&config, |link| link.metadata(None).map(drop)).await?;
         let together = Lane::new(&config, Batches::AsTheyCome);
         let alone = Lane::new(&config, Batches::OfOne);
-        Ok(Self { config, together, alone })
+        let densest = Lane::new(&config, Batches::Densest);
+        Ok(Self { config, together, alone, densest })
     }
 }
 
@@ -48,13 +52,20 @@ impl Publisher for KafkaPublisher {
         };
         let destination = message.destination;
         let (found, most) = (prepared.len(), self.config.max_message_size);
-        if found > most {
+        // The source topic accepted the original, and a copy that is not sent blocks its partition: only the broker may refuse it.
+        let is_copy = is_retry_or_dead_letter(&prepared.topic);
+        if found > most && !is_copy {
             let reason = format!("key, headers and body have {found} bytes, the most is {most}");
             return Err(PublishError::TooLarge { destination, reason });
         }
-        let mut answer = self.together.send(&prepared, deadline).await;
-        if answer.as_ref().is_err_and(Failure::is_of_the_batch) {
+        let fits = found <= most;
+        let first = if fits { &self.together } else { &self.alone };
+        let mut answer = first.send(&prepared, deadline).await;
+        if fits && answer.as_ref().is_err_and(Failure::is_of_the_batch) {
             answer = self.alone.send(&prepared, deadline).await;
+        }
+        if is_copy && answer.as_ref().is_err_and(Failure::is_too_large) {
+            answer = self.densest.send(&prepared, deadline).await;
         }
         match answer {
             Ok(sent) => Ok(Receipt::new(destination, Some(format!("{}/{}", sent.partition, sent.offset)))),

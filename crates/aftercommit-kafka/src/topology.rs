@@ -5,6 +5,7 @@ mod check;
 mod declare;
 mod findings;
 mod look;
+mod replication;
 mod retries;
 mod settings;
 
@@ -12,6 +13,7 @@ use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
 
 use crate::config::Config;
 
+pub(crate) use admin::Admin;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use look::{exist, exists};
@@ -33,6 +35,12 @@ const fn is_of_a_topic(byte: u8) -> bool {
 /// messages. Its name is that of the group which reads it, too.
 pub(crate) fn dead_letter_topic(subscription: &Subscription) -> String {
     format!("{}.{}.dead", subscription.source, subscription.consumer.in_letters())
+}
+
+/// Whether a name has the form of a retry or dead-letter topic: `<source>.<consumer>.` and `dead`, `retry` or `retry.<delay>`.
+pub(crate) fn is_retry_or_dead_letter(topic: &str) -> bool {
+    let owner = topic.strip_suffix(".dead").or_else(|| retries::owner(topic));
+    owner.is_some_and(|owner| owner.contains('.'))
 }
 
 /// The consumer group of a subscription.

@@ -19,7 +19,7 @@ impl Config {
 
     /// Sets how many bytes of key, headers and body are sent at most (default 1,048,588, the brokers' own default of
     /// `message.max.bytes`). What is larger is refused before it is sent; topics may have a lower limit, which the broker
-    /// sees to.
+    /// sees to. Retries and dead letters are exempt: only their topic's `max.message.bytes` limits them.
     ///
     /// # Errors
     /// [`ConfigError`] below 1,000, and above 1,000,000,000.

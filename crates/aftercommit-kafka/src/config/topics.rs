@@ -18,7 +18,8 @@ impl Config {
         Ok(self)
     }
 
-    /// Declares topics with this many copies of each partition (default: the broker's `default.replication.factor`).
+    /// Declares topics with this many copies of each partition. By default the source topic gets the broker's
+    /// `default.replication.factor`, and retry and dead-letter topics inherit the factor of a replicated source topic.
     ///
     /// # Errors
     /// [`ConfigError`] for 0, and above 32,767.

@@ -25,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 const PROPAGATION: Duration = Duration::from_millis(500);
 /// What a record takes besides key, headers and body, generously.
 const OVERHEAD: usize = 64 * 1024;
+/// The highest `message.max.bytes` that the client accepts.
+const LARGEST: usize = 1_000_000_000;
 /// What the client keeps that is not confirmed, at least.
 const QUEUE: usize = 64 << 20;
 
@@ -35,6 +37,8 @@ pub(super) enum Batches {
     AsTheyCome,
     /// A batch for each, compressed, so that what fits at all does.
     OfOne,
+    /// A batch for each, with the strongest compression that the client has.
+    Densest,
 }
 
 pub(super) struct Lane {
@@ -136,7 +140,11 @@ const fn is_remembered(code: Code) -> bool {
 fn settings(config: &Config, batches: Batches) -> ClientConfig {
     let mut client = base(config);
     let deadline = config.publish_deadline.as_millis().to_string();
-    let largest = config.max_message_size.saturating_add(OVERHEAD).min(1_000_000_000);
+    let largest = match batches {
+        Batches::AsTheyCome => config.max_message_size.saturating_add(OVERHEAD).min(LARGEST),
+        // The client compares the size before compression, which the topic's limit says nothing about.
+        Batches::OfOne | Batches::Densest => LARGEST,
+    };
     let queue = largest.saturating_mul(4).max(QUEUE) / 1024;
     client
         .set("enable.idempotence", "true")
@@ -155,6 +163,10 @@ fn settings(config: &Config, batches: Batches) -> ClientConfig {
         if config.compression == Compression::None {
             client.set("compression.type", Compression::Gzip.as_str());
         }
+    }
+    if batches == Batches::Densest {
+        client.set("batch.num.messages", "1");
+        client.set("compression.type", Compression::Zstd.as_str()).set("compression.level", "12");
     }
     client
 }

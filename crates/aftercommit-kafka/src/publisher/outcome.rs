@@ -39,6 +39,11 @@ impl Failure {
         )
     }
 
+    /// Whether the broker refused the record for its size.
+    pub(super) fn is_too_large(&self) -> bool {
+        matches!(self, Self::Sent { error, .. } if verdict(code(error)) == Verdict::TooLarge)
+    }
+
     /// The answer to who published it.
     pub(super) fn of(self, destination: Destination) -> PublishError {
         let (error, why, is_sent) = match self {

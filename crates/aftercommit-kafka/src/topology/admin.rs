@@ -6,6 +6,7 @@ use aftercommit_core::BrokerError;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier};
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
+use rdkafka::{Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 use tracing::debug;
 
@@ -15,7 +16,7 @@ use crate::client::{Watch, base};
 use crate::config::Config;
 use crate::error::{Kind, creating, kind, touching};
 
-pub(super) struct Admin {
+pub(crate) struct Admin {
     client: AdminClient<Watch>,
     address: String,
     timeout: Duration,
@@ -24,7 +25,7 @@ pub(super) struct Admin {
 
 impl Admin {
     /// On a thread of a runtime that may block.
-    pub(super) fn open(config: &Config) -> Result<Self, BrokerError> {
+    pub(crate) fn open(config: &Config) -> Result<Self, BrokerError> {
         let client = base(config).create_with_context(Watch::default()).map_err(|error| creating(&error))?;
         Ok(Self {
             client,
@@ -51,6 +52,17 @@ impl Admin {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the records of a partition below an offset.
+    pub(crate) fn delete_records(&self, topic: &str, partition: i32, below: i64) -> Result<(), BrokerError> {
+        let delete = || {
+            let mut offsets = TopicPartitionList::new();
+            offsets.add_partition_offset(topic, partition, Offset::Offset(below))?;
+            let results = self.runtime.block_on(self.client.delete_records(&offsets, &self.options()))?;
+            results.find_partition(topic, partition).ok_or(KafkaError::Canceled)?.error()
+        };
+        delete().map_err(|error| touching(&self.address, &place(topic), "delete records", error))
     }
 
     /// The settings of a topic. `None`: we may not see them.

@@ -5,6 +5,7 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 use super::admin::Admin;
 use super::findings;
 use super::look::{look, place};
+use super::replication::Replication;
 use super::retries::{Retry, retries};
 use super::settings::Settings;
 use super::{check_names, dead_letter_topic};
@@ -39,11 +40,16 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
             found.extend(findings::offsets(&place(source), settings, &broker));
         }
     }
+    let largest = source_settings.as_ref().and_then(Settings::largest_message);
+    let needed = source_there.map_or_else(Replication::default, |topic| {
+        Replication::of(topic.copies, source_settings.as_ref()).inherited(link.config().replication)
+    });
+    if let Some(topic) = dead_there {
+        found.extend(Replication::of(topic.copies, dead_settings.as_ref()).shortfall(&dead, needed));
+    }
     if let (Some(topic), Some(settings)) = (dead_there, &dead_settings) {
-        let largest = source_settings.as_ref().and_then(Settings::largest_message);
         found.extend(findings::dead_letters(&place(&dead), topic.copies, settings, largest));
     }
-    let largest = source_settings.as_ref().and_then(Settings::largest_message);
     for Retry { topic, delay } in retries(subscription) {
         let Some(there) = look(link, &topic)? else {
             found.push(missing(
@@ -56,7 +62,9 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
             let what = findings::unread(there.partitions, own.partitions);
             found.push(Finding::refuse(place(&topic), what, "add partitions to the subscription's topic"));
         }
-        if let Some(settings) = admin.topic(&topic)? {
+        let settings = admin.topic(&topic)?;
+        found.extend(Replication::of(there.copies, settings.as_ref()).shortfall(&topic, needed));
+        if let Some(settings) = settings {
             found.extend(findings::retries(&place(&topic), there.copies, &settings, largest, delay));
         }
     }

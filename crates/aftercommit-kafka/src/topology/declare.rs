@@ -3,18 +3,18 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{BrokerError, Subscription};
 use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::producer::Producer as _;
+use tracing::warn;
 
 use super::admin::Admin;
-use super::findings::{self, millis};
+use super::findings::{self, millis, with_headers};
 use super::look::{Found, look, place};
+use super::replication::Replication;
 use super::retries::retries;
 use super::settings::Settings;
 use super::{check_names, dead_letter_topic};
 use crate::config::Config;
 use crate::link::{Link, with_link};
 
-/// How much larger than a message its dead letter may be: more than the diagnostics take.
-const DIAGNOSTICS: i64 = 16 * 1024;
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
 /// Between two looks for a topic that was just made.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -36,7 +36,11 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
     let found = if let Some(found) = look(link, source)? {
         found
     } else {
-        admin.create(&[NewTopic::new(source, config.partitions.unwrap_or(-1), replication(config))])?;
+        admin.create(&[NewTopic::new(
+            source,
+            config.partitions.unwrap_or(-1),
+            factor(config.replication),
+        )])?;
         until_led(link, source)?
     };
     if let Some(partitions) = config.partitions
@@ -63,18 +67,46 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
         return Ok(());
     }
     let settings = admin.topic(source)?.unwrap_or_default();
-    let settings: Vec<_> = missing.iter().map(|part| part.settings(&settings)).collect();
-    let topics = missing.iter().zip(&settings).map(|(part, settings)| {
-        // Letters are few, and looked at in the order in which they came.
-        let partitions = if part.is_letters() { 1 } else { found.partitions };
-        let topic = NewTopic::new(&part.topic, partitions, replication(config));
-        settings.iter().fold(topic, |topic, (name, value)| topic.set(name, value))
-    });
-    admin.create(&topics.collect::<Vec<_>>())?;
+    if settings.largest_message().is_none() {
+        warn!(
+            topic = source,
+            "the topic's settings are not readable, so its retry and dead-letter topics get the broker's default \
+             max.message.bytes and min.insync.replicas: allow DescribeConfigs on the topic, or set both on them yourself"
+        );
+    }
+    let create = |replication| create(&admin, &missing, found.partitions, &settings, replication);
+    let configured = Replication::configured(config.replication);
+    let inherited = Replication::of(found.copies, Some(&settings)).inherited(config.replication);
+    match create(inherited) {
+        // Too few brokers are up, or a policy forbids it. The consumer starts, and the check reports the difference.
+        Err(error @ BrokerError::Topology { .. }) if inherited != configured => {
+            create(configured)?;
+            warn!(topic = source, %error, "retry and dead-letter topics could not inherit the topic's replication");
+        }
+        created => created?,
+    }
     for part in &missing {
         until_led(link, &part.topic)?;
     }
     Ok(())
+}
+
+/// `partitions` and `source` are those of the subscription's topic.
+fn create(
+    admin: &Admin,
+    parts: &[Part],
+    partitions: i32,
+    source: &Settings,
+    replication: Replication,
+) -> Result<(), BrokerError> {
+    let settings: Vec<_> = parts.iter().map(|part| part.settings(source, replication)).collect();
+    let topics = parts.iter().zip(&settings).map(|(part, settings)| {
+        // Letters are few, and looked at in the order in which they came.
+        let partitions = if part.is_letters() { 1 } else { partitions };
+        let topic = NewTopic::new(&part.topic, partitions, factor(replication.factor));
+        settings.iter().fold(topic, |topic, (name, value)| topic.set(name, value))
+    });
+    admin.create(&topics.collect::<Vec<_>>())
 }
 
 /// A topic that belongs to one consumer.
@@ -97,7 +129,7 @@ impl Part {
     }
 
     /// The settings that it is made with. `source`: those of the subscription's topic.
-    fn settings(&self, source: &Settings) -> Vec<(&'static str, String)> {
+    fn settings(&self, source: &Settings, replication: Replication) -> Vec<(&'static str, String)> {
         let kept = match self.delay {
             None => -1,
             // No shorter than in the topic, and by far longer than anything waits.
@@ -112,9 +144,9 @@ impl Part {
             ("retention.bytes", "-1".to_owned()),
         ];
         if let Some(largest) = source.largest_message() {
-            let largest = largest.saturating_add(DIAGNOSTICS).min(i64::from(i32::MAX));
-            settings.push(("max.message.bytes", largest.to_string()));
+            settings.push(("max.message.bytes", with_headers(largest).to_string()));
         }
+        settings.extend(replication.min_in_sync.map(|min| ("min.insync.replicas", min.to_string())));
         if !self.is_letters() {
             // The broker's clock says since when a message waits, not that of whoever published it.
             settings.push(("message.timestamp.type", "LogAppendTime".to_owned()));
@@ -123,11 +155,8 @@ impl Part {
     }
 }
 
-const fn replication(config: &Config) -> TopicReplication<'static> {
-    match config.replication {
-        Some(copies) => TopicReplication::Fixed(copies),
-        None => TopicReplication::Fixed(-1),
-    }
+fn factor(replicas: Option<i32>) -> TopicReplication<'static> {
+    TopicReplication::Fixed(replicas.unwrap_or(-1))
 }
 
 /// Waits until the leaders know the topic: before that, who opens it is told that it does not exist.

@@ -7,6 +7,8 @@ use aftercommit_core::Finding;
 use super::settings::Settings;
 
 const DAY: i64 = 24 * 3600 * 1000;
+/// How much larger than a message its dead letter may be: more than the diagnostics take.
+const DIAGNOSTICS: i64 = 16 * 1024;
 
 /// What a topic that is read may do to messages.
 pub(super) fn source(place: &str, copies: usize, settings: &Settings, window: Duration) -> Vec<Finding> {
@@ -138,7 +140,7 @@ fn too_small(place: &str, settings: &Settings, largest: Option<i64>, then: &str)
         let what = format!(
             "it takes messages up to {own} bytes, and the topic has them up to {largest}: larger ones {then}"
         );
-        Finding::warn(place, what, format!("set max.message.bytes to {largest} or more"))
+        Finding::warn(place, what, alter(place, "max.message.bytes", with_headers(largest)))
     })
 }
 
@@ -149,13 +151,27 @@ fn copies_of(place: &str, copies: usize, settings: &Settings) -> Vec<Finding> {
         let what = format!(
             "min.insync.replicas is 1 of {copies} copies: a message is confirmed when one broker has it, and lost with it"
         );
-        found.push(Finding::warn(place, what, "set min.insync.replicas=2"));
+        found.push(Finding::warn(place, what, alter(place, "min.insync.replicas", 2)));
     }
     if copies > 1 && settings.is_on("unclean.leader.election.enable") {
         let what = "unclean.leader.election.enable is on: a broker that lacks confirmed messages may become the leader";
         found.push(Finding::warn(place, what, "set unclean.leader.election.enable=false"));
     }
     found
+}
+
+/// The `max.message.bytes` for copies of messages of up to `largest` bytes.
+pub(super) fn with_headers(largest: i64) -> i64 {
+    largest.saturating_add(DIAGNOSTICS).min(i64::from(i32::MAX))
+}
+
+/// The command that changes a topic's setting.
+pub(super) fn alter(place: &str, setting: &str, value: i64) -> String {
+    let topic = place.strip_prefix("topic ").unwrap_or(place);
+    format!(
+        "run `kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type topics --entity-name {topic} \
+         --add-config {setting}={value}`"
+    )
 }
 
 pub(super) fn millis(time: Duration) -> i64 {

@@ -39,6 +39,12 @@ pub(crate) fn former(subscription: &Subscription, topic: &str) -> Option<Retry> 
     Some(Retry { topic: topic.to_owned(), delay })
 }
 
+/// The `<source>.<consumer>` of a name that has the form of a retry topic.
+pub(super) fn owner(topic: &str) -> Option<&str> {
+    let delayed = topic.rsplit_once('.').filter(|(_, words)| from_words(words).is_some());
+    delayed.map_or(topic, |(rest, _)| rest).strip_suffix(".retry")
+}
+
 /// In the largest unit that is exact, and milliseconds at least: what is shorter waits a little longer.
 fn in_words(delay: Duration) -> (String, Duration) {
     let millis = delay.as_nanos().div_ceil(1_000_000);

@@ -34,6 +34,25 @@ fn names_are_readable_and_never_shared() {
 }
 
 #[test]
+fn retry_and_dead_letter_topics_are_recognised_by_name() {
+    let billing = subscription("billing", "orders");
+    let topics = retries::retries(&billing).into_iter().map(|retry| retry.topic);
+    for topic in topics.chain([dead_letter_topic(&billing)]) {
+        assert!(is_retry_or_dead_letter(&topic), "{topic}");
+    }
+    for topic in ["orders", "orders.dead", "orders.retry", "orders.retry.5min", "a.b.5min", "a.b.retry.x"] {
+        assert!(!is_retry_or_dead_letter(topic), "{topic}");
+    }
+}
+
+#[test]
+fn a_size_limit_below_the_sources_comes_with_the_command_that_raises_it() {
+    let findings = dead_letters("topic d", 1, &by_default(&[("retention.ms", "-1")]), Some(8_000_000));
+    let [finding] = &findings[..] else { panic!("{findings:?}") };
+    assert!(finding.mend.contains("--entity-name d --add-config max.message.bytes=8016384"), "{finding}");
+}
+
+#[test]
 fn what_cannot_be_is_found_before_anything_is_asked() {
     assert!(check_names(&subscription("billing", "orders")).is_ok());
     for topic in ["or ders", "orders/1", ".", "..", "ö", &"x".repeat(250)] {

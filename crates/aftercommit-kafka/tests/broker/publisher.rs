@@ -1,10 +1,13 @@
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message, PublishError, Publisher};
+use aftercommit_kafka::Compression;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Topic, broker, config, count, operate, send, unique};
+use crate::support::{
+    PATIENCE, Topic, broker, config, count, forget, operate, send, subscription, take, unique,
+};
 
 async fn publisher() -> Box<dyn Publisher> {
     broker(config()).await.publisher().await.unwrap()
@@ -162,6 +165,39 @@ async fn what_is_over_our_own_limit_is_not_sent() {
     topic.end().await;
 }
 
+/// Publishes `body` to the source topic as another client would, then as a retry and a dead letter with default settings.
+async fn is_copied(limit: &'static str, compression: Compression, body: Vec<u8>) {
+    let subscription = subscription("large-copy");
+    let topic = subscription.source.clone();
+    operate(move |operator| operator.create_topic(&topic, 1, &[("max.message.bytes", limit)])).await;
+    let (other, message) = (config().with_max_message_size(64 << 20).unwrap(), Message::new(body));
+    let other = broker(other.with_compression(compression)).await.publisher().await.unwrap();
+    send(&*other, Destination::new(&subscription.source), message.clone()).await.unwrap();
+
+    let broker = broker(config()).await;
+    broker.declare(&subscription).await.unwrap();
+    let publisher = broker.publisher().await.unwrap();
+    let retry = broker.again(&subscription, message.clone(), Duration::from_secs(30)).unwrap();
+    for to in [retry.destination, broker.dead_letter(&subscription)] {
+        send(&*publisher, to, message.clone()).await.unwrap();
+    }
+    let mut letters = broker.dead_letters(&subscription).await.unwrap();
+    assert!(take(&mut letters, 1).await[0].message.body == message.body);
+    letters.close().await.unwrap();
+    forget(&subscription).await;
+}
+
+#[tokio::test]
+async fn a_record_above_the_default_size_becomes_a_retry_and_a_dead_letter() {
+    is_copied("8000000", Compression::None, incompressible(7_999_000)).await;
+}
+
+#[tokio::test]
+async fn a_record_that_only_zstd_fits_into_its_topic_becomes_a_retry_and_a_dead_letter() {
+    // The repetitions are further apart than gzip's window.
+    is_copied("1000000", Compression::Zstd, incompressible(100_000).repeat(50)).await;
+}
+
 #[tokio::test]
 async fn h25_a_message_of_exactly_the_brokers_limit_is_named_too_large_or_kept() {
     let topic = Topic::new("edge", 1, &[]).await;
@@ -220,7 +256,6 @@ async fn many_at_once_have_each_their_own_answer() {
 
 #[tokio::test]
 async fn every_compression_is_read_back() {
-    use aftercommit_kafka::Compression;
     let topic = Topic::new("compressed", 1, &[]).await;
     let all =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
