@@ -8,6 +8,7 @@ use async_trait::async_trait;
 
 use crate::config::{Config, Start};
 use crate::error::PRODUCT;
+use crate::letters::Snapshot;
 use crate::link::with_link;
 use crate::publisher::KafkaPublisher;
 use crate::source::{KafkaSource, Topics};
@@ -87,6 +88,7 @@ impl Broker for Kafka {
         // No letter is left out, wherever the subscription itself begins.
         let config = Config { start: Start::Earliest, ..(*self.config).clone() };
         let topics = Topics::new(&*topic, Vec::new());
-        Ok(Box::new(KafkaSource::open(&config, topics, &topic, subscription.prefetch)?))
+        let snapshot = Snapshot::take(&config, &topic).await?;
+        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription.prefetch)?))
     }
 }

@@ -6,6 +6,7 @@ mod client;
 mod config;
 mod context;
 mod error;
+mod letters;
 mod link;
 mod message;
 mod offsets;

@@ -1,3 +1,5 @@
+mod dead_letters;
+
 use aftercommit_core::{BrokerError, Finding, Message, Severity};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
