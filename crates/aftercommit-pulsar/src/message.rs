@@ -4,10 +4,12 @@ mod again;
 mod envelope;
 mod incoming;
 mod outgoing;
+mod provenance;
 
 pub(crate) use again::{again, latest};
 pub(crate) use incoming::{incoming, position, unreadable};
 pub(crate) use outgoing::{Prepared, prepare};
+pub(crate) use provenance::Provenance;
 
 /// Names of the properties that are ours between publisher and source. They are not shown to handlers.
 mod own {
@@ -30,7 +32,7 @@ mod native {
     /// Milliseconds since the Unix epoch before which nobody is to have the message. Sent, and shown among the commands
     /// instead: a copy of the message is not to wait once more.
     pub(super) const DELIVER_AT_TIME: &str = "deliver_at_time";
-    /// Milliseconds since the Unix epoch. Shown, never sent, and so are the following.
+    /// Milliseconds since the Unix epoch. This and the following are sent only with retries and dead letters, as properties.
     pub(super) const PUBLISH_TIME: &str = "publish_time";
     pub(super) const PRODUCER_NAME: &str = "producer_name";
     pub(super) const SEQUENCE_ID: &str = "sequence_id";

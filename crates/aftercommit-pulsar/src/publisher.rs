@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::client;
 use crate::config::Config;
-use crate::message::{Prepared, prepare};
+use crate::message::{Prepared, Provenance, prepare};
 use crate::topology::Topic;
 use lane::Lane;
 use outcome::Failure;
@@ -106,17 +106,19 @@ impl PulsarPublisher {
         lanes.insert(topic.clone(), lane.clone());
         lane
     }
-}
 
-#[async_trait]
-impl Publisher for PulsarPublisher {
-    async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
-        let deadline = Instant::now() + self.config.publish_deadline;
-        let prepared = match prepare(&message, &self.config) {
+    async fn publish_with(
+        &self,
+        message: &Outgoing,
+        provenance: Provenance,
+        deadline: Instant,
+    ) -> Result<Receipt, PublishError> {
+        let destination = message.destination.clone();
+        let mut prepared = match prepare(message, &self.config) {
             Ok(prepared) => prepared,
-            Err(unsendable) => return Err(refused(message.destination, unsendable.to_string())),
+            Err(unsendable) => return Err(refused(destination, unsendable.to_string())),
         };
-        let destination = message.destination;
+        provenance.write(&message.message.native, &mut prepared.message.properties);
         let (found, most) = (prepared.len(), self.config.max_message_size.saturating_sub(ADDED));
         if found > most {
             let reason = format!("key, properties and body have {found} bytes, the most is {most}");
@@ -125,6 +127,23 @@ impl Publisher for PulsarPublisher {
         match self.send_to_readers(&destination, prepared, deadline).await {
             Ok(position) => Ok(Receipt::new(destination, position)),
             Err(failure) => Err(failure.of(destination)),
+        }
+    }
+}
+
+#[async_trait]
+impl Publisher for PulsarPublisher {
+    async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
+        let deadline = Instant::now() + self.config.publish_deadline;
+        // Only retry and dead-letter topics have a known reader.
+        if self.readers.of(&message.destination).is_none() {
+            return self.publish_with(&message, Provenance::None, deadline).await;
+        }
+        match self.publish_with(&message, Provenance::Full, deadline).await {
+            Err(PublishError::TooLarge { .. }) => {
+                self.publish_with(&message, Provenance::Schema, deadline).await
+            }
+            outcome => outcome,
         }
     }
 }

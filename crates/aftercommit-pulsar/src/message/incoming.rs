@@ -5,16 +5,16 @@ use bytes::Bytes;
 use pulsar::Payload;
 use pulsar::proto::{MessageIdData, MessageMetadata};
 
-use super::{envelope, native, own};
+use super::{envelope, native, own, provenance};
 
 /// Why what came is no whole message that anybody here can read. To pass it off as one would make a dead letter of it, which
 /// lacks what is needed to read it.
 pub(crate) fn unreadable(metadata: &MessageMetadata) -> Option<&'static str> {
     if metadata.num_chunks_from_msg.is_some_and(|chunks| chunks > 1) {
-        return Some("it is a chunk: the client library does not put chunks together");
+        return Some("the client library does not reassemble chunked messages");
     }
     if !metadata.encryption_keys.is_empty() {
-        return Some("it is encrypted from end to end: the client library does not decrypt");
+        return Some("the client library does not decrypt end-to-end encrypted messages");
     }
     None
 }
@@ -29,8 +29,9 @@ pub(crate) fn incoming(topic: &str, id: &MessageIdData, payload: Payload) -> Mes
 
     let mut message = Message::default();
     message.id = raw_id.and_then(|id| STANDARD.decode(id.as_str()?).ok()).map(Bytes::from);
-    message.headers = headers;
     message.native = native_of(&metadata);
+    provenance::restore(&mut headers, &mut message.native);
+    message.headers = headers;
     message.key = key(&metadata, &mut message.native);
     message.commands = commands(&metadata);
     message.body = (!absent && !metadata.null_value()).then(|| Bytes::from(data));
