@@ -79,6 +79,15 @@ pub(super) fn dead_letters(place: &str, settings: &Settings) -> Vec<Finding> {
             time(expiry)
         );
         found.push(Finding::refuse(place, what, "set subscriptionExpirationTime of the namespace to 0"));
+    } else if let Some(expiry) = settings.applied_expiry {
+        let what = format!(
+            "the broker's default or the topic's policy deletes its subscription after {} without a reader: dead letters \
+             are lost, and with retention the discarded and replayed ones return",
+            time(expiry)
+        );
+        let fix = "run `pulsar-admin namespaces set-subscription-expiration-time -t 0 <namespace>` and remove the \
+                   topic's own subscriptionExpirationTime";
+        found.push(Finding::warn(place, what, fix));
     }
     found
 }
@@ -110,7 +119,7 @@ fn lifetime(place: &str, settings: &Settings, subject: &str) -> Option<Finding> 
 
 /// For a subscription that has members, usually.
 fn expiry(place: &str, settings: &Settings) -> Option<Finding> {
-    let expiry = time(settings.subscription_expiry?);
+    let expiry = time(settings.subscription_expiry.or(settings.applied_expiry)?);
     let what = format!(
         "a subscription without a member is removed after {expiry}: when its consumer comes back, what was published before is lost"
     );

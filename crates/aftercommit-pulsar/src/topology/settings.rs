@@ -18,6 +18,8 @@ pub(super) struct Settings {
     pub(super) retention: Option<Duration>,
     /// After how long a subscription without a member is removed.
     pub(super) subscription_expiry: Option<Duration>,
+    /// The same, including the topic's policy and the broker's default, on brokers that report it.
+    pub(super) applied_expiry: Option<Duration>,
     /// Whether the topic is removed with its subscriptions once all is read.
     pub(super) deleted_when_read: bool,
     /// How many unsettled messages one member may have.
@@ -40,6 +42,7 @@ impl Settings {
             evicts_unread: applied("backlogQuotaMap")?.is_some_and(|quotas| evicts(&quotas)),
             retention: applied("retention")?.and_then(|retention| kept(&retention)),
             subscription_expiry: expiry.and_then(|v| positive(&v)).map(minutes),
+            applied_expiry: applied("subscriptionExpirationTime")?.and_then(|v| positive(&v)).map(minutes),
             deleted_when_read: applied("inactiveTopicPolicies")?.is_some_and(|policy| deletes(&policy)),
             unsettled_per_member: applied("maxUnackedMessagesOnConsumer")?.and_then(|v| positive(&v)),
             unsettled_of_all: applied("maxUnackedMessagesOnSubscription")?.and_then(|v| positive(&v)),

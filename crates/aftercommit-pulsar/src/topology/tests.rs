@@ -132,6 +132,15 @@ fn a_subscription_that_expires_takes_all_dead_letters_along() {
 }
 
 #[test]
+fn an_expiry_by_the_brokers_default_is_reported() {
+    let settings = Settings { applied_expiry: Some(Duration::from_secs(60)), ..Settings::default() };
+    let findings = dead_letters("topic d", &settings);
+    let [(Severity::Warn, text)] = found(&findings)[..] else { panic!("{findings:?}") };
+    assert!(text.contains("after 1 min") && text.contains("discarded"), "{text}");
+    assert_eq!(source("topic t", &settings, &config(), None).len(), 1);
+}
+
+#[test]
 fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
     let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3600));
     let plain = Delays { are_kept: true, longest: None };
