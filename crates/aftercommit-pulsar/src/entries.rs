@@ -53,6 +53,11 @@ impl Entries {
         entry.arrived.set(member.index)
     }
 
+    /// How many entries have arrived completely and are not completely settled.
+    pub(crate) fn arrived(&self) -> usize {
+        self.open.values().filter(|entry| entry.arrived.count == entry.size).count()
+    }
+
     /// A member that came is done with.
     pub(crate) fn settle(&mut self, member: Member) -> Settling {
         let Some(entry) = self.open.get_mut(&member.entry) else { return Settling::Unknown };

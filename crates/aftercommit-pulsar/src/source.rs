@@ -5,14 +5,17 @@ mod condition;
 mod crew;
 mod frontier;
 mod line;
+mod nulls;
+mod permits;
 mod session;
 mod shelf;
 mod supervisor;
+mod unreadable;
 
 use std::sync::Arc;
 
 use aftercommit_core::{
-    Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Signal, Source, SourceError,
+    Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Signal, Source, SourceError,
 };
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
@@ -21,7 +24,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{Config, SubscriptionType};
 use crate::error::PRODUCT;
-use crate::topology::Place;
+use crate::topology::{self, Place};
 use condition::Condition;
 use crew::Crew;
 use session::Subscribed;
@@ -43,6 +46,8 @@ pub(crate) struct PulsarSource {
     shelf: Arc<Shelf>,
     signal: Signal,
     kind: SubscriptionType,
+    /// The topic, if no other is read beside it.
+    only: Option<Place>,
     config: Arc<Config>,
     crew: JoinHandle<Result<(), String>>,
     stop: DropGuard,
@@ -73,11 +78,13 @@ impl PulsarSource {
             permits: 1,
         };
         let kind = topic.kind;
+        let only = beside.is_none().then(|| topic.place.clone());
         let (wanted, beside) = (subscribed(topic), beside.map(subscribed));
-        let crew = Crew::open(wanted, beside, Arc::clone(&shelf), condition, stop.clone()).await?;
-        signal.set_up();
+        let crew =
+            Crew::open(wanted, beside, Arc::clone(&shelf), Arc::clone(&condition), stop.clone()).await?;
+        condition.refresh();
         let crew = tokio::spawn(crew.run());
-        Ok(Self { shelf, signal, kind, config, crew, stop: stop.drop_guard() })
+        Ok(Self { shelf, signal, kind, only, config, crew, stop: stop.drop_guard() })
     }
 }
 
@@ -105,6 +112,16 @@ impl Source for PulsarSource {
         let deliveries = self.shelf.take(max.max(1)).await;
         // The shelf answers with at least one.
         Batch::new(deliveries).ok_or(SourceError::Closed)
+    }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        let Some(Place { topic, subscription, .. }) = &self.only else { return Ok(Backlog::Unknown) };
+        // A count, not the last message id: a Shared subscription delivers out of order, and the last entry may be acknowledged.
+        let entries = topology::backlog(&self.config, topic, subscription).await.map_err(|error| {
+            let what = format!("failed to read the backlog of {}", topic.place());
+            SourceError::Backend { what, source: Some(Box::new(error)) }
+        })?;
+        Ok(if self.shelf.has_returned(entries) { Backlog::Drained } else { Backlog::Remaining })
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {

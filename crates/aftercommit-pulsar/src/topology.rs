@@ -6,6 +6,7 @@ mod declare;
 mod findings;
 mod look;
 mod settings;
+mod stored;
 mod topic;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
@@ -15,6 +16,7 @@ use crate::config::Config;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use look::{Target, exists, is_read, knows_us, partitions, reached, target};
+pub(crate) use stored::{backlog, cursor, payload};
 pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 
 /// Where this consumer's dead letters go.

@@ -32,9 +32,11 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    pub(super) async fn of(consumer: &mut Client) -> Result<Self, pulsar::Error> {
+    /// With the permits that the broker has left for the consumer, which can be negative.
+    async fn of(consumer: &mut Client) -> Result<(Self, i64), pulsar::Error> {
         let stats = consumer.get_stats().await?.into_iter().next().unwrap_or_default();
-        Ok(Self { address: stats.address, connected_since: stats.connected_since })
+        let permits = stats.available_permits().cast_signed();
+        Ok((Self { address: stats.address, connected_since: stats.connected_since }, permits))
     }
 }
 
@@ -86,7 +88,10 @@ impl Session {
                 Err(_) => continue,
             }
             match timeout(SLICE, Identity::of(&mut self.consumer)).await {
-                Ok(Ok(identity)) if *self.identity.get_or_insert_with(|| identity.clone()) == identity => {
+                Ok(Ok((identity, permits)))
+                    if *self.identity.get_or_insert_with(|| identity.clone()) == identity =>
+                {
+                    self.note_permits(permits);
                     return Ok(());
                 }
                 Ok(Ok(_)) => return Err("the client subscribed anew by itself".to_owned()),

@@ -27,6 +27,20 @@ impl Condition {
         self.change(|reasons| drop(reasons.remove(&topic.to_string())));
     }
 
+    /// Independent of the connection: a reconnect does not make an entry readable.
+    pub(super) fn set_unreadable(&self, topic: &Topic, reason: Option<String>) {
+        let key = format!("{topic} unreadable");
+        self.change(|reasons| match reason {
+            Some(reason) => drop(reasons.insert(key, reason)),
+            None => drop(reasons.remove(&key)),
+        });
+    }
+
+    /// Sets the signal from the reasons known so far.
+    pub(super) fn refresh(&self) {
+        self.change(|_| {});
+    }
+
     /// For good: nothing is said afterwards.
     pub(super) fn close(&self) {
         self.change(|reasons| drop(reasons.insert(String::new(), "closed".to_owned())));

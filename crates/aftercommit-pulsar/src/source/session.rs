@@ -1,5 +1,6 @@
 //! One generation of the subscription to one partition: a client and a consumer of its own.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use tokio_util::sync::CancellationToken;
 use super::barrier::{Identity, Patience};
 use super::frontier::Frontier;
 use super::line::Line;
+use super::nulls::Nulls;
+use super::permits::Permits;
 use super::shelf::{Arrival, Shelf};
+use super::unreadable::Unreadable;
 use crate::client::{self, Leash};
 use crate::clock;
 use crate::config::{Config, SubscriptionType};
@@ -63,6 +67,12 @@ pub(super) struct Session {
     pub(super) arrived: usize,
     /// What the library said was wrong since it was last found out whether we are subscribed.
     pub(super) errors: Vec<String>,
+    /// Why the last unreadable entry was unreadable, until health is told.
+    unreadable: Option<String>,
+    /// A member of a batch that may be a null value, and the messages behind it, in order.
+    undecided: VecDeque<Message<Vec<u8>>>,
+    nulls: Nulls,
+    permits: Permits,
     partition: Option<i32>,
     frontier: Frontier,
 }
@@ -109,6 +119,10 @@ impl Session {
             identity: None,
             arrived: 0,
             errors: Vec::new(),
+            unreadable: None,
+            undecided: VecDeque::new(),
+            nulls: Nulls::default(),
+            permits: Permits::new(wanted.permits),
             partition: None,
             frontier,
         };
@@ -137,8 +151,23 @@ impl Session {
     }
 
     /// Puts messages on the shelf and tells the broker what is settled, until the subscription ends.
-    pub(super) async fn serve(&mut self, shelf: &Shelf, stop: &CancellationToken) -> End {
+    pub(super) async fn serve(
+        &mut self,
+        shelf: &Shelf,
+        unreadable: &Unreadable,
+        stop: &CancellationToken,
+    ) -> End {
         loop {
+            if let Some(cause) = self.unreadable.take() {
+                unreadable.report(cause);
+            }
+            match stop.run_until_cancelled(self.decide(shelf)).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => {
+                    return End::Lost(format!("failed to fetch a batch with empty values: {error}"));
+                }
+                None => return End::Stopped,
+            }
             let load = shelf.load(&self.line);
             let due = self.patience.due(&load);
             if load.settled > 0 && self.patience.is_pressed(&load) && due > Instant::now() {
@@ -164,7 +193,7 @@ impl Session {
             if let Err(error) = self.put(next, shelf)? {
                 self.overlook(&error, shelf).await?;
             }
-            if !shelf.load(&self.line).has_room {
+            if !self.undecided.is_empty() || !shelf.load(&self.line).has_room {
                 return Ok(());
             }
             match self.consumer.next().now_or_never() {
@@ -178,33 +207,57 @@ impl Session {
     pub(super) fn put(&mut self, next: Next, shelf: &Shelf) -> Result<Result<(), pulsar::Error>, String> {
         let message = match next {
             Some(Ok(message)) => message,
-            Some(Err(error)) => return Ok(Err(error)),
+            Some(Err(error)) => {
+                self.permits.spend(None);
+                return Ok(Err(error));
+            }
             None => return Err("the connection or the subscription ended".to_owned()),
         };
         self.arrived += 1;
-        let Message { message_id, payload, .. } = message;
-        let (id, size) = (message_id.id, message_id.batch_size);
-        if let Some(why) = unreadable(&payload.metadata) {
-            let position = crate::message::position(&id);
-            tracing::error!(topic = %self.wanted.topic, position, why, "a message cannot be read; it is left at the broker");
-            return Ok(Ok(()));
+        if member(&message).index == 0 {
+            self.permits.spend(Some(size(&message)));
         }
+        if let Some(why) = unreadable(message.metadata()) {
+            let position = crate::message::position(message.message_id());
+            tracing::error!(topic = %self.wanted.topic, position, why, "a message cannot be read; it is left at the broker");
+            self.unreadable = Some(format!("{why} (at {position})"));
+        } else if may_be_null(&message) || !self.undecided.is_empty() {
+            self.undecided.push_back(message);
+        } else {
+            self.shelve(message, false, shelf);
+        }
+        Ok(Ok(()))
+    }
+
+    /// Shelves the messages that wait for the REST API. If this is cancelled, the session must end.
+    async fn decide(&mut self, shelf: &Shelf) -> Result<(), BrokerError> {
+        while let Some(message) = self.undecided.pop_front() {
+            let is_null = may_be_null(&message) && self.nulls.is_null(&self.wanted, member(&message)).await?;
+            self.shelve(message, is_null, shelf);
+        }
+        Ok(())
+    }
+
+    fn shelve(&mut self, message: Message<Vec<u8>>, is_null_member: bool, shelf: &Shelf) {
+        let (member, size) = (member(&message), size(&message));
+        let Message { message_id, mut payload, .. } = message;
+        if message_id.batch_size.is_some() {
+            // The library leaves the batch's flags in place of the member's. A member with a null key has no key.
+            (payload.metadata.null_value, payload.metadata.null_partition_key) = (Some(is_null_member), None);
+        }
+        let id = message_id.id;
         self.partition = id.partition;
         let Subscribed { topic, .. } = &self.wanted;
         tracing::trace!(%topic, line = self.line.number(), position = crate::message::position(&id), "a message came");
-        let index = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok());
-        let entry = EntryId { ledger: id.ledger_id, entry: id.entry_id };
-        let member = Member { entry, index: index(id.batch_index).unwrap_or(0) };
         let deliver_at = payload.metadata.deliver_at_time;
         let arrival = Arrival {
             member,
-            size: index(size).unwrap_or(1),
+            size,
             due: deliver_at.and_then(due),
-            redelivered: self.frontier.came(entry, deliver_at),
+            redelivered: self.frontier.came(member.entry, deliver_at),
             message: incoming(&self.wanted.source, &id, payload),
         };
         shelf.put(&self.line, arrival);
-        Ok(Ok(()))
     }
 
     /// The library could not make a message of what came, or it could not subscribe anew: then we are not subscribed.
@@ -214,8 +267,24 @@ impl Session {
         self.barrier(shelf, self.config().request_timeout).await.map_err(|_| reason)
     }
 
-    pub(super) fn note_unreadable(&self, reason: &str) {
+    pub(super) fn note_unreadable(&mut self, reason: &str) {
         tracing::error!(topic = %self.wanted.topic, reason, "the client library cannot read an entry; it is left at the broker");
+        self.unreadable = Some(format!("the client library failed to decode an entry ({reason})"));
+    }
+
+    /// Takes the permits that the broker has left for this consumer.
+    pub(super) fn note_permits(&mut self, available: i64) {
+        // On Failover the library also counts a permit for each change of the active consumer.
+        if self.wanted.kind != SubscriptionType::Failover
+            && let Some(at_least) = self.permits.surplus(available)
+        {
+            tracing::warn!(
+                topic = %self.wanted.topic, at_least,
+                "messages that another client had acknowledged within a batch were delivered again, because the client \
+                 library ignores batch index acknowledgements; they are handled again unless the inbox has their ids. \
+                 Let the previous consumer finish its backlog before taking over a subscription"
+            );
+        }
     }
 
     /// Tells the broker what is settled, and answers who waits for it. With nothing settled, it is a sign of life.
@@ -246,6 +315,21 @@ impl Session {
     pub(super) async fn close(&mut self) {
         let _ = timeout(LEAVE_WITHIN, self.consumer.close()).await;
     }
+}
+
+fn member(message: &Message<Vec<u8>>) -> Member {
+    let id = message.message_id();
+    let index = id.batch_index.and_then(|index| u32::try_from(index).ok()).unwrap_or(0);
+    Member { entry: EntryId { ledger: id.ledger_id, entry: id.entry_id }, index }
+}
+
+/// How many messages its entry has.
+fn size(message: &Message<Vec<u8>>) -> u32 {
+    message.message_id.batch_size.and_then(|size| u32::try_from(size).ok()).unwrap_or(1)
+}
+
+fn may_be_null(message: &Message<Vec<u8>>) -> bool {
+    message.message_id.batch_size.is_some() && message.payload.data.is_empty()
 }
 
 /// When a message is to be handed out, by our clock. The broker keeps it until then on some subscriptions only, not if it came in

@@ -32,6 +32,8 @@ pub(crate) struct Item {
     line: Arc<Line>,
     /// Whether it has a place of the prefetch.
     is_out: bool,
+    /// Whether `recv` has returned it before.
+    was_returned: bool,
     due: Option<Instant>,
     redelivered: Redelivered,
 }
@@ -107,6 +109,8 @@ struct Account {
     entries: Entries,
     /// Handed out and not settled, held ones included.
     out: usize,
+    /// Arrived and never returned by `recv`.
+    unreturned: usize,
     settled: Vec<Settlement>,
 }
 
@@ -130,8 +134,13 @@ impl Shelf {
         let number = state.numbers;
         state.numbers += 1;
         let line = Arc::new(Line::new(number));
-        let account =
-            Account { line: Arc::clone(&line), entries: Entries::default(), out: 0, settled: Vec::new() };
+        let account = Account {
+            line: Arc::clone(&line),
+            entries: Entries::default(),
+            out: 0,
+            unreturned: 0,
+            settled: Vec::new(),
+        };
         state.accounts.insert(number, account);
         line
     }
@@ -145,8 +154,9 @@ impl Shelf {
             tracing::debug!(?member, "a message that is in hand came once more");
             return;
         }
+        account.unreturned += 1;
         let (message, line) = (Arc::new(message), Arc::clone(line));
-        let item = Item { message, member, line, is_out: false, due, redelivered };
+        let item = Item { message, member, line, is_out: false, was_returned: false, due, redelivered };
         state.waiting.put(item);
         drop(state);
         self.filled.notify_one();
@@ -242,6 +252,15 @@ impl Shelf {
         }
     }
 
+    /// Whether `recv` has returned all of a backlog of this many entries, which the broker counted before this call.
+    ///
+    /// Settled entries are left out: the broker may or may not have counted them, and an error must be on the side of `false`.
+    pub(super) fn has_returned(&self, backlog: u64) -> bool {
+        let state = self.lock();
+        let held: usize = state.accounts.values().map(|account| account.entries.arrived()).sum();
+        held as u64 >= backlog && state.accounts.values().all(|account| account.unreturned == 0)
+    }
+
     /// What is to be told to the broker.
     pub(super) fn settled(&self, line: &Line) -> Vec<Settlement> {
         let mut state = self.lock();
@@ -299,10 +318,16 @@ impl State {
                     }
                 }
                 // It waits with a place of the prefetch: else any number of them would be taken from the broker.
-                match item.due.take().filter(|due| *due > now) {
-                    Some(due) => self.waiting.hold(item, due),
-                    None => taken.push(item),
+                if let Some(due) = item.due.take().filter(|due| *due > now) {
+                    self.waiting.hold(item, due);
+                    continue;
                 }
+                if !std::mem::replace(&mut item.was_returned, true)
+                    && let Some(account) = self.accounts.get_mut(&item.line.number())
+                {
+                    account.unreturned -= 1;
+                }
+                taken.push(item);
             }
             if !taken.is_empty() {
                 return Ok(taken);

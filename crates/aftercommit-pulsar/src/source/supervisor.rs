@@ -8,6 +8,7 @@ use super::condition::Condition;
 use super::frontier::Frontier;
 use super::session::{End, Session, Subscribed};
 use super::shelf::Shelf;
+use super::unreadable::Unreadable;
 use crate::backoff::Backoff;
 
 /// Keeps the subscription to one partition alive: generation after generation, for ever.
@@ -21,13 +22,18 @@ pub(super) struct Supervisor {
 impl Supervisor {
     /// Until it is told to stop. `Err`: what was settled last could not be told to the broker.
     pub(super) async fn run(self, first: Option<Session>) -> Result<(), String> {
-        let flushed = self.generations(first).await;
+        let unreadable = Unreadable::default();
+        let flushed = tokio::select! {
+            flushed = self.generations(first, &unreadable) => flushed,
+            never = unreadable.watch(&self.wanted, &self.condition) => match never {},
+        };
         // It is none of ours any more.
+        self.condition.set_unreadable(&self.wanted.topic, None);
         self.condition.set_up(&self.wanted.topic);
         flushed
     }
 
-    async fn generations(&self, first: Option<Session>) -> Result<(), String> {
+    async fn generations(&self, first: Option<Session>, unreadable: &Unreadable) -> Result<(), String> {
         let mut backoff = Backoff::new();
         let mut session = first;
         let mut frontier = Frontier::default();
@@ -40,7 +46,7 @@ impl Supervisor {
                 },
             };
             backoff.opened();
-            if let Some(last) = self.generation(&mut open).await {
+            if let Some(last) = self.generation(&mut open, unreadable).await {
                 return last;
             }
             frontier = open.frontier();
@@ -48,11 +54,11 @@ impl Supervisor {
     }
 
     /// One generation from up to down. `Some`: it was the last.
-    async fn generation(&self, session: &mut Session) -> Option<Result<(), String>> {
+    async fn generation(&self, session: &mut Session, unreadable: &Unreadable) -> Option<Result<(), String>> {
         let topic = &self.wanted.topic;
         self.condition.set_up(topic);
         info!(%topic, "subscribed");
-        let last = match session.serve(&self.shelf, &self.stop).await {
+        let last = match session.serve(&self.shelf, unreadable, &self.stop).await {
             End::Stopped => Some(session.flush(&self.shelf, self.wanted.config.close_within).await),
             End::Lost(reason) => {
                 warn!(%topic, reason, "subscription lost");

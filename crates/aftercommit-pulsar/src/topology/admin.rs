@@ -83,6 +83,25 @@ impl Api {
         self.ask(&Method::PUT, path, body)
     }
 
+    /// A binary resource. `Ok(Err)`: why the API refuses it.
+    pub(super) fn bytes(&self, path: &str) -> Result<Result<Vec<u8>, String>, BrokerError> {
+        let mut response = self.follow(&Method::GET, path, None)?;
+        let status = response.status();
+        // Without the default limit of 10 MB, which a decompressed entry can exceed.
+        let body = response.body_mut().with_config().read_to_vec();
+        let body = body.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))?;
+        if status.is_success() {
+            return Ok(Ok(body));
+        }
+        let reason = refusal(status, &String::from_utf8_lossy(&body));
+        match status.as_u16() {
+            401 => self.knows_us().map(|()| Err(reason)),
+            // The others are temporary: 412 means that the topic is being moved.
+            403..=405 => Ok(Err(reason)),
+            _ => Err(self.unreachable(reason, None)),
+        }
+    }
+
     /// A policy of a topic or namespace; `None` where it is not set, or may not be seen.
     pub(super) fn policy(&self, path: &str) -> Result<Option<Value>, BrokerError> {
         let unseen = match self.get(path) {
@@ -109,12 +128,22 @@ impl Api {
     }
 
     fn ask(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Answer, BrokerError> {
+        let mut response = self.follow(method, path, body)?;
+        self.understand(response.status(), &mut response)
+    }
+
+    /// Sends a request and follows redirects.
+    fn follow(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Response<Body>, BrokerError> {
         let mut url = format!("{}/admin/v2/{path}", self.base);
         for _ in 0..=MOST_HOPS {
-            let mut response = self.call(method, &url, body)?;
-            let status = response.status();
-            if !status.is_redirection() {
-                return self.understand(status, &mut response);
+            let response = self.call(method, &url, body)?;
+            if !response.status().is_redirection() {
+                return Ok(response);
             }
             url = self.next(&response)?;
         }

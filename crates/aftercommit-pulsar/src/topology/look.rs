@@ -68,7 +68,7 @@ pub(super) fn read_position(stats: &Value, subscription: &str) -> Option<EntryId
     Some(EntryId { ledger: ledger.parse().ok()?, entry: u64::try_from(entry).unwrap_or(0) })
 }
 
-fn both_exist(api: &Api, topic: &Topic, subscription: &str) -> Result<u32, BrokerError> {
+pub(super) fn both_exist(api: &Api, topic: &Topic, subscription: &str) -> Result<u32, BrokerError> {
     let Some(partitions) = partitions_of(api, topic)? else { return Err(missing(topic.place())) };
     if !is_subscribed(api, topic, subscription)? {
         return Err(missing(format!("subscription {subscription} of {}", topic.place())));
@@ -108,7 +108,7 @@ pub(crate) async fn target(config: &Config, topic: &Topic) -> Result<Option<Targ
     .await
 }
 
-fn missing(place: String) -> BrokerError {
+pub(super) fn missing(place: String) -> BrokerError {
     let reason = "it does not exist: declare the subscription, or make it as your operators do".to_owned();
     BrokerError::Topology { place, reason, source: None }
 }

@@ -1,6 +1,9 @@
 //! A source against a node that works.
 
 mod again;
+mod batches;
+mod corruption;
+mod dead_letters;
 mod delayed;
 mod faults;
 mod first;
@@ -13,8 +16,9 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{Redelivery, SettleError, Settled};
 use aftercommit_pulsar::SubscriptionType;
+use xtask::services::pulsar::Start;
 
-use crate::support::{KINDS, Topic, ack, ack_all, all_within, in_time, many, number, numbers};
+use crate::support::{KINDS, SUBSCRIPTION, Topic, ack, ack_all, all_within, in_time, many, number, numbers};
 
 const SILENCE: Duration = Duration::from_millis(700);
 
@@ -35,6 +39,21 @@ async fn what_is_acked_does_not_come_again() {
         let mut source = topic.source_by(config, 50).await;
         assert!(all_within(&mut source, SILENCE).await.is_empty());
     }
+}
+
+#[tokio::test]
+async fn a_subscription_created_at_latest_loses_nothing_across_restarts() {
+    let topic = Topic::new("latest", Some(3)).await;
+    topic.publish(100..106).await;
+    topic.operate(|operator, name| operator.delete_subscription(name, SUBSCRIPTION)).await;
+    topic.operate(|operator, name| operator.create_subscription(name, SUBSCRIPTION, Start::Latest)).await;
+    // No partition has an acknowledgement when the first source closes, or when the topic is reloaded.
+    topic.source(50).await.close().await.unwrap();
+    topic.publish(0..15).await;
+    topic.operate(|operator, name| operator.unload(name)).await;
+    topic.publish(15..30).await;
+    let mut source = topic.opened_by(topic.config(), 50).await;
+    assert_eq!(numbers(&many(&mut source, 30).await), (0..30).collect());
 }
 
 #[tokio::test]

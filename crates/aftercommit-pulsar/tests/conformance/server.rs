@@ -141,6 +141,12 @@ impl Way {
         self.proxies.as_ref().expect("they are there until this is dropped")
     }
 
+    /// Ends the proxies, so that the caller can put its own before the listener.
+    pub(crate) fn vacate(&mut self) -> Proxied {
+        self.proxies = None;
+        self.listener
+    }
+
     pub(crate) fn url(&self) -> String {
         let [_, admin] = self.proxies();
         format!("pulsar://127.0.0.1:{}?admin=http://{}", self.listener.advertised, admin.addr())

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use aftercommit_core::Settled;
+use aftercommit_core::{Settled, Signal};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::support::{Topic, ack_all, all_within, in_time, many, numbers};
+use crate::support::{SUBSCRIPTION, Topic, ack_all, all_within, in_time, many, numbers, until, until_up};
 
 const STEPS: &str = "../../integration-tests/foreign/pulsar_steps.py";
 
@@ -55,7 +55,50 @@ async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing(
     // The batch that nobody can read, and two single messages.
     topic.until_entries(3).await;
     assert!(all_within(&mut source, Duration::from_millis(700)).await.is_empty());
-    assert!(health.is_up(), "{:?}", health.reason());
+    until_unreadable(&health, "failed to decode").await;
     topic.publish(6..8).await;
     assert_eq!(numbers(&many(&mut source, 2).await), (6..8).collect());
+    // A reconnect does not make them readable.
+    topic.operate(|operator, name| operator.unload(name)).await;
+    let again = many(&mut source, 2).await;
+    assert!(!health.is_up());
+    ack_all(again).await;
+    topic.until_entries(3).await;
+    topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 3)).await;
+    until_up(&health).await;
+}
+
+#[tokio::test]
+async fn health_is_down_until_a_chunked_message_is_gone() {
+    let topic = Topic::new("chunks", None).await;
+    let mut source = topic.source(50).await;
+    let health = source.health();
+    python(&topic, "client.create_producer(topic, chunking_enabled=True).send(bytes(6_000_000))").await;
+    topic.publish(0..3).await;
+    let behind = many(&mut source, 3).await;
+    assert_eq!(numbers(&behind), (0..3).collect());
+    ack_all(behind).await;
+    topic.until_entries(2).await;
+    until_unreadable(&health, "chunked messages").await;
+    topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 2)).await;
+    until_up(&health).await;
+}
+
+async fn until_unreadable(health: &Signal, cause: &str) {
+    let names_it = |reason: String| reason.contains(cause) && reason.contains("topics skip -s tester");
+    until("health to name the cause", async || health.reason().is_some_and(names_it)).await;
+}
+
+/// Runs a script for Apache's Python client, with `client` and `topic` defined.
+pub(super) async fn python(topic: &Topic, script: &str) {
+    let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
+    let script = format!(
+        "import pulsar, sys\n\
+         client = pulsar.Client(sys.argv[1], logger=pulsar.ConsoleLogger(pulsar.LoggerLevel.Error))\n\
+         topic = sys.argv[2]\n{script}\nclient.close()"
+    );
+    let url = topic.server.url();
+    let mut command = Command::from(python);
+    command.args(["-B", "-c", &script, url.split('?').next().unwrap(), &topic.name]).kill_on_drop(true);
+    assert!(in_time(command.status()).await.unwrap().success(), "the Python client failed");
 }

@@ -1,0 +1,68 @@
+//! Keeps health down while the subscription has entries that the client library cannot read.
+
+use std::convert::Infallible;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::condition::Condition;
+use super::session::Subscribed;
+use crate::topology;
+
+/// How often the broker is asked whether the entries are gone.
+const POLL: Duration = Duration::from_secs(3);
+
+/// The unreadable entries of one partition, across reconnects.
+#[derive(Debug, Default)]
+pub(super) struct Unreadable {
+    /// The cause of the newest one, until the watcher takes it.
+    cause: Mutex<Option<String>>,
+    reported: Notify,
+}
+
+impl Unreadable {
+    pub(super) fn report(&self, cause: String) {
+        *self.cause.lock().unwrap_or_else(PoisonError::into_inner) = Some(cause);
+        self.reported.notify_one();
+    }
+
+    /// Sets health down for each report, and up again when the entries are acknowledged or skipped.
+    pub(super) async fn watch(&self, wanted: &Subscribed, condition: &Condition) -> Infallible {
+        loop {
+            self.reported.notified().await;
+            self.until_gone(wanted, condition).await;
+            condition.set_unreadable(&wanted.topic, None);
+        }
+    }
+
+    /// The library's error does not identify the entry, but it lies before the read position at the time of the report.
+    async fn until_gone(&self, wanted: &Subscribed, condition: &Condition) {
+        let Subscribed { config, topic, subscription, .. } = wanted;
+        let mut bound = None;
+        loop {
+            let cause = self.cause.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(cause) = cause {
+                condition.set_unreadable(topic, Some(reason(wanted, &cause)));
+                bound = None;
+            }
+            match topology::cursor(config, topic, subscription).await {
+                Ok(Some(cursor)) if cursor.has_acknowledged(*bound.get_or_insert(cursor.read)) => return,
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%topic, %error, "failed to read the subscription's position"),
+            }
+            sleep(POLL).await;
+        }
+    }
+}
+
+fn reason(wanted: &Subscribed, cause: &str) -> String {
+    let Subscribed { topic, subscription, .. } = wanted;
+    format!(
+        "{}: unreadable messages remain unacknowledged: {cause}. Publish without Snappy, chunking and end-to-end \
+         encryption; consume these messages with another client, or drop the oldest with \
+         `pulsar-admin topics skip -s {subscription} -n 1 {topic}`",
+        topic.place()
+    )
+}

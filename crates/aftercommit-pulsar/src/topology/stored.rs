@@ -1,0 +1,103 @@
+//! What the broker stores for a subscription, read over the REST API. All functions are cancel safe.
+
+use aftercommit_core::BrokerError;
+use serde_json::Value;
+use url::form_urlencoded::byte_serialize;
+
+use super::admin::{Answer, with_api};
+use super::look::{both_exist, missing, read_position, strange};
+use super::settings::subscription_place;
+use super::topic::Topic;
+use crate::config::Config;
+use crate::entries::EntryId;
+
+/// The positions of a subscription in one partition. Each is the first entry after the range it describes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cursor {
+    pub(crate) read: EntryId,
+    acknowledged: EntryId,
+    stored: EntryId,
+}
+
+impl Cursor {
+    fn of(stats: &Value, subscription: &str) -> Option<Self> {
+        let name: String = byte_serialize(subscription.as_bytes()).collect();
+        Some(Self {
+            read: read_position(stats, subscription)?,
+            acknowledged: after(&stats["cursors"][name]["markDeletePosition"])?,
+            stored: after(&stats["lastConfirmedEntry"])?,
+        })
+    }
+
+    /// Whether every entry before this one is acknowledged. It may lie in a ledger that is still empty.
+    pub(crate) fn has_acknowledged(&self, before: EntryId) -> bool {
+        self.acknowledged >= before.min(self.stored)
+    }
+}
+
+fn after(position: &Value) -> Option<EntryId> {
+    let (ledger, entry) = position.as_str()?.split_once(':')?;
+    let entry = u64::try_from(entry.parse::<i64>().ok()?.checked_add(1)?).ok()?;
+    Some(EntryId { ledger: ledger.parse().ok()?, entry })
+}
+
+/// `None`: the broker does not report it.
+pub(crate) async fn cursor(
+    config: &Config,
+    topic: &Topic,
+    subscription: &str,
+) -> Result<Option<Cursor>, BrokerError> {
+    let path = format!("{}/internalStats", topic.path());
+    match with_api(config, move |api| api.get(&path)).await? {
+        Answer::Done(stats) => Ok(Cursor::of(&stats, subscription)),
+        _ => Ok(None),
+    }
+}
+
+/// The exact number of unacknowledged entries, over all partitions.
+pub(crate) async fn backlog(config: &Config, topic: &Topic, subscription: &str) -> Result<u64, BrokerError> {
+    let (topic, subscription) = (topic.clone(), subscription.to_owned());
+    with_api(config, move |api| {
+        let kind = if both_exist(api, &topic, &subscription)? > 0 { "partitioned-stats" } else { "stats" };
+        match api.get(&format!("{}/{kind}?getPreciseBacklog=true", topic.path()))? {
+            Answer::Done(stats) => stats["subscriptions"][&subscription]["msgBacklog"]
+                .as_u64()
+                .ok_or_else(|| missing(subscription_place(&topic, &subscription))),
+            answer => Err(strange(&topic, answer)),
+        }
+    })
+    .await
+}
+
+/// The decompressed payload of an entry. `Ok(Err)`: why the broker refuses it.
+pub(crate) async fn payload(
+    config: &Config,
+    topic: &Topic,
+    entry: EntryId,
+) -> Result<Result<Vec<u8>, String>, BrokerError> {
+    let path = format!("{}/ledger/{}/entry/{}", topic.path(), entry.ledger, entry.entry);
+    with_api(config, move |api| api.bytes(&path)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_was_read_is_acknowledged_when_the_mark_has_passed_it() {
+        for (mark, read, last, expected) in [
+            ("7:-1", "7:1", "7:0", false),
+            ("7:3", "7:5", "7:9", false),
+            ("7:4", "7:5", "7:9", true),
+            ("7:8", "9:0", "7:9", false),
+            ("7:9", "9:0", "7:9", true),
+        ] {
+            let positions = json!({"markDeletePosition": mark, "readPosition": read});
+            let stats = json!({"lastConfirmedEntry": last, "cursors": {"a+b": positions}});
+            let cursor = Cursor::of(&stats, "a b").unwrap();
+            assert_eq!(cursor.has_acknowledged(cursor.read), expected, "{cursor:?}");
+        }
+    }
+}

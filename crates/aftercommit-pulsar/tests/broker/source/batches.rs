@@ -1,0 +1,127 @@
+//! Batches of Apache's client: what the client library drops when it splits them.
+
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
+use aftercommit_pulsar::{Pulsar, SubscriptionType};
+
+use super::foreign::python;
+use crate::support::{Topic, ack_all, in_time, many, until};
+
+/// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
+const NULLS: &str = r#"
+class Raw(pulsar.schema.StringSchema):
+    def encode(self, value): return value
+producer = client.create_producer(topic, schema=Raw(), compression_type=pulsar.CompressionType.LZ4,
+    batching_enabled=True, batching_max_messages=3, batching_max_publish_delay_ms=60_000)
+for n, body in enumerate([None, b"", b"full", b"", b"full", None]):
+    producer.send_async(body, lambda *_: None, properties={"messageId": str(n)}, event_timestamp=1000 + n,
+        partition_key=f"k{n}" if n % 2 else None, ordering_key=f"o{n}" if n == 5 else None)
+producer.flush()"#;
+
+const ACKNOWLEDGE_60_OF_100: &str = r#"
+producer = client.create_producer(topic, batching_enabled=True, batching_max_messages=100,
+    batching_max_publish_delay_ms=60_000)
+for n in range(100): producer.send_async(str(n).encode(), lambda *_: None)
+producer.flush()
+consumer = client.subscribe(topic, "tester", consumer_type=pulsar.ConsumerType.Shared, batch_index_ack_enabled=True)
+for _ in range(60): consumer.acknowledge(consumer.receive(60_000))
+consumer.close()"#;
+
+/// What a handler can see, without diagnostics and origin, in the order of the ids.
+fn seen(deliveries: &[Delivery]) -> Vec<String> {
+    let describe = |message: &Message| {
+        let Message { id, key, body, occurred_at, .. } = message;
+        let own = |(name, _): &(&str, &HeaderValue)| !name.starts_with("aftercommit-");
+        let mut fields: Vec<_> = message.headers.iter().filter(own).chain(message.native.iter()).collect();
+        fields.sort_by_key(|(name, _)| *name);
+        format!("{id:?} {key:?} {body:?} {occurred_at:?} {fields:?}")
+    };
+    let mut all: Vec<_> = deliveries.iter().map(|delivery| describe(&delivery.message)).collect();
+    all.sort();
+    all
+}
+
+#[tokio::test]
+async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
+    let topic = Topic::new("nulls", None).await;
+    let config = topic.config().with_subscription_type(SubscriptionType::Failover);
+    let (broker, subscription) = (Pulsar::connect(config).await.unwrap(), topic.subscription(20));
+    broker.declare(&subscription).await.unwrap();
+    python(&topic, NULLS).await;
+    assert_eq!(topic.entries().await, 2);
+    let mut source = broker.source(&subscription).await.unwrap();
+    let first = many(&mut source, 6).await;
+    let bodies: Vec<_> = first.iter().map(|delivery| delivery.message.body.as_deref()).collect();
+    let (empty, full) = (Some(&b""[..]), Some(&b"full"[..]));
+    assert_eq!(bodies, [None, empty, full, empty, full, None]);
+    let keyed: Vec<_> = first.iter().map(|delivery| delivery.message.key.is_some()).collect();
+    assert_eq!(keyed, [false, true, false, true, false, true]);
+    for name in ["schema_version", "ordering_key", "publish_time"] {
+        assert!(first[5].message.native.get(name).is_some(), "{name}");
+    }
+
+    let publisher = broker.publisher().await.unwrap();
+    let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "failed");
+    let again = async |deliveries: &[Delivery]| {
+        for delivery in deliveries {
+            let copy = broker.again(&subscription, diagnostics.mark(&delivery.message), Duration::ZERO);
+            in_time(publisher.publish(copy.unwrap())).await.unwrap();
+        }
+    };
+    again(&first).await;
+    let retried = many(&mut source, 6).await;
+    assert_eq!(seen(&retried), seen(&first));
+    for delivery in &retried {
+        let letter = diagnostics.park(&delivery.message, broker.dead_letter(&subscription));
+        in_time(publisher.publish(letter)).await.unwrap();
+    }
+    let mut letters = broker.dead_letters(&subscription).await.unwrap();
+    again(&many(&mut letters, 6).await).await;
+    assert_eq!(seen(&many(&mut source, 6).await), seen(&first));
+}
+
+#[tokio::test]
+async fn a_null_value_waits_while_the_rest_api_is_unavailable() {
+    let topic = Topic::new("nulls-wait", None).await;
+    let way = topic.server.way().unwrap();
+    let mut source = topic.source_by(way.config(), 20).await;
+    way.proxies()[1].refuse();
+    python(&topic, NULLS).await;
+    let health = source.health();
+    until("health to go down", async || !health.is_up()).await;
+    way.proxies()[1].accept().unwrap();
+    let all = many(&mut source, 6).await;
+    assert_eq!(all.iter().filter(|delivery| delivery.message.body.is_none()).count(), 2);
+}
+
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The library does not pass on which members are acknowledged. When it does, 40 are to be delivered.
+#[tokio::test]
+async fn a_partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
+    let log = Log::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
+    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let topic = Topic::new("partly", None).await;
+    python(&topic, ACKNOWLEDGE_60_OF_100).await;
+    let mut source = topic.source(200).await;
+    ack_all(many(&mut source, 100).await).await;
+    topic.until_entries(0).await;
+    let is_logged = || String::from_utf8_lossy(&log.0.lock().unwrap()).contains("at_least=60");
+    until("the warning", async || is_logged()).await;
+}

@@ -1,0 +1,61 @@
+//! The end of the dead letters comes from the broker.
+
+use aftercommit_core::{Backlog, Broker as _, Message, Outgoing, Redelivery};
+use aftercommit_pulsar::Pulsar;
+use serde_json::json;
+
+use crate::support::{Topic, ack_all, in_time, many, numbers};
+
+/// A topic with this many dead letters, which are retained after they are acknowledged.
+async fn with_letters(what: &str, count: usize) -> (Topic, Pulsar) {
+    let topic = Topic::new(what, None).await;
+    let (broker, subscription) = (Pulsar::connect(topic.config()).await.unwrap(), topic.subscription(50));
+    broker.declare(&subscription).await.unwrap();
+    let to = broker.dead_letter(&subscription);
+    let (dead, retention) = (to.name.clone(), json!({"retentionTimeInMinutes": -1, "retentionSizeInMB": -1}));
+    topic.operate(move |operator, _| operator.set_on_topic(&dead, "retention", &retention)).await;
+    let publisher = broker.publisher().await.unwrap();
+    for number in 0..count {
+        let letter = Outgoing::new(to.clone(), Message::new(number.to_string()));
+        in_time(publisher.publish(letter)).await.unwrap();
+    }
+    (topic, broker)
+}
+
+#[tokio::test]
+async fn letters_that_the_broker_has_not_delivered_remain() {
+    let (topic, broker) = with_letters("remaining", 3).await;
+    let mut holder = broker.dead_letters(&topic.subscription(50)).await.unwrap();
+    let _held = many(&mut holder, 3).await;
+    // To this reader the broker is idle, as a throttled one is.
+    let mut letters = broker.dead_letters(&topic.subscription(50)).await.unwrap();
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
+    holder.close().await.unwrap();
+    let mut read = many(&mut letters, 2).await;
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
+    read.extend(many(&mut letters, 1).await);
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+    read.remove(0).give_back(Redelivery::Now).await.unwrap();
+    ack_all(read).await;
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+}
+
+#[tokio::test]
+async fn discarded_letters_stay_discarded_and_read_ones_stay() {
+    let (topic, broker) = with_letters("discarded", 6).await;
+    let subscription = topic.subscription(50);
+    let mut letters = broker.dead_letters(&subscription).await.unwrap();
+    let mut kept = many(&mut letters, 6).await;
+    // The newest are discarded, so the last stored entry never arrives again.
+    ack_all(kept.split_off(3)).await;
+    letters.close().await.unwrap();
+    let dead = broker.dead_letter(&subscription).name;
+    topic.operate(move |operator, _| operator.unload(&dead)).await;
+    for _ in 0..3 {
+        broker.declare(&subscription).await.unwrap();
+        let mut letters = broker.dead_letters(&subscription).await.unwrap();
+        assert_eq!(numbers(&many(&mut letters, 3).await), numbers(&kept));
+        assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+        letters.close().await.unwrap();
+    }
+}
