@@ -14,8 +14,8 @@ use rdkafka::statistics::Statistics;
 use crate::client::{self, Memory};
 use crate::error::reason;
 use crate::source::{
-    Assigned, Bell, Commits, Condition, End, News, Part, Partition, Queues, Shelf, Stopping, Terms,
-    Unflushed, Vanished, learn,
+    Assigned, Bell, Commits, Condition, End, Monitor, News, Part, Partition, Queues, Shelf, Starts, Stopping,
+    Terms, Unflushed, Vanished, is_corrupt, learn,
 };
 
 /// Everything that happens on the threads of a source.
@@ -28,6 +28,8 @@ pub(crate) struct Context {
     pub(crate) client: OnceLock<Weak<BaseConsumer<Self>>>,
     pub(crate) queues: Queues,
     pub(crate) commits: Commits,
+    pub(crate) starts: Starts,
+    monitor: Monitor,
     memory: Memory,
     vanished: Vanished,
     /// The client had something to say that is no message and no error.
@@ -46,7 +48,7 @@ impl Context {
     ) -> Self {
         let (client, queues, commits) = (OnceLock::new(), Queues::default(), Commits::default());
         let (memory, served, is_gone) = (Memory::default(), AtomicBool::new(false), AtomicBool::new(false));
-        let vanished = Vanished::default();
+        let (vanished, starts, monitor) = (Vanished::default(), Starts::default(), Monitor::new(&terms));
         Self {
             terms,
             shelf,
@@ -56,6 +58,8 @@ impl Context {
             client,
             queues,
             commits,
+            starts,
+            monitor,
             memory,
             vanished,
             served,
@@ -91,11 +95,14 @@ impl Context {
         let found = self.queues.fill(&self.shelf, &self.terms.topics);
         let (missing, others): (Vec<_>, Vec<_>) =
             found.errors.into_iter().partition(|(_, error)| is_missing(error));
-        others.iter().for_each(|(_, error)| self.note(error));
+        for (partition, error) in &others {
+            self.note_partition(client, *partition, error);
+        }
         self.miss(missing.into_iter().map(|(partition, _)| partition).collect());
         if self.vanished.are_forgotten() {
             self.join_again(client);
         }
+        self.starts.check(&self.shelf, &self.condition);
         found.due
     }
 
@@ -181,24 +188,34 @@ impl Context {
     /// Markers of transactions lie behind the last message and are never handed out. The client's position
     /// passes them when they come out of its queues, which this thread empties into the shelf: nothing that
     /// lies below it is still to come, but for what was read before it was due.
-    fn pass(&self) {
-        let Some(client) = self.client.get().and_then(Weak::upgrade) else { return };
+    fn pass(&self, client: &BaseConsumer<Self>) {
         let Ok(positions) = client.position() else { return };
         for element in positions.elements() {
             let partition = self.terms.topics.find(element.topic(), element.partition());
             if let (Some(partition), Offset::Offset(position)) = (partition, element.offset()) {
-                let early = self.queues.early(partition).unwrap_or(position);
-                self.shelf.pass(partition, position.min(early));
+                self.shelf.pass(partition, self.queues.pass(partition, position));
             }
         }
     }
 
-    fn fail(&self, end: End) {
+    pub(crate) fn fail(&self, end: End) {
         if let End::Fenced(text) | End::Failed(text) | End::Stuck(text) | End::Mute(text) = &end {
             tracing::error!(topic = self.topic(), error = %text, "the client has ended");
             self.condition.set_down(Part::End, text);
         }
         self.shelf.fail(end);
+    }
+
+    /// Handles an error from a partition's queue. The monitor reports its effect on health.
+    fn note_partition(&self, client: &BaseConsumer<Self>, partition: Partition, error: &KafkaError) {
+        if is_corrupt(error) {
+            // Its queue is not read either way. Unpaused, the client would refetch the batch without a backoff.
+            if let Err(error) = client.pause(&self.terms.topics.list(&[partition])) {
+                tracing::debug!(?partition, error = %reason(&error), "failed to pause a partition");
+            }
+        } else if error.rdkafka_error_code() != Some(Code::TopicAuthorizationFailed) {
+            self.note(error);
+        }
     }
 
     fn note(&self, error: &KafkaError) {
@@ -219,7 +236,7 @@ impl Context {
             }
             Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed => {
                 tracing::error!(topic = self.topic(), error = %text, "reading is not allowed");
-                self.condition.set_down(Part::Topic, text);
+                self.condition.set_down(Part::Access, text);
             }
             Code::AllBrokersDown | Code::Authentication | Code::SaslAuthenticationFailed => {
                 self.condition.set_down(Part::Link, text);
@@ -230,7 +247,7 @@ impl Context {
 }
 
 /// Whether a partition is not there (any more).
-fn is_missing(error: &KafkaError) -> bool {
+pub(crate) fn is_missing(error: &KafkaError) -> bool {
     let codes =
         [Code::UnknownTopicOrPartition, Code::UnknownTopic, Code::UnknownPartition, Code::UnknownTopicId];
     error.rdkafka_error_code().is_some_and(|code| codes.contains(&code))
@@ -268,6 +285,10 @@ fn fatal(code: Code, text: String) -> End {
 impl ClientContext for Context {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         self.served.store(true, Ordering::Relaxed);
+        // The only notice that the client gives of a reset after an out-of-range position.
+        if matches!((level, facility), (RDKafkaLogLevel::Warning, "OFFSET")) {
+            self.queues.reset();
+        }
         client::log(level, facility, text);
     }
 
@@ -281,7 +302,14 @@ impl ClientContext for Context {
         } else {
             self.condition.set_down(Part::Link, "no broker is connected");
         }
-        self.pass();
+        // A member that is denied the group or the topic's metadata cannot stay joined.
+        if statistics.cgrp.as_ref().is_some_and(|group| group.state == "up" && group.join_state == "steady") {
+            self.condition.set_up(Part::Access);
+        }
+        if let Some(client) = self.client.get().and_then(Weak::upgrade) {
+            self.pass(&client);
+            self.monitor.inspect(&client, &statistics);
+        }
     }
 }
 

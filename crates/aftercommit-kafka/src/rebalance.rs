@@ -12,7 +12,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::config::Start;
 use crate::context::Context;
 use crate::error::reason;
-use crate::source::{Bell, Part, Partition, Shelf, TIDY_WITHIN};
+use crate::source::{Bell, End, Part, Partition, Shelf, TIDY_WITHIN};
 
 impl Context {
     /// To be called before the client begins to fetch: what it fetches shall come by the partitions' queues.
@@ -24,22 +24,23 @@ impl Context {
         }
     }
 
-    /// Where the group has no place, the client begins at the end if it is told so. That is meant for the subscription's own
-    /// topic: what waits for this consumer is never left out. Without an answer all that is still there is read again. Blocks, for
-    /// a round trip.
-    fn begin_retries(&self, client: &BaseConsumer<Self>, given: &TopicPartitionList) {
-        let is_own = |topic: &str| topic == self.topic();
-        let places = client.committed_offsets(given.clone(), self.terms.config.request_timeout);
-        let has_place = |topic: &str, number| {
-            let place = places.as_ref().ok().and_then(|places| places.find_partition(topic, number));
-            place.is_some_and(|place| matches!(place.offset(), Offset::Offset(_)))
+    /// Opens the partitions and sets their start positions in `list`.
+    fn begin(
+        &self,
+        client: &BaseConsumer<Self>,
+        partitions: &[Partition],
+        list: &mut TopicPartitionList,
+    ) -> KafkaResult<()> {
+        let starts = match self.terms.config.start {
+            Start::Earliest => Vec::new(),
+            Start::Latest => self.starts.resolve(client, partitions)?,
         };
-        for mut element in given.elements() {
-            if !is_own(element.topic()) && !has_place(element.topic(), element.partition()) {
-                // The beginning is always one that the library takes.
-                let _ = element.set_offset(Offset::Beginning);
-            }
+        for (partition, offset) in &starts {
+            list.set_partition_offset(self.topic(), partition.number, Offset::Offset(*offset))?;
         }
+        self.assigned(partitions);
+        self.starts.commit(&starts, &self.shelf, &self.condition);
+        Ok(())
     }
 
     /// Lets what runs finish, within a bound, and commits it, so that the next owner begins behind it.
@@ -72,6 +73,13 @@ impl Context {
             tracing::debug!(topic, unfinished, "partitions left with messages in work: they come again");
         }
         self.shelf.end(&leaving);
+        // The client would keep them paused when they are assigned again.
+        let stopped = self.queues.stopped(partitions);
+        if !stopped.is_empty()
+            && let Err(error) = client.resume(&self.terms.topics.list(&stopped))
+        {
+            self.fail(End::Stuck(format!("failed to resume a partition: {}", reason(&error))));
+        }
         self.queues.close(partitions);
         if client.assignment_lost() {
             self.await_stale_commit(client);
@@ -104,14 +112,14 @@ impl Context {
         given: &TopicPartitionList,
     ) -> KafkaResult<()> {
         let partitions = self.terms.topics.with_retries(given);
-        let list = self.terms.topics.list(&partitions);
-        if is_given {
-            self.assigned(&partitions);
-            if self.terms.config.start == Start::Latest {
-                self.begin_retries(client, &list);
-            }
-        } else {
+        let mut list = self.terms.topics.list(&partitions);
+        if !is_given {
             self.revoked(client, &partitions);
+        } else if let Err(error) = self.begin(client, &partitions, &mut list) {
+            // Any guess would either skip records or deliver old ones, so the next client tries again. This one opens none of
+            // the partitions, but must accept them: the library cannot leave the group otherwise.
+            self.fail(End::Stuck(format!("failed to determine the start position: {}", reason(&error))));
+            list.set_all_offsets(Offset::End)?;
         }
         match (is_given, client.rebalance_protocol()) {
             (true, RebalanceProtocol::Cooperative) => client.incremental_assign(&list),

@@ -13,6 +13,9 @@ use aftercommit_core::Redelivered;
 /// What begins the text beside a committed offset.
 const NAME: &str = "aftercommit out=";
 
+/// Follows the distance in groups that started at the end of their topic.
+const PARTITIONS: &str = " partitions=";
+
 /// The least distance, for a prefetch of a few messages: each of them would need a commit of its own.
 const LEAST: i64 = 16;
 
@@ -120,8 +123,22 @@ pub(crate) fn text(position: i64, reserved: i64) -> String {
 
 /// What such a text reserves. `None`: it is not ours.
 pub(crate) fn reserved(position: i64, text: &str) -> Option<i64> {
-    let distance: u64 = text.strip_prefix(NAME)?.parse().ok()?;
+    let text = text.strip_prefix(NAME)?;
+    let distance: u64 = text.split_once(PARTITIONS).map_or(text, |(distance, _)| distance).parse().ok()?;
     Some(position.saturating_add_unsigned(distance))
+}
+
+/// Appends how many partitions the topic had when the group started.
+pub(crate) fn with_initial_partitions(text: String, count: Option<i32>) -> String {
+    match count {
+        Some(count) => format!("{text}{PARTITIONS}{count}"),
+        None => text,
+    }
+}
+
+/// Reads what [`with_initial_partitions`] appended.
+pub(crate) fn initial_partitions(text: &str) -> Option<i32> {
+    text.strip_prefix(NAME)?.split_once(PARTITIONS)?.1.parse().ok().filter(|count| *count > 0)
 }
 
 #[cfg(test)]

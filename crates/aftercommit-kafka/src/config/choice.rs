@@ -30,13 +30,14 @@ pub enum Assignor {
     Range,
 }
 
-/// Where a group begins in a partition in which it has committed nothing, or its place is no longer there.
+/// Where a new group begins. A group whose committed offset is out of range continues at the oldest record in either case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
     /// At the oldest message there is: nothing is left out.
     #[default]
     Earliest,
-    /// At what comes after the first start: everything older is never read.
+    /// At the end of each partition, which is committed when the partition is first assigned. Partitions added later are read
+    /// from their beginning.
     Latest,
 }
 

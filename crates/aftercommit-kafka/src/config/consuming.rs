@@ -32,9 +32,8 @@ impl Config {
         self
     }
 
-    /// Sets where a group begins in a partition in which it has committed nothing, or the message after its place is no
-    /// longer there (default earliest). With latest, what was published before the source knows a new partition is never
-    /// read. Dead letters, and messages that wait for their next attempt, are read from the beginning in any case.
+    /// Sets where a new group begins (default earliest). With latest, every record published after the source first reports
+    /// ready is delivered. Dead letters and retry tiers are always read from the beginning.
     #[must_use]
     pub const fn with_start(mut self, start: Start) -> Self {
         self.start = start;

@@ -222,3 +222,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_initial_partition_count_is_optional_and_leaves_the_reservation_readable() {
+    let plain = with_initial_partitions(text(10, 47), None);
+    assert_eq!((plain.as_str(), initial_partitions(&plain)), ("aftercommit out=37", None));
+    let counted = with_initial_partitions(plain, Some(6));
+    assert_eq!(counted, "aftercommit out=37 partitions=6");
+    assert_eq!((reserved(10, &counted), initial_partitions(&counted)), (Some(47), Some(6)));
+}

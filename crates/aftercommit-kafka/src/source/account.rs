@@ -70,8 +70,10 @@ pub(super) struct Account {
     reservation: Reservation,
     /// Laid down here, and to be handed out when the broker has confirmed that somebody may have had them.
     waiting: VecDeque<Item>,
-    /// Where the broker said that the group was.
-    place: Option<i64>,
+    /// The offset at which reading begins: the group's committed one, or one set by `skip_to`.
+    pub(super) place: Option<i64>,
+    /// `place` still has to be committed.
+    pub(super) is_start_due: bool,
     told: Instant,
 }
 
@@ -87,13 +89,29 @@ impl Account {
 
     fn with(assigned: Arc<Assigned>, reservation: Reservation) -> Self {
         let (offsets, waiting) = (Offsets::default(), VecDeque::new());
-        Self { assigned, offsets, reservation, waiting, place: None, told: Instant::now() }
+        Self {
+            assigned,
+            offsets,
+            reservation,
+            waiting,
+            place: None,
+            is_start_due: false,
+            told: Instant::now(),
+        }
     }
 
     /// The broker has said where the group is, and what is reserved there.
     pub(super) fn learn(&mut self, place: Option<i64>, reserved: Option<i64>) {
-        self.place = place;
+        self.place = self.place.or(place);
         self.reservation.learn(reserved);
+    }
+
+    /// Nothing below this offset will be delivered. It is committed even if no record follows.
+    pub(super) fn skip_to(&mut self, offset: i64) {
+        self.offsets.pass(offset);
+        if self.offsets.next().is_none() {
+            (self.place, self.is_start_due) = (Some(offset), true);
+        }
     }
 
     pub(super) const fn is_learnt(&self) -> bool {
@@ -152,9 +170,9 @@ impl Account {
         }
     }
 
-    /// Whether the next owner would suspect messages that nobody has had.
+    /// Whether the next owner would suspect messages that nobody has had, or start at another offset.
     pub(super) fn is_loose(&self) -> bool {
-        self.assigned.is_leaving() && self.is_short()
+        self.assigned.is_leaving() && (self.is_short() || self.is_start_due)
     }
 
     pub(super) fn is_short(&self) -> bool {
@@ -165,7 +183,7 @@ impl Account {
     pub(super) fn is_due(&self) -> bool {
         let is_forgotten =
             || !self.assigned.partition().is_own() && self.told.elapsed() > KEEP && self.has_place();
-        self.is_learnt() && (self.news().is_some() || self.is_short() || is_forgotten())
+        self.is_learnt() && (self.news().is_some() || self.is_short() || self.is_start_due || is_forgotten())
     }
 
     pub(super) fn due(&mut self) -> Option<Due> {
@@ -180,6 +198,7 @@ impl Account {
     /// The broker has confirmed this commit.
     pub(super) fn committed(&mut self, due: &Due) {
         self.told = Instant::now();
+        self.is_start_due &= self.place > Some(due.position);
         self.reservation.grant(due.reserved);
         if self.offsets.position().is_some() {
             self.assigned.set_committed(due.position.max(self.assigned.committed()));

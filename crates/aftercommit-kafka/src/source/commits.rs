@@ -124,7 +124,11 @@ fn commit(client: &BaseConsumer<Context>, topics: &Topics, shelf: &Shelf, all: &
         let partition = assigned.partition();
         let mut place = positions.add_partition(topics.name(partition), partition.number);
         place.set_offset(Offset::Offset(*position))?;
-        place.set_metadata(reservation::text(*position, *reserved));
+        let initial = client.context().starts.initial_partitions().filter(|_| partition.is_own());
+        place.set_metadata(reservation::with_initial_partitions(
+            reservation::text(*position, *reserved),
+            initial,
+        ));
     }
     client.commit(&positions, CommitMode::Sync)?;
     for due in all {

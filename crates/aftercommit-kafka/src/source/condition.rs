@@ -7,10 +7,16 @@ use aftercommit_core::Signal;
 pub(crate) enum Part {
     /// The group: not joined yet, or rebalancing.
     Group,
+    /// Start positions that are not committed yet.
+    Start,
+    /// Assigned partitions that cannot be fetched or decoded.
+    Fetch,
     /// The connections to the brokers.
     Link,
-    /// The topic: missing, or closed to us.
+    /// The topic is missing.
     Topic,
+    /// An ACL keeps the member from joining the group or subscribing to the topic.
+    Access,
     /// Where the group is in its partitions: the broker does not say.
     Place,
     /// The commits of offsets.
@@ -19,7 +25,7 @@ pub(crate) enum Part {
     End,
 }
 
-const PARTS: usize = 6;
+const PARTS: usize = Part::End as usize + 1;
 
 /// Why a source does not work, part by part; the signal shows the weightiest.
 #[derive(Debug)]

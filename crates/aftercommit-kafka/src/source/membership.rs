@@ -11,7 +11,7 @@ use super::poller::{ASK_WITHIN, Closing, Poller, Stopping};
 use super::shelf::{End, Shelf};
 use super::topics::Topics;
 use crate::client;
-use crate::config::{Assignor, Config, Start};
+use crate::config::{Assignor, Config};
 use crate::context::Context;
 use crate::error::{self, PRODUCT};
 
@@ -145,13 +145,9 @@ fn settings(config: &Config, group: &str) -> ClientConfig {
                 Assignor::Range => "range",
             },
         )
-        .set(
-            "auto.offset.reset",
-            match config.start {
-                Start::Earliest => "earliest",
-                Start::Latest => "latest",
-            },
-        );
+        // `Start::Latest` is resolved at assignment: as a reset policy it would skip records that still exist.
+        .set("auto.offset.reset", "earliest")
+        .set("check.crcs", "true");
     if let Some(instance) = &config.instance {
         settings.set("group.instance.id", instance);
     }

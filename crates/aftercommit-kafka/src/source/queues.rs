@@ -11,6 +11,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::bell::Bell;
+use super::monitor::Observed;
 use super::shelf::Shelf;
 use super::topics::{Partition, Topics};
 use crate::context::Context;
@@ -50,6 +51,7 @@ struct Reading {
     /// Read before they were due. All of a topic wait equally long, so nothing behind them is due sooner: it is left where it
     /// is, and this is one message, which takes no place of the prefetch.
     early: VecDeque<Early>,
+    observed: Observed,
 }
 
 struct Early {
@@ -70,12 +72,19 @@ enum Next {
 impl Reading {
     fn next(&mut self, partition: Partition, topics: &Topics) -> Next {
         // Taken back before the look: what comes after it says so again.
-        if self.early.is_empty() && self.stirred.swap(false, Ordering::AcqRel) {
+        if self.early.is_empty() && !self.observed.is_stopped() && self.stirred.swap(false, Ordering::AcqRel)
+        {
             let found = self.queue.as_ref().and_then(|queue| queue.poll(Duration::ZERO));
             self.stirred.fetch_or(found.is_some(), Ordering::AcqRel);
             match found {
-                Some(Ok(message)) => self.early.push_back(Early::new(&message, partition, topics)),
-                Some(Err(error)) => return Next::Error(error),
+                Some(Ok(message)) => {
+                    self.observed.read(message.offset());
+                    self.early.push_back(Early::new(&message, partition, topics));
+                }
+                Some(Err(error)) => {
+                    self.observed.failed(&error);
+                    return Next::Error(error);
+                }
                 None => {}
             }
         }
@@ -117,7 +126,10 @@ impl Queues {
                 bell.ring();
             });
         }
-        queues.insert(partition, Reading { queue, stirred, early: VecDeque::new() });
+        queues.insert(
+            partition,
+            Reading { queue, stirred, early: VecDeque::new(), observed: Observed::default() },
+        );
     }
 
     pub(crate) fn close(&self, partitions: &[Partition]) {
@@ -133,13 +145,37 @@ impl Queues {
     pub(crate) fn lay(&self, topics: &Topics, message: &BorrowedMessage<'_>) {
         let Some(partition) = topics.find(message.topic(), message.partition()) else { return };
         if let Some(reading) = self.lock().queues.get_mut(&partition) {
+            reading.observed.read(message.offset());
             reading.early.push_back(Early::new(message, partition, topics));
         }
     }
 
-    /// Where the messages of a partition begin that were read and are not due.
-    pub(crate) fn early(&self, partition: Partition) -> Option<i64> {
-        self.lock().queues.get(&partition)?.early.front().map(|early| early.offset)
+    /// Notes the client's position. Returns it, or the offset of an earlier message that was read and is not due.
+    pub(crate) fn pass(&self, partition: Partition, position: i64) -> i64 {
+        let mut open = self.lock();
+        let Some(reading) = open.queues.get_mut(&partition) else { return position };
+        reading.observed.gaps.pass(position);
+        reading.early.front().map_or(position, |early| early.offset.min(position))
+    }
+
+    /// Notes that the client found a position out of range. It does not report the partition.
+    pub(crate) fn reset(&self) {
+        self.observe(|_, observed, _| observed.gaps.reset());
+    }
+
+    /// Those of the partitions that are paused at a corrupt batch.
+    pub(crate) fn stopped(&self, partitions: &[Partition]) -> Vec<Partition> {
+        let open = self.lock();
+        let is_stopped =
+            |partition: &_| open.queues.get(partition).is_some_and(|reading| reading.observed.is_stopped());
+        partitions.iter().copied().filter(is_stopped).collect()
+    }
+
+    /// Visits every partition, with the offset of its first message that was read and is not due.
+    pub(super) fn observe(&self, mut visit: impl FnMut(Partition, &mut Observed, Option<i64>)) {
+        for (partition, reading) in &mut self.lock().queues {
+            visit(*partition, &mut reading.observed, reading.early.front().map(|early| early.offset));
+        }
     }
 
     /// Fills the shelf, one message of each partition in turn.

@@ -196,6 +196,30 @@ impl Shelf {
         }
     }
 
+    /// Nothing of the partition below this offset will be delivered: commits it, even if no record follows.
+    pub(crate) fn skip_to(&self, partition: Partition, offset: i64) {
+        let mut state = self.lock();
+        let known = state.partitions.get_mut(&partition);
+        let Some(account) = known.filter(|known| !known.assigned.is_leaving()) else { return };
+        account.skip_to(offset);
+        drop(state);
+        self.news.ring();
+    }
+
+    pub(crate) fn has_uncommitted_start(&self) -> bool {
+        self.lock().partitions.values().any(|account| account.is_start_due)
+    }
+
+    /// Whether the group's committed offset was fetched for this partition.
+    pub(crate) fn is_learnt(&self, partition: Partition) -> bool {
+        self.lock().partitions.get(&partition).is_some_and(Account::is_learnt)
+    }
+
+    /// The offset at which this assignment began, unless it began at the log start.
+    pub(crate) fn place(&self, partition: Partition) -> Option<i64> {
+        self.lock().partitions.get(&partition)?.place
+    }
+
     /// Whether the group has been somewhere in this partition.
     pub(crate) fn has_place(&self, partition: Partition) -> bool {
         self.lock().partitions.get(&partition).is_some_and(Account::has_place)

@@ -51,6 +51,10 @@ impl Topics {
         self.0.get(partition.topic).map_or("", |known| &known.topic)
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|known| known.topic.as_str())
+    }
+
     /// For a person.
     pub(crate) fn in_words(&self, partition: Partition) -> String {
         let of = if partition.is_own() { String::new() } else { format!(" of {}", self.name(partition)) };

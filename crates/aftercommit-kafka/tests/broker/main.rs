@@ -10,8 +10,10 @@ mod oddities;
 mod publisher;
 mod raw;
 mod records;
+mod retention;
 #[path = "../conformance/server.rs"]
 mod server;
+mod start;
 mod support;
 mod tiers;
 mod topology;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{
     Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, SettleError, Settled,
-    Source, Subscription,
+    Signal, Source, Subscription,
 };
 use aftercommit_kafka::Config;
 use rdkafka::ClientConfig;
@@ -151,4 +151,36 @@ pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
 
 pub(crate) fn body(delivery: &Delivery) -> String {
     String::from_utf8(delivery.message.body.clone().unwrap_or_default().to_vec()).unwrap()
+}
+
+/// Publishes each body in a batch of its own.
+pub(crate) async fn publish_to(broker: &dyn Broker, topic: &str, partition: u16, bodies: &[&'static str]) {
+    let publisher = broker.publisher().await.unwrap();
+    for body in bodies {
+        let to = Destination::new(topic).with_routing_key(partition.to_string());
+        send(&*publisher, to, Message::new(*body)).await.unwrap();
+    }
+}
+
+/// Returns whether the condition came to hold in time.
+async fn comes_true(condition: impl AsyncFn() -> bool) -> bool {
+    let waiting = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, waiting).await.is_ok()
+}
+
+pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
+    assert!(comes_true(condition).await, "timed out waiting until {what}");
+}
+
+pub(crate) async fn until_ready(health: &Signal) {
+    assert!(comes_true(async || health.is_up()).await, "not ready: {:?}", health.reason());
+}
+
+pub(crate) async fn until_not_ready(health: &Signal, reason: &str) {
+    let has_reason = async || health.reason().is_some_and(|found| found.contains(reason));
+    assert!(comes_true(has_reason).await, "expected {reason:?}, found {:?}", health.reason());
 }

@@ -1,0 +1,65 @@
+//! Health follows ACLs that are revoked and restored, without any traffic.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_kafka::{Config, connect};
+use tokio::task::spawn_blocking;
+use xtask::services::kafka::{Node, NodeOptions, Security, User};
+
+use crate::server::with_time;
+use crate::support::{ack, body, publish_to, subscription, take, until_not_ready, until_ready};
+
+const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS;User:admin
+";
+
+async fn acl(node: &Arc<Node>, arguments: String) {
+    let node = Arc::clone(node);
+    let run = move || {
+        let arguments = format!("--bootstrap-server {} --force {arguments}", node.bootstrap());
+        node.tool("org.apache.kafka.tools.AclCommand", &arguments.split(' ').collect::<Vec<_>>())
+    };
+    spawn_blocking(run).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_an_idle_topic() {
+    let start = || {
+        let users = &[User { name: "app", password: "app" }];
+        Node::start(NodeOptions {
+            extra_config: AUTHORIZER,
+            secured: &[Security::Sasl],
+            users,
+            ..NodeOptions::default()
+        })
+    };
+    let node = Arc::new(spawn_blocking(start).await.unwrap().unwrap());
+    acl(&node, "--add --allow-principal User:app --operation All --topic * --group *".to_owned()).await;
+    let config = Config::new(&format!("kafka://app:app@{}", node.secured(Security::Sasl).unwrap())).unwrap();
+    let config = with_time(config).with_metadata_refresh(Duration::from_secs(1)).unwrap();
+    let config = config.with_session_timeout(Duration::from_secs(6)).unwrap().with_partitions(1).unwrap();
+    let (broker, subscription) = (connect(config).await.unwrap(), subscription("acl"));
+    broker.declare(&subscription).await.unwrap();
+    let mut source = broker.source(&subscription).await.unwrap();
+    let (health, topic) = (source.health(), &subscription.source);
+    until_ready(&health).await;
+    for (denied, reason) in [
+        (format!("Read --topic {topic}"), "Topic authorization failed"),
+        (format!("All --topic {topic}.tester.retry"), "Topic authorization failed"),
+        (format!("All --topic {topic}"), "Topic authorization failed"),
+        (format!("Read --group {topic}.tester"), "Group authorization failed"),
+    ] {
+        eprintln!("denying {denied}");
+        acl(&node, format!("--add --deny-principal User:app --operation {denied}")).await;
+        until_not_ready(&health, reason).await;
+        acl(&node, format!("--remove --deny-principal User:app --operation {denied}")).await;
+        until_ready(&health).await;
+    }
+    publish_to(&*broker, topic, 0, &["allowed"]).await;
+    let delivery = take(&mut source, 1).await.remove(0);
+    assert_eq!(body(&delivery), "allowed");
+    ack(delivery).await.unwrap();
+    source.close().await.unwrap();
+    spawn_blocking(move || drop(node)).await.unwrap();
+}

@@ -1,0 +1,129 @@
+//! Records that the broker deleted before they were consumed are logged and counted.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use aftercommit_core::{Broker, Source, Subscription};
+use metrics::atomics::AtomicU64;
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use rdkafka::ClientConfig;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+
+use crate::logged;
+use crate::support::{
+    PATIENCE, ack, body, broker, config, forget, operate, publish_to, subscription, take, until,
+};
+
+/// The sum of `aftercommit_deleted_unread_total`.
+#[derive(Default)]
+struct Deleted(Arc<AtomicU64>);
+
+impl Deleted {
+    fn count(&self) -> u64 {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+impl Recorder for Deleted {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        assert_eq!(key.name(), "aftercommit_deleted_unread_total");
+        Counter::from_arc(Arc::clone(&self.0))
+    }
+
+    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
+
+/// A group that has committed offset 1 and is stopped.
+async fn stopped_group() -> (Arc<dyn Broker>, Subscription) {
+    logged::listen();
+    let (broker, subscription) =
+        (broker(config().with_partitions(1).unwrap()).await, subscription("retention"));
+    broker.declare(&subscription).await.unwrap();
+    publish_to(&*broker, &subscription.source, 0, &["first"]).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    consume(&mut source, "first").await;
+    source.close().await.unwrap();
+    (broker, subscription)
+}
+
+async fn consume(source: &mut Box<dyn Source>, expected: &str) {
+    let delivery = take(source, 1).await.remove(0);
+    assert_eq!(body(&delivery), expected);
+    ack(delivery).await.unwrap();
+}
+
+async fn delete_before(subscription: &Subscription, offset: i64) {
+    let name = subscription.source.clone();
+    operate(move |operator| operator.delete_records(&name, 0, offset)).await;
+}
+
+async fn until_committed(subscription: &Subscription, offset: i64) {
+    let is_committed = async || {
+        let name = subscription.source.clone();
+        operate(move |operator| operator.committed(&format!("{name}.tester"), &name)).await[&0] == offset
+    };
+    until("the offset is committed", is_committed).await;
+}
+
+/// Publishes one record in each of a committed, an aborted and another committed transaction: six offsets.
+fn transact(topic: &str) {
+    let mut settings = ClientConfig::new();
+    settings.set("bootstrap.servers", xtask::services::kafka::bootstrap().unwrap());
+    let producer: BaseProducer = settings.set("transactional.id", topic).create().unwrap();
+    producer.init_transactions(PATIENCE).unwrap();
+    for body in ["committed", "aborted", "committed"] {
+        producer.begin_transaction().unwrap();
+        producer.send(BaseRecord::<(), _>::to(topic).payload(body)).unwrap();
+        producer.flush(PATIENCE).unwrap();
+        match body {
+            "aborted" => producer.abort_transaction(PATIENCE).unwrap(),
+            _ => producer.commit_transaction(PATIENCE).unwrap(),
+        }
+    }
+}
+
+#[tokio::test]
+async fn deleted_records_are_counted_and_holes_left_by_transactions_are_not() {
+    let (broker, subscription) = stopped_group().await;
+    publish_to(&*broker, &subscription.source, 0, &["deleted"; 9]).await;
+    let name = subscription.source.clone();
+    tokio::task::spawn_blocking(move || transact(&name)).await.unwrap();
+    delete_before(&subscription, 10).await;
+    let deleted = Deleted::default();
+    let _recording = metrics::set_default_local_recorder(&deleted);
+    let mut source = broker.source(&subscription).await.unwrap();
+    consume(&mut source, "committed").await;
+    consume(&mut source, "committed").await;
+    logged::until_said(&[&subscription.source, "before they were consumed", "first=1 last=9 count=9"]).await;
+    // The last marker is passed by the same statistics that the holes are compared with.
+    until_committed(&subscription, 16).await;
+    source.close().await.unwrap();
+    assert_eq!(deleted.count(), 9);
+    forget(&subscription).await;
+}
+
+#[tokio::test]
+async fn an_emptied_partition_is_counted_without_a_new_record_and_only_once() {
+    let (broker, subscription) = stopped_group().await;
+    publish_to(&*broker, &subscription.source, 0, &["deleted"; 4]).await;
+    delete_before(&subscription, 5).await;
+    let deleted = Deleted::default();
+    let _recording = metrics::set_default_local_recorder(&deleted);
+    let mut source = broker.source(&subscription).await.unwrap();
+    until_committed(&subscription, 5).await;
+    publish_to(&*broker, &subscription.source, 0, &["next"]).await;
+    consume(&mut source, "next").await;
+    source.close().await.unwrap();
+    assert_eq!(deleted.count(), 4);
+    forget(&subscription).await;
+}
