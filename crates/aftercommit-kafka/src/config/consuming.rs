@@ -32,8 +32,8 @@ impl Config {
         self
     }
 
-    /// Sets where a new group begins (default earliest). With latest, every record published after the source first reports
-    /// ready is delivered. Dead letters and retry tiers are always read from the beginning.
+    /// Sets where a new group begins (default earliest). With latest, the end of each partition is committed when it is first
+    /// assigned, and the source is not ready until then. Dead letters and retry tiers are always read from the beginning.
     #[must_use]
     pub const fn with_start(mut self, start: Start) -> Self {
         self.start = start;
