@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
-use lapin::options::BasicAckOptions;
 
 use crate::error::{PRODUCT, has_ended};
 use crate::source::{Item, Shelf};
@@ -30,9 +29,7 @@ impl Acker for RabbitAcker {
         if line.is_ended() {
             return Err(SettleError::lost(LOST));
         }
-        // Not lapin's own acker, which answers `Ok(false)` where this answers an error. The channel is
-        // never opened again under the same handle, so a tag cannot reach another delivery.
-        match line.channel().basic_ack(self.item.tag(), BasicAckOptions::default()).await {
+        match line.ack(self.item.tag()).await {
             Ok(()) => Ok(Settled::Sent),
             // The frame was not written whole: the broker has heard nothing. lapin says so before it marks the channel.
             Err(error) if line.is_ended() || has_ended(&error) => Err(SettleError::lost(LOST)),

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::link::Link;
+use crate::message::keep_origin;
 use crate::publisher::RabbitPublisher;
 use crate::source::RabbitSource;
 use crate::topology;
@@ -61,17 +62,20 @@ impl Broker for RabbitMq {
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        let config = Arc::clone(&self.config);
-        Ok(Box::new(RabbitSource::open(config, &subscription.source, subscription.prefetch).await?))
+        Ok(Box::new(RabbitSource::open(Arc::clone(&self.config), subscription).await?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
         Ok(Box::new(RabbitPublisher::open(Arc::clone(&self.config)).await?))
     }
 
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
+    fn again(&self, subscription: &Subscription, mut message: Message, after: Duration) -> Option<Outgoing> {
         let queue = match after.is_zero() {
-            true => subscription.source.clone(),
+            true => {
+                // A replay has no diagnostics, which hold the origin of a message in a retry tier.
+                keep_origin(&mut message);
+                subscription.source.clone()
+            }
             false => topology::tier_queue(subscription, after),
         };
         // The default exchange leads to every queue by its name: nobody else gets it again.
@@ -83,7 +87,6 @@ impl Broker for RabbitMq {
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        let queue = topology::dead_letter_queue(subscription);
-        Ok(Box::new(RabbitSource::open(Arc::clone(&self.config), &queue, subscription.prefetch).await?))
+        Ok(Box::new(RabbitSource::open_dead_letters(Arc::clone(&self.config), subscription).await?))
     }
 }

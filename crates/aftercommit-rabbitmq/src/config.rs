@@ -56,6 +56,7 @@ pub struct Config {
     pub(crate) longest_hold: Duration,
     pub(crate) queue_type: QueueType,
     pub(crate) delivery_limit: Option<i32>,
+    pub(crate) assume_no_delivery_limit: bool,
     pub(crate) max_message_size: usize,
     pub(crate) management: Option<Management>,
 }
@@ -79,7 +80,7 @@ impl Config {
     /// Query keys: `heartbeat` (seconds), `connection_timeout` (milliseconds), `auth_mechanism`
     /// (`plain`, `external`), `cacertfile`, `certfile`, `keyfile`, `connection_name`, `queue_type`
     /// (`quorum`, `classic`), `management` (as [`with_management`](Self::with_management),
-    /// percent-encoded). Any other key is an error.
+    /// percent-encoded), `assume_no_delivery_limit` (`true`, `false`). Any other key is an error.
     ///
     /// # Errors
     /// [`ConfigError`] when the URL cannot be understood; its text never contains the URL.
@@ -105,6 +106,7 @@ impl Config {
             longest_hold: Duration::from_secs(600),
             queue_type: QueueType::Quorum,
             delivery_limit: None,
+            assume_no_delivery_limit: false,
             max_message_size: 128 << 20,
             management: None,
         }
@@ -207,6 +209,16 @@ impl Config {
     #[must_use]
     pub const fn with_delivery_limit(mut self, limit: i32) -> Self {
         self.delivery_limit = Some(limit);
+        self
+    }
+
+    /// States that neither the source nor the dead-letter queue has a delivery limit, so messages are never republished to
+    /// reset their delivery count. If there is a limit after all, restarts and reads of dead letters can lose messages.
+    ///
+    /// Not needed with [`with_management`](Self::with_management), which shows the limit.
+    #[must_use]
+    pub const fn assume_no_delivery_limit(mut self) -> Self {
+        self.assume_no_delivery_limit = true;
         self
     }
 

@@ -9,8 +9,10 @@ pub(crate) const PRODUCT: &str = "rabbitmq";
 pub(crate) mod code {
     pub(crate) const ACCESS_REFUSED: u16 = 403;
     pub(crate) const NOT_FOUND: u16 = 404;
+    pub(crate) const RESOURCE_LOCKED: u16 = 405;
     pub(crate) const PRECONDITION_FAILED: u16 = 406;
     pub(crate) const NOT_ALLOWED: u16 = 530;
+    pub(crate) const NOT_IMPLEMENTED: u16 = 540;
 }
 
 /// The broker's reply code, if the broker closed the channel or connection.

@@ -2,10 +2,12 @@
 
 mod envelope;
 mod incoming;
+mod origin;
 mod outgoing;
 mod value;
 
 pub(crate) use incoming::incoming;
+pub(crate) use origin::keep_origin;
 pub(crate) use outgoing::{Prepared, Unsendable, prepare};
 pub(crate) use value::short;
 
@@ -17,6 +19,12 @@ pub(crate) mod own {
     pub(crate) const ABSENT_BODY: &str = "aftercommit-absent-body";
     /// The id, where it is not text and has no place in `message_id`.
     pub(crate) const RAW_ID: &str = "aftercommit-raw-message-id";
+    /// The exchange that a replayed or requeued message was first published to.
+    pub(crate) const EXCHANGE: &str = "aftercommit-exchange";
+    /// The routing key that goes with [`EXCHANGE`].
+    pub(crate) const ROUTING_KEY: &str = "aftercommit-routing-key";
+    /// This is the copy of a message that the broker had delivered before.
+    pub(crate) const REDELIVERED: &str = "aftercommit-redelivered";
 }
 
 /// Native properties that are kept under these names.

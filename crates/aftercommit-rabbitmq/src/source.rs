@@ -1,5 +1,9 @@
 //! A subscription that goes on by itself.
 
+mod delivery_limit;
+mod depth;
+mod flush;
+mod liveness;
 mod session;
 mod shelf;
 mod supervisor;
@@ -7,9 +11,11 @@ mod supervisor;
 use std::sync::Arc;
 
 use aftercommit_core::{
-    Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Signal, Source, SourceError,
+    Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Signal, Source, SourceError,
+    Subscription,
 };
 use async_trait::async_trait;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -30,29 +36,38 @@ pub(crate) struct RabbitSource {
     signal: Signal,
     prefetch: u16,
     stop: CancellationToken,
+    backlog_queries: mpsc::Sender<oneshot::Sender<Backlog>>,
     supervisor: JoinHandle<()>,
     _stop_on_drop: DropGuard,
 }
 
 impl RabbitSource {
     /// Subscribes, and answers with an error if that is not possible now.
-    pub(crate) async fn open(
+    pub(crate) async fn open(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
+        Self::start(Subscribed::source(config, subscription)?).await
+    }
+
+    /// The same for the dead-letter queue. Also fails if reading could destroy dead letters.
+    pub(crate) async fn open_dead_letters(
         config: Arc<Config>,
-        queue: &str,
-        prefetch: Option<u16>,
+        subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        let prefetch = prefetch.unwrap_or(PREFETCH);
-        let wanted = Subscribed::new(config, queue, prefetch)?;
+        Self::start(Subscribed::dead_letters(config, subscription)?).await
+    }
+
+    async fn start(wanted: Subscribed) -> Result<Self, BrokerError> {
+        let prefetch = wanted.prefetch;
         let shelf = Arc::new(Shelf::new(wanted.longest_hold()));
         let signal = Signal::new("source", "subscribing");
         let stop = CancellationToken::new();
         let first = Session::open(&wanted).await?;
         signal.set_up();
+        let (backlog_queries, queries) = mpsc::channel(1);
         let supervisor =
             Supervisor { wanted, shelf: Arc::clone(&shelf), signal: signal.clone(), stop: stop.clone() };
         let stop_on_drop = stop.clone().drop_guard();
-        let supervisor = tokio::spawn(supervisor.run(first));
-        Ok(Self { shelf, signal, prefetch, stop, supervisor, _stop_on_drop: stop_on_drop })
+        let supervisor = tokio::spawn(supervisor.run(first, queries));
+        Ok(Self { shelf, signal, prefetch, stop, backlog_queries, supervisor, _stop_on_drop: stop_on_drop })
     }
 }
 
@@ -76,6 +91,13 @@ impl Source for RabbitSource {
         let deliveries = items.into_iter().map(|item| item.hand_out(&self.shelf)).collect();
         // The shelf answers with at least one.
         Batch::new(deliveries).ok_or(SourceError::Closed)
+    }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        let (query, answer) = oneshot::channel();
+        self.backlog_queries.send(query).await.map_err(|_| SourceError::Closed)?;
+        // No answer: the subscription was lost, and the next one delivers again.
+        Ok(answer.await.unwrap_or(Backlog::Remaining))
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {

@@ -16,6 +16,7 @@ use crate::message::short;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
+pub(crate) use inspection::has_no_delivery_limit;
 pub(crate) use tier::tier_queue;
 
 /// AMQP's limit for names.

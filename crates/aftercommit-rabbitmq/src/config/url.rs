@@ -79,6 +79,10 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
             "connection_name" => config.name = value.into_owned(),
             "queue_type" => config.queue_type = queue_type(&value)?,
             "management" => config = config.with_management(&value)?,
+            "assume_no_delivery_limit" => {
+                let not_boolean = |_| invalid("assume_no_delivery_limit", "it must be true or false");
+                config.assume_no_delivery_limit = value.parse().map_err(not_boolean)?;
+            }
             // The key alone: a password may have slipped into a value.
             other => return Err(invalid("the RabbitMQ URL", format!("unknown query key {other:?}"))),
         }

@@ -145,7 +145,9 @@ impl Lane {
 
     fn scouted(&mut self, exchange: ShortString, found: Result<Result<(), lapin::Error>, BrokerError>) {
         let waiting = self.waiting.remove(&exchange).unwrap_or_default();
-        match found {
+        // Since RabbitMQ 4.2.6 a passive declare needs a permission that publishing does not, so the publish decides.
+        let is_denied = |error: &lapin::Error| reply_code(error) == Some(code::ACCESS_REFUSED);
+        match found.map(|found| found.or_else(|error| if is_denied(&error) { Ok(()) } else { Err(error) })) {
             Ok(Ok(())) => {
                 self.known.insert(exchange);
                 waiting.into_iter().for_each(|command| self.send(command));

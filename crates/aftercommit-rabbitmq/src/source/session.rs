@@ -3,35 +3,65 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::BrokerError;
+use aftercommit_core::{Backlog, BrokerError, Subscription};
 use futures_util::StreamExt;
-use lapin::Consumer;
-use lapin::options::{BasicCancelOptions, BasicConsumeOptions, BasicQosOptions, QueueDeclareOptions};
+use lapin::message::Delivery;
+use lapin::options::{BasicConsumeOptions, BasicQosOptions};
+use lapin::types::parsing::parse_field_table;
 use lapin::types::{FieldTable, ShortString};
+use lapin::{Channel, Consumer};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use super::delivery_limit::{Guard, Republisher};
+use super::liveness::Probe;
 use super::shelf::{Item, Line, Shelf};
+use super::{PREFETCH, depth, flush};
 use crate::config::Config;
 use crate::error::{self, PRODUCT};
 use crate::link::Link;
-use crate::message::incoming;
-use crate::topology::name;
+use crate::message::{incoming, own};
+use crate::topology::{dead_letter_queue, name};
 
 /// How often a session looks whether lapin still calls its channel open, should an event be missed.
 const LOOK: Duration = Duration::from_secs(1);
 
+pub(super) type BacklogQueries = mpsc::Receiver<oneshot::Sender<Backlog>>;
+
 /// What a session subscribes to.
+#[derive(Clone)]
 pub(crate) struct Subscribed {
-    config: Arc<Config>,
-    queue: ShortString,
-    prefetch: u16,
+    pub(super) config: Arc<Config>,
+    pub(super) queue: ShortString,
+    pub(super) prefetch: u16,
+    pub(super) guard: Guard,
+    pub(super) probe: Probe,
 }
 
 impl Subscribed {
-    pub(crate) fn new(config: Arc<Config>, queue: &str, prefetch: u16) -> Result<Self, BrokerError> {
-        Ok(Self { config, queue: name(queue, "the queue's name")?, prefetch })
+    pub(super) fn source(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
+        let is_ordered = subscription.retry.blocks_keys();
+        Ok(Self {
+            config,
+            queue: name(&subscription.source, "the queue's name")?,
+            prefetch: subscription.prefetch.unwrap_or(PREFETCH),
+            guard: Guard::source(is_ordered),
+            probe: if is_ordered { Probe::Declare } else { Probe::Get },
+        })
+    }
+
+    pub(super) fn dead_letters(
+        config: Arc<Config>,
+        subscription: &Subscription,
+    ) -> Result<Self, BrokerError> {
+        Ok(Self {
+            config,
+            queue: name(&dead_letter_queue(subscription), "the queue's name")?,
+            prefetch: subscription.prefetch.unwrap_or(PREFETCH),
+            guard: Guard::OnClose,
+            probe: Probe::Declare,
+        })
     }
 
     pub(super) const fn queue(&self) -> &ShortString {
@@ -50,22 +80,20 @@ pub(super) enum End {
 }
 
 pub(super) struct Session {
-    link: Link,
+    pub(super) wanted: Subscribed,
+    pub(super) link: Link,
+    pub(super) consumer: Consumer,
     line: Arc<Line>,
-    consumer: Consumer,
+    republisher: Republisher,
 }
 
 impl Session {
     pub(super) async fn open(wanted: &Subscribed) -> Result<Self, BrokerError> {
-        let Subscribed { config, queue, prefetch } = wanted;
+        let Subscribed { config, queue, prefetch, .. } = wanted;
         let link = Link::open(config, &format!("source {queue}")).await?;
+        let republisher = Republisher::open(wanted, link.seen().server_major()).await?;
         let channel = link.channel(config).await?;
-        let subscribing = async {
-            // Before the consumer: nothing else bounds what the broker sends to it.
-            channel.basic_qos(*prefetch, BasicQosOptions { global: false }).await?;
-            let options = BasicConsumeOptions::default();
-            channel.basic_consume(queue.clone(), "".into(), options, FieldTable::default()).await
-        };
+        let subscribing = consume(&channel, queue, *prefetch, FieldTable::default());
         let consumer = match timeout(config.connect_timeout, subscribing).await {
             Ok(Ok(consumer)) => consumer,
             Ok(Err(error)) => {
@@ -77,22 +105,34 @@ impl Session {
                 return Err(BrokerError::Backend { product: PRODUCT, action, source });
             }
         };
-        Ok(Self { link, line: Arc::new(Line::new(channel)), consumer })
+        Ok(Self { wanted: wanted.clone(), link, consumer, line: Arc::new(Line::new(channel)), republisher })
     }
 
-    pub(super) fn line(&self) -> &Line {
+    pub(super) const fn line(&self) -> &Arc<Line> {
         &self.line
     }
 
-    /// Puts deliveries on the shelf until the subscription ends.
-    pub(super) async fn serve(&mut self, shelf: &Shelf, stop: &CancellationToken) -> End {
+    /// Puts deliveries on the shelf until the subscription ends. If cancelled, deliveries stay unacknowledged.
+    pub(super) async fn serve(&mut self, shelf: &Shelf, queries: &mut BacklogQueries) -> End {
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // A query, and the broker's answer to it, until the deliveries that preceded that answer are on the shelf.
+        let mut answered: Option<(oneshot::Sender<Backlog>, Backlog)> = None;
         loop {
             let next = tokio::select! {
                 biased;
-                () = stop.cancelled() => return End::Stopped,
                 next = self.consumer.next() => next,
+                () = async {}, if answered.is_some() => {
+                    if let Some((query, backlog)) = answered.take() {
+                        // The caller may have been cancelled.
+                        let _ = query.send(if shelf.is_empty() { backlog } else { Backlog::Remaining });
+                    }
+                    continue;
+                }
+                Some(query) = queries.recv() => {
+                    answered = Some((query, depth::backlog(self).await));
+                    continue;
+                }
                 _ = look.tick() => {
                     if self.line.is_ended() {
                         return End::Lost("the channel has ended".to_owned());
@@ -101,7 +141,13 @@ impl Session {
                 }
             };
             match next {
-                Some(Ok(delivery)) => shelf.put(self.item(delivery)),
+                Some(Ok(delivery)) => {
+                    let redelivered = delivery.redelivered;
+                    let item = self.receive(delivery);
+                    if !(redelivered && self.republisher.replaces(&item).await) {
+                        shelf.put(item);
+                    }
+                }
                 Some(Err(error)) => return End::Lost(error::reason(&error)),
                 None => {
                     let queue = self.consumer.queue();
@@ -111,35 +157,50 @@ impl Session {
         }
     }
 
-    fn item(&self, delivery: lapin::message::Delivery) -> Item {
-        let (tag, redelivered) = (delivery.delivery_tag, delivery.redelivered);
-        let raw_id = self.link.seen().take_raw_id(self.line.channel().id(), tag);
-        Item::new(incoming(delivery, raw_id), redelivered, tag, Arc::clone(&self.line))
+    /// Converts a delivery and records it as unacknowledged.
+    pub(super) fn receive(&self, mut delivery: Delivery) -> Item {
+        let tag = delivery.delivery_tag;
+        let raw = self.link.seen().take_raw(self.line.channel().id(), tag);
+        // The filter has validated the table.
+        if let Some(Ok((_, table))) = raw.table.as_deref().map(parse_field_table) {
+            delivery.properties = delivery.properties.with_headers(table);
+        }
+        let is_copy =
+            delivery.properties.headers().as_ref().is_some_and(|table| table.contains_key(own::REDELIVERED));
+        let redelivered = delivery.redelivered || is_copy;
+        Item::new(incoming(delivery, raw.id), redelivered, tag, Arc::clone(&self.line))
     }
 
-    /// Ends the subscription so that every ack sent before it counts.
-    ///
-    /// For a quorum queue, a channel of the broker has some 32 acks on their way at a time. It keeps the others back, and
-    /// forgets them if it is closed meanwhile (`SOFT_LIMIT` in its `rabbit_fifo_client`): their messages would come again.
-    pub(super) async fn unsubscribe(&self, wanted: &Subscribed) {
-        let channel = self.line.channel();
-        let unsubscribing = async {
-            // Answered when the queue has had the acks on their way.
-            channel.basic_cancel(self.consumer.tag(), BasicCancelOptions::default()).await?;
-            // Answered by the queue's leader after it told the channel so, which then sends the others.
-            let options = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
-            channel.queue_declare(wanted.queue.clone(), options, FieldTable::default()).await
-        };
-        match timeout(wanted.config.connect_timeout, unsubscribing).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => debug!(queue = %wanted.queue, %error, "acks sent last may not count"),
-            Err(_) => {
-                warn!(queue = %wanted.queue, "the broker does not answer: acks sent last may not count")
-            }
+    /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
+    pub(super) async fn finish(&mut self) {
+        self.flush().await;
+        if let Some(copier) = self.republisher.for_dead_letters() {
+            copier.rotate(self).await;
+        }
+    }
+
+    async fn flush(&mut self) {
+        let (queue, within) = (self.wanted.queue.clone(), self.wanted.config.connect_timeout);
+        match timeout(within, flush::acknowledgements(self)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => debug!(%queue, %error, "the last acknowledgements may be lost"),
+            Err(_) => warn!(%queue, "the broker is unresponsive: the last acknowledgements may be lost"),
         }
     }
 
     pub(super) async fn close(self) {
         self.link.close(Some(self.line.channel())).await;
     }
+}
+
+/// Adds a consumer to the channel.
+pub(super) async fn consume(
+    channel: &Channel,
+    queue: &ShortString,
+    prefetch: u16,
+    arguments: FieldTable,
+) -> Result<Consumer, lapin::Error> {
+    // Before the consumer: nothing else bounds what the broker sends to it.
+    channel.basic_qos(prefetch, BasicQosOptions { global: false }).await?;
+    channel.basic_consume(queue.clone(), "".into(), BasicConsumeOptions::default(), arguments).await
 }

@@ -1,11 +1,13 @@
 //! Deliveries between the broker and `recv`: those that just came and those that were given back.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, Waiting};
 use lapin::Channel;
+use lapin::options::BasicAckOptions;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -16,11 +18,43 @@ use crate::acker::RabbitAcker;
 pub(crate) struct Line {
     channel: Channel,
     ended: AtomicBool,
+    has_acked: AtomicBool,
+    received: AtomicU64,
+    /// Received and not acknowledged, by delivery tag.
+    unacked: Mutex<BTreeMap<u64, Arc<Message>>>,
 }
 
 impl Line {
-    pub(super) const fn new(channel: Channel) -> Self {
-        Self { channel, ended: AtomicBool::new(false) }
+    pub(super) fn new(channel: Channel) -> Self {
+        Self {
+            channel,
+            ended: AtomicBool::new(false),
+            has_acked: AtomicBool::new(false),
+            received: AtomicU64::new(0),
+            unacked: Mutex::default(),
+        }
+    }
+
+    /// Sends an acknowledgement. Not through lapin's acker, which returns `Ok(false)` instead of an error. A closed channel
+    /// is never reopened under the same handle, so a tag cannot reach another delivery.
+    pub(crate) async fn ack(&self, tag: u64) -> Result<(), lapin::Error> {
+        self.has_acked.store(true, Ordering::Release);
+        self.channel.basic_ack(tag, BasicAckOptions::default()).await?;
+        self.unacked().remove(&tag);
+        Ok(())
+    }
+
+    /// How many deliveries have arrived.
+    pub(super) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_acked(&self) -> bool {
+        self.has_acked.load(Ordering::Acquire)
+    }
+
+    pub(super) fn unacked(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Message>>> {
+        self.unacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) const fn channel(&self) -> &Channel {
@@ -44,7 +78,14 @@ pub(crate) struct Item {
 impl Item {
     pub(super) fn new(message: Message, redelivered: bool, tag: u64, line: Arc<Line>) -> Self {
         let redelivered = if redelivered { Redelivered::Yes } else { Redelivered::No };
-        Self { message: Arc::new(message), redelivered, tag, line }
+        let message = Arc::new(message);
+        line.received.fetch_add(1, Ordering::Relaxed);
+        line.unacked().insert(tag, Arc::clone(&message));
+        Self { message, redelivered, tag, line }
+    }
+
+    pub(super) fn message(&self) -> &Message {
+        &self.message
     }
 
     pub(crate) fn line(&self) -> &Line {
@@ -82,6 +123,11 @@ impl Shelf {
     pub(super) fn put(&self, item: Item) {
         self.lock().put(item);
         self.changed.notify_one();
+    }
+
+    /// Whether no delivery is ready to be taken.
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().ready() == 0
     }
 
     /// Takes a delivery back; `Err` if its line has ended.

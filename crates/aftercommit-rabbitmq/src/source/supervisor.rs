@@ -5,7 +5,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::session::{End, Session, Subscribed};
+use super::liveness;
+use super::session::{BacklogQueries, End, Session, Subscribed};
 use super::shelf::Shelf;
 use crate::backoff::Backoff;
 
@@ -18,12 +19,12 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) async fn run(self, first: Session) {
+    pub(super) async fn run(self, first: Session, mut queries: BacklogQueries) {
         let mut backoff = Backoff::new();
         let mut session = Some(first);
         while let Some(open) = session {
             backoff.opened();
-            if !self.generation(open).await {
+            if !self.generation(open, &mut queries).await {
                 return;
             }
             session = self.reopen(&mut backoff).await;
@@ -32,10 +33,16 @@ impl Supervisor {
     }
 
     /// One generation from up to down; whether another shall follow.
-    async fn generation(&self, mut session: Session) -> bool {
+    async fn generation(&self, mut session: Session, queries: &mut BacklogQueries) -> bool {
         self.signal.set_up();
         info!(queue = %self.wanted.queue(), "subscribed");
-        let end = session.serve(&self.shelf, &self.stop).await;
+        let line = Arc::clone(session.line());
+        let end = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => End::Stopped,
+            end = session.serve(&self.shelf, queries) => end,
+            never = liveness::watch(&self.wanted, line, &self.signal) => match never {},
+        };
         let reason = match &end {
             End::Stopped => "closed",
             End::Lost(reason) => reason,
@@ -43,7 +50,7 @@ impl Supervisor {
         self.signal.set_down(reason);
         self.shelf.end(session.line());
         match &end {
-            End::Stopped => session.unsubscribe(&self.wanted).await,
+            End::Stopped => session.finish().await,
             End::Lost(reason) => warn!(queue = %self.wanted.queue(), reason, "subscription lost"),
         }
         session.close().await;

@@ -120,6 +120,12 @@ fn missing(
             format!("it is missing ({}): {lost}", reason(&error)),
             "declare the subscription, or make it as your operators do",
         ))),
+        // Since RabbitMQ 4.2.6 a passive declare needs a permission that consuming does not.
+        Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Ok(Some(Finding::warn(
+            place,
+            format!("cannot check that it exists ({}); if it is missing, {lost}", reason(&error)),
+            "grant this user the configure permission on it with rabbitmqctl set_permissions",
+        ))),
         Err(error) => Err(touching(&config.address(), || place.to_owned(), "look at the topology", error)),
     }
 }

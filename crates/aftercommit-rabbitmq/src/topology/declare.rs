@@ -120,8 +120,11 @@ async fn exchange(config: &Config, link: &Link, exchange: &str) -> Result<(), Br
         link.on_channel(config, declaring).await
     };
     let mut found = declaring(passive).await?;
-    if found.as_ref().is_err_and(|error| reply_code(error) == Some(code::NOT_FOUND)) {
-        found = declaring(durable).await?;
+    match found.as_ref().err().and_then(reply_code) {
+        Some(code::NOT_FOUND) => found = declaring(durable).await?,
+        // RabbitMQ 4.2.6 denies a passive declare without the configure permission. Binding fails if it is missing.
+        Some(code::ACCESS_REFUSED) => return Ok(()),
+        _ => {}
     }
     let place = || format!("exchange {exchange}");
     found.map_err(|error| touching(&config.address(), place, "declare an exchange", error))

@@ -1,5 +1,6 @@
 //! What the management API shows of a subscription's topology.
 
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -35,21 +36,40 @@ pub(super) fn inspect(
         prefetch: subscription.prefetch.unwrap_or(PREFETCH),
     };
     let until = Instant::now() + STATISTICS;
+    let source_json = settled(&api, &subscription.source, until)?.unwrap_or_default();
+    let source_queue = Queue::new(&subscription.source, &source_json);
     for (name, role) in [(&subscription.source, source), (&dead, Role::DeadLetters)] {
         let Some(json) = settled(&api, name, until)? else { continue };
         let queue = Queue::new(name, &json);
         let target = target(&api, &queue)?;
         findings.extend(queue::findings(&queue, role, target, major));
+        findings.extend(queue::fewer_replicas(&queue, &source_queue));
     }
     for tier in tiers(subscription)? {
         let Some(json) = settled(&api, &tier.queue, until)? else { continue };
-        findings.extend(queue::tier_findings(&Queue::new(&tier.queue, &json), &tier, &subscription.source));
+        let queue = Queue::new(&tier.queue, &json);
+        findings.extend(queue::tier_findings(&queue, &tier, &subscription.source));
+        findings.extend(queue::fewer_replicas(&queue, &source_queue));
     }
-    if api.get("queues", &[&subscription.source])?.is_some() {
+    if !source_json.is_null() {
         findings.extend(bindings(&api, subscription)?);
     }
     findings.extend(permissions::findings(&api, config, subscription)?);
     Ok(findings)
+}
+
+/// Whether a queue is known to have no delivery limit. Policies are invisible over AMQP, so only the management API or the
+/// operator can tell.
+pub(crate) async fn has_no_delivery_limit(config: &Arc<Config>, queue: &str, major: Option<u32>) -> bool {
+    if config.assume_no_delivery_limit {
+        return true;
+    }
+    let (config, queue) = (Arc::clone(config), queue.to_owned());
+    let asking = tokio::task::spawn_blocking(move || {
+        let json = Api::new(&config, config.management.as_ref()?).ok()?.get("queues", &[&queue]).ok()??;
+        Some(Queue::new(&queue, &json).has_no_delivery_limit(major))
+    });
+    matches!(asking.await, Ok(Some(true)))
 }
 
 /// The queue with its policies.

@@ -90,6 +90,21 @@ impl<'a> Queue<'a> {
         if gives_way { self.numbers(KEY).max_by_key(|found| found.0) } else { self.number(KEY) }
     }
 
+    /// Whether the broker is known to redeliver a message any number of times.
+    pub(super) fn has_no_delivery_limit(&self, major: Option<u32>) -> bool {
+        if self.json["type"] == "classic" {
+            return true;
+        }
+        let Some(since_4) = major.map(|major| major >= 4) else { return false };
+        self.shows_policies()
+            && self.delivery_limit(since_4).map_or(!since_4, |(limit, _)| since_4 && limit < 0)
+    }
+
+    /// The number of replicas of a quorum queue.
+    fn replicas(&self) -> Option<usize> {
+        self.json["members"].as_array().map(Vec::len)
+    }
+
     /// By argument, then by policy.
     fn settings(&self, key: &str) -> Vec<Setting> {
         let argument = format!("x-{key}");
@@ -125,6 +140,25 @@ pub(super) fn findings(queue: &Queue<'_>, role: Role, target: Target, major: Opt
     findings.extend(delivery_limit(queue, role, target, major));
     findings.extend(unseen_policies(queue));
     findings
+}
+
+/// A retry tier or the dead-letter queue holds the only copy of a message, so it needs as many replicas as the source.
+pub(super) fn fewer_replicas(queue: &Queue<'_>, source: &Queue<'_>) -> Option<Finding> {
+    let (found, wanted) = (queue.replicas()?, source.replicas()?);
+    (found < wanted).then(|| {
+        Finding::warn(
+            queue.place(),
+            format!(
+                "it has {found} replicas and its source has {wanted}: a node failure that the source survives can lose its \
+                 messages"
+            ),
+            format!(
+                "for each missing node, run: rabbitmq-queues add_member --vhost '{}' '{}' <node>",
+                queue.json["vhost"].as_str().unwrap_or("/"),
+                queue.name
+            ),
+        )
+    })
 }
 
 fn unseen_policies(queue: &Queue<'_>) -> Option<Finding> {
@@ -188,11 +222,18 @@ fn dropping(queue: &Queue<'_>, target: Target) -> Vec<Finding> {
     }
     // A publisher that is told "no" keeps its message; everything else drops one that was taken.
     let overflow = queue.text("overflow");
-    if !overflow.is_some_and(|overflow| overflow.starts_with("reject-publish")) {
+    let (rejects, ignored) = match overflow.as_deref() {
+        Some("reject-publish") => (true, ""),
+        Some("reject-publish-dlx") if queue.is_quorum() => {
+            (false, "quorum queues ignore overflow = reject-publish-dlx, so ")
+        }
+        other => (other == Some("reject-publish-dlx"), ""),
+    };
+    if !rejects {
         for (key, unit) in [("max-length", "messages"), ("max-length-bytes", "bytes")] {
             if let Some((most, mend)) = queue.number(key) {
                 let mend = format!("{mend}, or set overflow to reject-publish");
-                finding(format!("the oldest of more than {most} {unit} go"), mend);
+                finding(format!("{ignored}the oldest of more than {most} {unit} go"), mend);
             }
         }
     }
@@ -237,8 +278,9 @@ fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u
         }
         Role::Source { .. } => None,
         Role::DeadLetters => {
-            let what =
-                format!("a dead letter that was looked at {limit} times goes to its dead-letter exchange");
+            let what = format!(
+                "a dead letter goes to its dead-letter exchange after {limit} readers were killed while reading it"
+            );
             Some(Finding::warn(queue.place(), what, mend))
         }
     }

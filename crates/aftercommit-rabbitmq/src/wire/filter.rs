@@ -5,7 +5,10 @@
 //! lapin's parser ends the connection over the first and the process over the second, and the broker
 //! would then deliver the same message again for ever: texts that are not UTF-8 (`?` for the bytes
 //! that are not) and tables nested so deep that a recursive parser runs out of stack (handed on as
-//! bytes). Lengths never change.
+//! bytes).
+//!
+//! Lengths change in one case. RabbitMQ adds headers such as `x-death` without regard to `frame_max`, and lapin
+//! closes the connection on a frame above it. The header table of such a frame is removed and kept in [`Seen`].
 
 mod content;
 mod cursor;

@@ -2,12 +2,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 #![allow(clippy::disallowed_methods, reason = "these tests settle by themselves")]
 
+mod delivery_limit;
 mod faults;
 mod management;
 mod oddities;
 mod pairing;
 mod publisher;
 mod raw;
+mod restarts;
 mod source;
 mod support;
 mod tiers;

@@ -24,6 +24,11 @@ pub(crate) fn config() -> Config {
         .expect("the shared server's URLs")
 }
 
+/// As in the README: without the management API, so policies are invisible.
+pub(crate) fn plain_config() -> Config {
+    patient(Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap())
+}
+
 /// With the time that a busy machine needs. One connection that is stuck does not use up a test's patience.
 pub(crate) fn patient(config: Config) -> Config {
     let config = config.with_connect_timeout(PATIENCE / 3).unwrap();

@@ -201,3 +201,46 @@ async fn a_tier_that_exists_with_other_settings_is_an_error_with_the_brokers_wor
         error => panic!("{error:?}"),
     }
 }
+
+#[tokio::test]
+async fn a_retry_and_a_replay_keep_the_exchange_and_the_routing_key() {
+    let exchange = unique("exchange");
+    let subscription = Subscription::new("tester", unique("origin")).unwrap().with_retry(retry(&[SHORT]));
+    let queue = Queue::of(broker(config()).await, subscription.with_binding(&exchange, "order.*"));
+    let Queue { broker, subscription } = &queue;
+    broker.declare(subscription).await.unwrap();
+    let (publisher, mut source) = (broker.publisher().await.unwrap(), queue.source().await);
+    send(&*publisher, Destination::new(&exchange).with_routing_key("order.created"), whole()).await.unwrap();
+    let first = one(&mut source).await.message;
+    assert_eq!(first.origin.routing_key.as_deref(), Some("order.created"));
+
+    publisher.publish(marked(&queue, &first, SHORT)).await.unwrap();
+    let retried = one(&mut source).await.message;
+    assert_eq!(retried.origin, first.origin);
+
+    let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "bad");
+    publisher.publish(diagnostics.park(&retried, broker.dead_letter(subscription))).await.unwrap();
+    let mut letter =
+        Message::clone(&one(&mut broker.dead_letters(subscription).await.unwrap()).await.message);
+    letter.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
+    publisher.publish(broker.again(subscription, letter, Duration::ZERO).unwrap()).await.unwrap();
+    let replayed = one(&mut source).await.message;
+    assert_eq!((&replayed.origin, &replayed.headers), (&first.origin, &first.headers));
+}
+
+#[tokio::test]
+async fn headers_that_outgrow_a_frame_in_a_tier_arrive_whole_and_stop_nothing() {
+    let queue = queue("big.header", &[SHORT]).await;
+    let (publisher, mut source) = (queue.broker.publisher().await.unwrap(), queue.source().await);
+    // Just below the default `frame_max` of 131,072 bytes, until the broker adds `x-death`.
+    let trace = "x".repeat(130_900);
+    let mut big = Message::new("big");
+    big.headers.set("stacktrace", trace.as_str());
+    publisher.publish(queue.broker.again(&queue.subscription, big, SHORT).unwrap()).await.unwrap();
+    let delivery = one(&mut source).await;
+    assert!(delivery.message.headers.get("stacktrace").and_then(HeaderValue::as_str) == Some(&trace));
+    assert!(delivery.message.commands.get("x-death").is_some());
+    queue.publish(["next"]).await;
+    assert_eq!(text(&one(&mut source).await), "next");
+    ack(delivery).await.unwrap();
+}

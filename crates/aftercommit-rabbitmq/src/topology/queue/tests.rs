@@ -39,8 +39,11 @@ fn what_drops_confirmed_messages_is_refused_or_leads_elsewhere() {
 
 #[test]
 fn a_limit_that_rejects_publishes_loses_nothing() {
-    for overflow in ["reject-publish", "reject-publish-dlx"] {
-        let json = queue(&json!({ "x-max-length": 5 }), &json!({ "overflow": overflow }));
+    for (kind, overflow) in
+        [("quorum", "reject-publish"), ("classic", "reject-publish"), ("classic", "reject-publish-dlx")]
+    {
+        let mut json = queue(&json!({ "x-max-length": 5 }), &json!({ "overflow": overflow }));
+        json["type"] = kind.into();
         assert_eq!(worst(&json, SOURCE, Target::None, 3), None);
     }
     // Of a quorum queue the policy goes before the argument, of a classic one the argument before the policy.
@@ -55,6 +58,37 @@ fn a_limit_that_rejects_publishes_loses_nothing() {
             assert_eq!(worst(&json, SOURCE, Target::None, 3), expected, "{kind}, {argument}, {policy}");
         }
     }
+}
+
+#[test]
+fn reject_publish_dlx_on_a_quorum_queue_is_refused_by_name() {
+    let json = queue(&json!({}), &json!({ "max-length": 5, "overflow": "reject-publish-dlx" }));
+    let found = findings(&Queue::new("orders", &json), SOURCE, Target::None, Some(3));
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert_eq!(finding.severity, Severity::Refuse);
+    assert!(finding.what.contains("overflow = reject-publish-dlx"), "{finding}");
+}
+
+#[test]
+fn a_queue_with_fewer_replicas_than_its_source_is_reported() {
+    let with = |members: &[&str]| json!({ "vhost": "shop", "members": members });
+    let (one, three) = (with(&["a"]), with(&["a", "b", "c"]));
+    let source = Queue::new("orders", &three);
+    let finding = fewer_replicas(&Queue::new("dead", &one), &source).unwrap();
+    assert!(finding.mend.contains("add_member --vhost 'shop' 'dead'"), "{finding}");
+    assert_eq!(fewer_replicas(&Queue::new("dead", &three), &source), None);
+}
+
+#[test]
+fn no_delivery_limit_is_assumed_only_on_evidence() {
+    let unlimited = |json: &Value, major| Queue::new("orders", json).has_no_delivery_limit(Some(major));
+    let plain = queue(&json!({}), &json!({}));
+    assert_eq!((unlimited(&plain, 3), unlimited(&plain, 4)), (true, false));
+    let minus_one = json!({ "x-delivery-limit": -1 });
+    assert!(unlimited(&queue(&minus_one, &json!({})), 4));
+    assert!(!unlimited(&queue(&minus_one, &json!({})), 3));
+    assert!(!unlimited(&queue(&minus_one, &json!({ "delivery-limit": 5 })), 4));
+    assert!(!unlimited(&queue(&minus_one, &Value::Null), 4), "policies are not visible yet");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The payload of a content header frame of class basic.
 
+use std::ops::Range;
+
 use super::cursor::{Cursor, mend_text};
 use super::table::mend_headers;
 use crate::message::own;
@@ -13,6 +15,8 @@ pub(super) struct Content {
     pub(super) raw_id: Option<Vec<u8>>,
     /// Our nonce.
     pub(super) nonce: Option<Vec<u8>>,
+    /// The position of the header table in the payload, including its length prefix.
+    pub(super) table: Option<Range<usize>>,
 }
 
 #[derive(Clone, Copy)]
@@ -59,7 +63,11 @@ pub(super) fn mend(payload: &mut [u8]) -> Option<Content> {
             Kind::Text => {
                 mend_text(cursor.short()?);
             }
-            Kind::Table => mend_headers(cursor.long()?, own::NONCE, &mut content.nonce)?,
+            Kind::Table => {
+                let start = cursor.position();
+                mend_headers(cursor.long()?, own::NONCE, &mut content.nonce)?;
+                content.table = Some(start..cursor.position());
+            }
             Kind::Id => content.raw_id = mend_id(cursor.short()?),
         }
     }

@@ -1,10 +1,11 @@
 use std::collections::HashMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::content;
 use super::cursor::{Cursor, mend_text};
-use super::seen::Seen;
+use super::seen::{Raw, Seen};
 use super::table::mend_headers;
 
 /// Type, channel and size before a frame's payload; one byte ends it.
@@ -30,6 +31,8 @@ pub(crate) struct Filter {
     passing: usize,
     /// Not AMQP 0-9-1: lapin shall say what it thinks of it.
     foreign: bool,
+    /// The largest frame that lapin accepts.
+    frame_max: usize,
     expected: HashMap<u16, Expected>,
     out: Vec<u8>,
     taken: usize,
@@ -42,6 +45,7 @@ impl Filter {
             partial: Vec::new(),
             passing: 0,
             foreign: false,
+            frame_max: usize::MAX,
             expected: HashMap::new(),
             out: Vec::new(),
             taken: 0,
@@ -113,6 +117,8 @@ impl Filter {
         let end = self.partial.len() - 1;
         match method(&mut self.partial[PREFIX..end]) {
             Some(Method::Start { version: Some(version) }) => self.seen.note_version(&version),
+            // Zero means no limit.
+            Some(Method::Tune { frame_max }) if frame_max > 0 => self.frame_max = frame_max,
             Some(Method::Content(expected)) => {
                 self.expected.insert(channel, expected);
             }
@@ -124,15 +130,28 @@ impl Filter {
         let channel = channel(&self.partial);
         let end = self.partial.len() - 1;
         let content = content::mend(&mut self.partial[PREFIX..end]).unwrap_or_default();
-        match (self.expected.remove(&channel), content.raw_id, content.nonce) {
-            (Some(Expected::Return), _, Some(nonce)) => self.seen.note_returned(nonce),
-            (Some(Expected::Return), _, None) => {
+        let is_oversized = self.partial.len() > self.frame_max;
+        let table = content.table.filter(|_| is_oversized).map(|range| self.remove_table(range));
+        match (self.expected.remove(&channel), content.nonce) {
+            (Some(Expected::Return), Some(nonce)) => self.seen.note_returned(nonce),
+            (Some(Expected::Return), None) => {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a returned message has no nonce"));
             }
-            (Some(Expected::Delivery { tag }), Some(id), _) => self.seen.note_raw_id(channel, tag, id),
+            (Some(Expected::Delivery { tag }), _) if content.raw_id.is_some() || table.is_some() => {
+                self.seen.note_raw(channel, tag, Raw { id: content.raw_id.map(Into::into), table });
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Replaces the header table of the current frame with an empty one and returns it.
+    fn remove_table(&mut self, range: Range<usize>) -> Vec<u8> {
+        let table = self.partial.splice(PREFIX + range.start..PREFIX + range.end, [0; 4]).collect();
+        // Smaller than the original length, which had 32 bits.
+        let len = u32::try_from(self.partial.len() - PREFIX - 1).unwrap_or(u32::MAX);
+        self.partial[3..PREFIX].copy_from_slice(&len.to_be_bytes());
+        table
     }
 }
 
@@ -147,6 +166,7 @@ fn payload_len(frame: &[u8]) -> usize {
 
 enum Method {
     Start { version: Option<Vec<u8>> },
+    Tune { frame_max: usize },
     Content(Expected),
 }
 
@@ -159,6 +179,11 @@ fn method(payload: &mut [u8]) -> Option<Method> {
             let mut version = None;
             mend_headers(cursor.long()?, "version", &mut version)?;
             Some(Method::Start { version })
+        }
+        (10, 30) => {
+            cursor.u16()?; // channel_max
+            let frame_max = u32::from_be_bytes((&*cursor.take(4)?).try_into().ok()?);
+            Some(Method::Tune { frame_max: usize::try_from(frame_max).ok()? })
         }
         (60, 60) => {
             cursor.short()?; // the consumer tag, which is ours

@@ -3,11 +3,20 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
+/// The parts of a delivery that lapin cannot represent.
+#[derive(Debug, Default)]
+pub(crate) struct Raw {
+    /// The id, if it is not text.
+    pub(crate) id: Option<Bytes>,
+    /// The encoded header table, if it does not fit in a frame.
+    pub(crate) table: Option<Vec<u8>>,
+}
+
 /// What the filter of one connection took from its frames.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     returned: Mutex<HashSet<Vec<u8>>>,
-    raw_ids: Mutex<HashMap<(u16, u64), Bytes>>,
+    raw: Mutex<HashMap<(u16, u64), Raw>>,
     server_version: OnceLock<String>,
 }
 
@@ -18,9 +27,8 @@ impl Seen {
         lock(&self.returned).remove(nonce.as_bytes())
     }
 
-    /// The id of a delivery, if it was not text.
-    pub(crate) fn take_raw_id(&self, channel: u16, tag: u64) -> Option<Bytes> {
-        lock(&self.raw_ids).remove(&(channel, tag))
+    pub(crate) fn take_raw(&self, channel: u16, tag: u64) -> Raw {
+        lock(&self.raw).remove(&(channel, tag)).unwrap_or_default()
     }
 
     /// The server's major version, as it says in its first frame.
@@ -37,8 +45,8 @@ impl Seen {
         lock(&self.returned).insert(nonce);
     }
 
-    pub(super) fn note_raw_id(&self, channel: u16, tag: u64, id: Vec<u8>) {
-        lock(&self.raw_ids).insert((channel, tag), Bytes::from(id));
+    pub(super) fn note_raw(&self, channel: u16, tag: u64, raw: Raw) {
+        lock(&self.raw).insert((channel, tag), raw);
     }
 }
 

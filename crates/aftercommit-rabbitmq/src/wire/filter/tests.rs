@@ -91,8 +91,8 @@ fn texts_are_mended_and_the_id_is_kept() {
     let mended: Vec<u8> =
         bytes.iter().map(|byte| if matches!(byte, 0xff | 0xc3) { b'?' } else { *byte }).collect();
     assert_eq!(out, mended);
-    assert_eq!(seen.take_raw_id(1, 9).as_deref(), Some(&b"id\xc3"[..]));
-    assert_eq!(seen.take_raw_id(1, 9), None);
+    assert_eq!(seen.take_raw(1, 9).id.as_deref(), Some(&b"id\xc3"[..]));
+    assert_eq!(seen.take_raw(1, 9).id, None);
 }
 
 #[test]

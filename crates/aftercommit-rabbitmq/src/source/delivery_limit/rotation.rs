@@ -1,0 +1,94 @@
+//! Releases dead letters without spending their delivery limit.
+//!
+//! Those that were read are republished to the end of the queue. To keep the order, so are all that were behind them.
+
+use aftercommit_core::{BoxError, Message};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use lapin::options::BasicCancelOptions;
+use lapin::types::FieldTable;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::Copier;
+use crate::source::depth::{Depth, depth};
+use crate::source::flush::fill;
+use crate::source::session::{Session, consume};
+
+/// The maximum number of unread dead letters that are republished only to keep the order.
+const MAX_UNREAD: u32 = 10_000;
+/// How many of them are in memory at a time.
+const CHUNK: u16 = 200;
+/// How many copies are published at a time. Their acknowledgements stay below the number that the broker buffers and would
+/// drop at the close (see `flush`).
+const GROUP: usize = 16;
+
+impl Copier {
+    pub(in crate::source) async fn rotate(&self, session: &mut Session) {
+        if let Err(error) = self.try_rotate(session).await {
+            warn!(
+                queue = %self.wanted.queue, %error,
+                "failed to republish the dead letters that were read; this read counts against the queue's delivery limit, if \
+                 it has one"
+            );
+        }
+    }
+
+    async fn try_rotate(&self, session: &mut Session) -> Result<(), BoxError> {
+        let (queue, within) = (&self.wanted.queue, self.wanted.config.connect_timeout);
+        // A delivery that is in transit when the consumer is cancelled counts against the limit.
+        let is_full = timeout(within, fill(session)).await??;
+        if session.line().unacked().is_empty() {
+            return Ok(());
+        }
+        let mut unread = match depth(session).await {
+            _ if !is_full => 0,
+            Depth::Ready(unread) if unread <= MAX_UNREAD => unread,
+            _ => {
+                warn!(%queue, "the dead letters that were read move to the end of the queue; configure the management URL to avoid this");
+                0
+            }
+        };
+        loop {
+            // First, or the copies would be delivered to us.
+            let channel = session.line().channel().clone();
+            timeout(within, channel.basic_cancel(session.consumer.tag(), BasicCancelOptions::default()))
+                .await??;
+            while let Some(delivery) = timeout(within, session.consumer.next()).await? {
+                session.receive(delivery?);
+            }
+            self.replace_unacked(session).await?;
+            if unread == 0 {
+                break;
+            }
+            info!(%queue, remaining = unread, "republishing dead letters to keep their order");
+            let chunk = u16::try_from(unread).map_or(CHUNK, |unread| unread.min(CHUNK));
+            session.consumer =
+                timeout(within, consume(&channel, queue, chunk, FieldTable::default())).await??;
+            unread -= u32::from(chunk);
+            for _ in 0..chunk {
+                // Another reader may have taken the rest.
+                let Ok(Some(delivery)) = timeout(within, session.consumer.next()).await else {
+                    unread = 0;
+                    break;
+                };
+                session.receive(delivery?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace_unacked(&self, session: &Session) -> Result<(), BoxError> {
+        let line = session.line();
+        let unacked: Vec<_> = line.unacked().clone().into_iter().collect();
+        for group in unacked.chunks(GROUP) {
+            let mut copies = Vec::new();
+            for (tag, message) in group {
+                copies.push(self.replace(line, *tag, Message::clone(message)));
+            }
+            // Every copy is awaited: one that is abandoned would be stored beside its original.
+            join_all(copies).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! Waits until a quorum queue has applied a channel's acknowledgements, without reordering its messages.
+//!
+//! A channel has about 32 acknowledgements in flight to a quorum queue. It buffers the others and drops them when it is closed
+//! (`SOFT_LIMIT` in RabbitMQ's `rabbit_fifo_client`). Cancelling the consumer would wait for them, but the broker requeues the
+//! deliveries that are in transit at that moment ahead of the older ones that we hold. So the consumer is never cancelled.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use lapin::options::BasicCancelOptions;
+use lapin::types::{AMQPValue, FieldTable};
+use tokio::time::timeout;
+
+use super::depth::{Depth, depth};
+use super::session::{Session, consume};
+
+/// How long no delivery must arrive before the queue is asked whether it is empty.
+const IDLE: Duration = Duration::from_millis(25);
+/// How many such periods count as an empty queue where its depth is unknown.
+const IDLE_PERIODS: u32 = 20;
+
+pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), lapin::Error> {
+    if !session.line().has_acked() || fill(session).await? {
+        return Ok(());
+    }
+    // Subscribing and cancelling go through the queue's log, behind the acknowledgements. With the lowest priority this
+    // consumer receives nothing, since ours has room.
+    let mut lowest = FieldTable::default();
+    lowest.insert("x-priority".into(), AMQPValue::LongInt(i32::MIN));
+    let channel = session.line().channel();
+    let barrier = consume(channel, &session.wanted.queue, 1, lowest).await?;
+    channel.basic_cancel(barrier.tag(), BasicCancelOptions::default()).await
+}
+
+/// Receives until the prefetch window is full (`true`) or the queue is empty (`false`). The queue refills the window only for
+/// acknowledgements that it has applied, so a full window proves all of them.
+pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
+    let mut idle = 0;
+    while session.line().unacked().len() < usize::from(session.wanted.prefetch) {
+        match timeout(IDLE, session.consumer.next()).await {
+            Ok(Some(delivery)) => {
+                session.receive(delivery?);
+                idle = 0;
+            }
+            Ok(None) => return Ok(false),
+            Err(_) => {
+                idle += 1;
+                match depth(session).await {
+                    Depth::Ready(0) => return Ok(false),
+                    Depth::Denied | Depth::Unavailable if idle >= IDLE_PERIODS => return Ok(false),
+                    _ => {}
+                }
+            }
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,129 @@
+//! Detects a quorum queue that has lost its leader or its majority. The broker tells its consumers nothing.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::Signal;
+use lapin::Channel;
+use lapin::options::BasicGetOptions;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info, warn};
+
+use super::depth::declare;
+use super::session::Subscribed;
+use super::shelf::Line;
+use crate::error::{self, code, reply_code};
+use crate::link::Link;
+
+/// The time between two probes of an idle queue, and the timeout of each.
+const PERIOD: Duration = Duration::from_secs(4);
+/// How many probes in a row must fail: a leader election is not an outage.
+const FAILURES: u32 = 2;
+const ADVICE: &str = "check that a majority of its nodes is running";
+
+/// How an idle queue is probed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Probe {
+    /// `basic.get` needs a majority. It returns no message unless a burst fills our prefetch window at that moment; that
+    /// message is requeued, possibly out of order.
+    Get,
+    /// A passive declare takes no message, but needs only a leader.
+    Declare,
+}
+
+/// Keeps `signal` true to the queue's state while the session is subscribed. Never returns.
+pub(super) async fn watch(wanted: &Subscribed, line: Arc<Line>, signal: &Signal) -> Infallible {
+    let mut prober = Prober { wanted, connection: None, is_supported: true };
+    let (mut received, mut failures) = (line.received(), 0);
+    loop {
+        sleep(PERIOD).await;
+        let has_received = std::mem::replace(&mut received, line.received()) != received;
+        let is_full = line.unacked().len() >= usize::from(wanted.prefetch);
+        match if has_received || is_full { None } else { prober.failure().await } {
+            None if std::mem::take(&mut failures) >= FAILURES => {
+                info!(queue = %wanted.queue, "the queue is available again");
+                signal.set_up();
+            }
+            None => {}
+            Some(reason) => {
+                failures += 1;
+                if failures == FAILURES {
+                    warn!(queue = %wanted.queue, reason, "the queue is unavailable");
+                    signal.set_down(format!("queue {} is unavailable: {reason}", wanted.queue));
+                }
+            }
+        }
+    }
+}
+
+enum Answer {
+    Available,
+    NoLeader,
+    /// The probe received a message, which closing its channel requeues.
+    Message,
+}
+
+/// Has its own connection, which the broker may close in response to a probe.
+struct Prober<'a> {
+    wanted: &'a Subscribed,
+    connection: Option<(Link, Channel)>,
+    is_supported: bool,
+}
+
+impl Prober<'_> {
+    /// Why the queue is unavailable; `None` if there is no evidence of that.
+    async fn failure(&mut self) -> Option<String> {
+        let Subscribed { queue, probe, .. } = self.wanted;
+        if !self.is_supported {
+            return None;
+        }
+        let (link, channel) = match self.connection.take().filter(|(_, channel)| channel.status().connected())
+        {
+            Some(open) => open,
+            // An unreachable broker is detected by the session's heartbeats.
+            None => self.connect().await?,
+        };
+        let probing = async {
+            Ok::<_, lapin::Error>(match probe {
+                Probe::Get
+                    if channel.basic_get(queue.clone(), BasicGetOptions::default()).await?.is_some() =>
+                {
+                    Answer::Message
+                }
+                // Without a leader the broker reports no consumers, although we are one.
+                Probe::Declare if declare(&channel, queue).await?.consumer_count() == 0 => Answer::NoLeader,
+                _ => Answer::Available,
+            })
+        };
+        match timeout(PERIOD, probing).await {
+            Ok(Ok(Answer::Message)) => {
+                link.close(Some(&channel)).await;
+                None
+            }
+            Ok(Ok(answer)) => {
+                self.connection = Some((link, channel));
+                matches!(answer, Answer::NoLeader).then(|| format!("it has no leader; {ADVICE}"))
+            }
+            Ok(Err(error)) if is_unsupported(&error) => {
+                debug!(%queue, %error, "the queue cannot be probed");
+                self.is_supported = false;
+                None
+            }
+            Ok(Err(error)) => Some(error::reason(&error)),
+            Err(_) => Some(format!("no response within {PERIOD:?}; {ADVICE}")),
+        }
+    }
+
+    async fn connect(&self) -> Option<(Link, Channel)> {
+        let Subscribed { config, queue, .. } = self.wanted;
+        let link = Link::open(config, &format!("probe of {queue}")).await.ok()?;
+        let channel = link.channel(config).await.ok()?;
+        Some((link, channel))
+    }
+}
+
+/// A missing permission, a single active consumer, or a stream.
+fn is_unsupported(error: &lapin::Error) -> bool {
+    matches!(reply_code(error), Some(code::ACCESS_REFUSED | code::RESOURCE_LOCKED | code::NOT_IMPLEMENTED))
+}

@@ -1,0 +1,113 @@
+//! A delivery limit that the client cannot see loses nothing.
+
+use aftercommit_core::{Backlog, BrokerError, Delivery, Message, Redelivered, Source, Subscription};
+use serde_json::json;
+
+use crate::management;
+use crate::support::{Queue, ack, broker, many, nothing, plain_config, send, text, unique};
+
+fn texts(deliveries: &[Delivery]) -> Vec<String> {
+    deliveries.iter().map(text).collect()
+}
+
+fn numbers(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+/// Dead letters in a queue that an operator declared with this delivery limit.
+async fn dead_letters(limit: u32, count: usize) -> Queue {
+    let subscription = Subscription::new("tester", unique("limited")).unwrap().with_prefetch(10).unwrap();
+    let queue = Queue::of(broker(plain_config()).await, subscription);
+    let dead = queue.broker.dead_letter(&queue.subscription);
+    management::queue(&dead.routing_key, &json!({ "x-queue-type": "quorum", "x-delivery-limit": limit }));
+    let publisher = queue.broker.publisher().await.unwrap();
+    for body in numbers(count) {
+        send(&*publisher, dead.clone(), Message::new(body)).await.unwrap();
+    }
+    queue
+}
+
+async fn read(queue: &Queue) -> Box<dyn Source> {
+    queue.broker.dead_letters(&queue.subscription).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_crash_loop_loses_nothing() {
+    let subscription = Subscription::new("tester", unique("crashes")).unwrap();
+    let queue = Queue::of(broker(plain_config()).await, subscription);
+    management::queue(
+        &queue.subscription.source,
+        &json!({ "x-queue-type": "quorum", "x-delivery-limit": 3 }),
+    );
+    queue.publish(numbers(20)).await;
+    for start in 0..10 {
+        // Dropped without a close, as by a crash.
+        let mut source = queue.source().await;
+        let deliveries = many(&mut source, 20).await;
+        assert_eq!(texts(&deliveries), numbers(20), "start {start}");
+        let expected = if start == 0 { Redelivered::No } else { Redelivered::Yes };
+        for delivery in &deliveries {
+            assert_eq!(
+                (delivery.redelivered, delivery.message.headers.len()),
+                (expected, 0),
+                "start {start}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn reading_dead_letters_destroys_none_and_keeps_their_order() {
+    // Fewer than the prefetch, and more than one chunk beyond it.
+    for (limit, count) in [(0, 4), (1, 230)] {
+        let queue = dead_letters(limit, count).await;
+        for round in 0..3 {
+            let mut source = read(&queue).await;
+            assert_eq!(texts(&many(&mut source, 4).await), numbers(4), "round {round}");
+            source.close().await.unwrap();
+        }
+        let mut source = read(&queue).await;
+        for expected in numbers(count) {
+            let delivery = many(&mut source, 1).await.remove(0);
+            assert_eq!(text(&delivery), expected);
+            ack(delivery).await.unwrap();
+        }
+        nothing(&mut source).await;
+    }
+}
+
+#[tokio::test]
+async fn the_end_of_the_dead_letters_comes_from_the_broker() {
+    let queue = dead_letters(5, 12).await;
+    let mut source = read(&queue).await;
+    let window = many(&mut source, 10).await;
+    assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "two wait behind a full window");
+    for delivery in window {
+        ack(delivery).await.unwrap();
+    }
+    many(&mut source, 1).await;
+    assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "one is in transit or buffered");
+    many(&mut source, 1).await;
+    assert_eq!(source.backlog().await.unwrap(), Backlog::Drained);
+}
+
+#[tokio::test]
+async fn a_user_who_cannot_republish_is_refused_unless_there_is_no_limit() {
+    let queue = dead_letters(5, 1).await;
+    let user = unique("reader");
+    management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));
+    management::put(
+        &format!("permissions/%2f/{user}"),
+        &json!({ "configure": "", "read": ".*", "write": "" }),
+    );
+    let config = plain_config().with_credentials(&user, "p");
+    let refused = broker(config.clone()).await.dead_letters(&queue.subscription).await.err();
+    let allowed =
+        broker(config.assume_no_delivery_limit()).await.dead_letters(&queue.subscription).await.err();
+    management::delete(&format!("users/{user}"));
+    let Some(BrokerError::Denied { reason, .. }) = refused else { panic!("{refused:?}") };
+    for part in ["delivery-limit", "set_permissions", "assume_no_delivery_limit=true"] {
+        assert!(reason.contains(part), "{reason}");
+    }
+    assert!(allowed.is_none(), "{allowed:?}");
+}
