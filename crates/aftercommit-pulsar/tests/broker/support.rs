@@ -120,6 +120,10 @@ impl Topic {
         }
     }
 
+    pub(crate) async fn python(&self, script: &str) {
+        python(&self.server.url(), "", &self.name, script).await;
+    }
+
     pub(crate) async fn entries(&self) -> u64 {
         self.operate(|operator, name| operator.backlog(name, SUBSCRIPTION)).await.entries
     }
@@ -133,6 +137,19 @@ impl Topic {
 fn make(operator: &Operator, topic: &str, partitions: Option<u32>) -> xtask::Result<()> {
     operator.create_topic(topic, partitions)?;
     operator.create_subscription(topic, SUBSCRIPTION, Start::Earliest)
+}
+
+/// Runs a script for Apache's Python client, with `client` and `topic` defined. The token may be empty.
+pub(crate) async fn python(url: &str, token: &str, topic: &str, script: &str) {
+    const CONNECT: &str = "import pulsar, sys
+url, token, topic = sys.argv[1:]
+client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if token else None,
+    logger=pulsar.ConsoleLogger(pulsar.LoggerLevel.Error))";
+    let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
+    let script = format!("{CONNECT}\n{script}\nclient.close()");
+    let mut command = tokio::process::Command::from(python);
+    command.args(["-B", "-c", &script, url.split('?').next().unwrap(), token, topic]).kill_on_drop(true);
+    assert!(in_time(command.status()).await.unwrap().success(), "the Python client failed");
 }
 
 /// Fails the test if this does not come true.

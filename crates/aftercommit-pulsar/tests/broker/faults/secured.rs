@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, BrokerError, Destination, Message, PublishError, Settled, Subscription};
+use aftercommit_core::{
+    Backlog, Broker, BrokerError, Destination, Message, PublishError, Settled, Subscription,
+};
 use aftercommit_pulsar::{Config, connect};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions};
 
 use crate::server::{started, with_time};
 use crate::shared::{refused, send, unique};
-use crate::support::{ack, many};
+use crate::support::{ack, many, python};
 
 async fn round_trip(config: Config) {
     let broker = connect(config).await.unwrap();
@@ -134,6 +136,14 @@ async fn roles(node: &Node, url: &str) {
         send(&*publisher, to.clone(), Message::new("x")).await.unwrap();
         assert_eq!(ack(taken).await.unwrap(), Settled::Confirmed);
     }
+    // Both of these need the REST API.
+    let nulls = "producer = client.create_producer(topic, batching_enabled=True, batching_max_publish_delay_ms=60_000)
+for _ in range(2): producer.send_async(None, lambda *_: None)
+producer.flush()";
+    python(&node.url(), &node.token("operator").unwrap(), &subscription.source, nulls).await;
+    assert!(many(&mut taking, 2).await.iter().all(|delivery| delivery.message.body.is_none()));
+    let mut letters = worker.dead_letters(&subscription).await.unwrap();
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
     taking.close().await.unwrap();
     denied(&worker.declare(&Subscription::new("other", unique("roles")).unwrap()).await.unwrap_err());
 

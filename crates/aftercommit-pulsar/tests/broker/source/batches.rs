@@ -7,7 +7,6 @@ use std::time::Duration;
 use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
-use super::foreign::python;
 use crate::support::{Topic, ack_all, in_time, many, until};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
@@ -50,7 +49,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
     let config = topic.config().with_subscription_type(SubscriptionType::Failover);
     let (broker, subscription) = (Pulsar::connect(config).await.unwrap(), topic.subscription(20));
     broker.declare(&subscription).await.unwrap();
-    python(&topic, NULLS).await;
+    topic.python(NULLS).await;
     assert_eq!(topic.entries().await, 2);
     let mut source = broker.source(&subscription).await.unwrap();
     let first = many(&mut source, 6).await;
@@ -89,7 +88,7 @@ async fn a_null_value_waits_while_the_rest_api_is_unavailable() {
     let way = topic.server.way().unwrap();
     let mut source = topic.source_by(way.config(), 20).await;
     way.proxies()[1].refuse();
-    python(&topic, NULLS).await;
+    topic.python(NULLS).await;
     let health = source.health();
     until("health to go down", async || !health.is_up()).await;
     way.proxies()[1].accept().unwrap();
@@ -118,7 +117,7 @@ async fn a_partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
     let _logging = tracing::subscriber::set_default(subscriber.finish());
     let topic = Topic::new("partly", None).await;
-    python(&topic, ACKNOWLEDGE_60_OF_100).await;
+    topic.python(ACKNOWLEDGE_60_OF_100).await;
     let mut source = topic.source(200).await;
     ack_all(many(&mut source, 100).await).await;
     topic.until_entries(0).await;

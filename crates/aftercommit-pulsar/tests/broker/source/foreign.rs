@@ -73,7 +73,7 @@ async fn health_is_down_until_a_chunked_message_is_gone() {
     let topic = Topic::new("chunks", None).await;
     let mut source = topic.source(50).await;
     let health = source.health();
-    python(&topic, "client.create_producer(topic, chunking_enabled=True).send(bytes(6_000_000))").await;
+    topic.python("client.create_producer(topic, chunking_enabled=True).send(bytes(6_000_000))").await;
     topic.publish(0..3).await;
     let behind = many(&mut source, 3).await;
     assert_eq!(numbers(&behind), (0..3).collect());
@@ -87,18 +87,4 @@ async fn health_is_down_until_a_chunked_message_is_gone() {
 async fn until_unreadable(health: &Signal, cause: &str) {
     let names_it = |reason: String| reason.contains(cause) && reason.contains("topics skip -s tester");
     until("health to name the cause", async || health.reason().is_some_and(names_it)).await;
-}
-
-/// Runs a script for Apache's Python client, with `client` and `topic` defined.
-pub(super) async fn python(topic: &Topic, script: &str) {
-    let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
-    let script = format!(
-        "import pulsar, sys\n\
-         client = pulsar.Client(sys.argv[1], logger=pulsar.ConsoleLogger(pulsar.LoggerLevel.Error))\n\
-         topic = sys.argv[2]\n{script}\nclient.close()"
-    );
-    let url = topic.server.url();
-    let mut command = Command::from(python);
-    command.args(["-B", "-c", &script, url.split('?').next().unwrap(), &topic.name]).kill_on_drop(true);
-    assert!(in_time(command.status()).await.unwrap().success(), "the Python client failed");
 }
