@@ -1,6 +1,7 @@
-//! Apache Kafka, one KRaft node: the shared server, and private nodes.
+//! Apache Kafka with KRaft: the shared server, private nodes and clusters.
 
 mod admin;
+mod cluster;
 mod config;
 mod listener;
 mod node;
@@ -12,6 +13,7 @@ mod shared;
 
 pub use super::certificates::Certificates;
 pub use super::proxied::Proxied;
+pub use cluster::Cluster;
 pub use listener::{Security, User};
 pub use node::{Node, NodeOptions};
 pub use operator::{Ends, Group, Lag, Member, Operator};

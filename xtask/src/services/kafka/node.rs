@@ -37,7 +37,7 @@ pub struct NodeOptions<'a> {
 /// each other.
 #[derive(Debug)]
 pub struct Node {
-    server: Server,
+    pub(super) server: Server,
     proxied: Vec<Proxied>,
     // Dropped in this order: the ports stay ours until the node is gone.
     _keeper: Keeper,
@@ -55,6 +55,13 @@ impl Node {
     }
 
     pub(crate) fn start_with(options: NodeOptions<'_>, java: Option<String>) -> Result<Self> {
+        let node = Self::prepare(options, java)?;
+        node.server.start(SILENT)?;
+        Ok(node)
+    }
+
+    /// Reserves the ports and the folder without starting it.
+    pub(super) fn prepare(options: NodeOptions<'_>, java: Option<String>) -> Result<Self> {
         let mut ports = Vec::new();
         let (own, controller) = (port(&mut ports)?, port(&mut ports)?);
         let mut listeners = vec![Listener::plain("OPERATOR", own)];
@@ -75,8 +82,8 @@ impl Node {
             extra: options.extra_config.to_owned(),
         };
         let java = short_lived("-Xmx512m").into_iter().chain(java).collect();
-        let server = Server { folder, port: own, settings, format: scram(options.users), java };
-        server.start(SILENT)?;
+        let server =
+            Server { folder, port: own, settings, format: scram(options.users), java, cluster_id: None };
         Ok(Self { server, proxied, _keeper: keeper, _ports: ports })
     }
 

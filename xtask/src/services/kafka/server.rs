@@ -28,6 +28,8 @@ pub(crate) struct Server {
     pub(crate) format: Vec<String>,
     /// Options of the JVM.
     pub(crate) java: Vec<String>,
+    /// The id of the cluster that it belongs to; a single node gets a random one.
+    pub(crate) cluster_id: Option<String>,
 }
 
 impl Server {
@@ -99,7 +101,8 @@ impl Server {
 
     fn format(&self, properties: &Path) -> Result<()> {
         let mut java = program::JARS.java(&short_lived("-Xmx128m"), Command::new("java"))?;
-        java.args(["kafka.tools.StorageTool", "format", "--cluster-id", &cluster_id()?]);
+        let id = self.cluster_id.clone().map_or_else(cluster_id, Ok)?;
+        java.args(["kafka.tools.StorageTool", "format", "--cluster-id", &id]);
         java.arg("--config").arg(properties).args(&self.format);
         run(java).map(drop)
     }
@@ -114,7 +117,7 @@ impl Server {
 }
 
 /// A random one: 22 characters of base64, the last of which stands for two bits.
-fn cluster_id() -> Result<String> {
+pub(super) fn cluster_id() -> Result<String> {
     let what = || "reading a random number".to_owned();
     let uuid = fs::read_to_string("/proc/sys/kernel/random/uuid").doing(what)?;
     Ok(uuid.chars().filter(char::is_ascii_hexdigit).take(21).chain(['A']).collect())

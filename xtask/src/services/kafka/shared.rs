@@ -60,6 +60,7 @@ fn server(place: &Place) -> Server {
     };
     let folder = place.folder().join(Shared.name());
     Server {
+        cluster_id: None,
         folder,
         port,
         settings,

@@ -1,5 +1,6 @@
 //! RabbitMQ: the shared server, and private nodes.
 
+mod cluster;
 mod depths;
 mod node;
 mod probe;
@@ -7,6 +8,7 @@ mod program;
 mod server;
 mod shared;
 
+pub use cluster::Cluster;
 pub use depths::{Depth, Depths};
 pub use node::{Node, NodeOptions};
 pub use shared::{Shared, management_url, url};

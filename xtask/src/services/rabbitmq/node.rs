@@ -21,7 +21,7 @@ pub struct NodeOptions<'a> {
 /// A start takes about ten seconds: use one node for several tests where they do not disturb each other.
 #[derive(Debug)]
 pub struct Node {
-    server: Server,
+    pub(super) server: Server,
     // Dropped in this order: the ports stay ours until the node is gone.
     _keeper: Keeper,
     _ports: [Reserved; 4],
@@ -34,12 +34,19 @@ impl Node {
     ///
     /// When RabbitMQ is not installed or does not get ready (with the end of its log).
     pub fn start(options: NodeOptions<'_>) -> Result<Self> {
+        Self::start_beside(options, None)
+    }
+
+    /// Starts one that can form a cluster with `peer`.
+    pub(super) fn start_beside(options: NodeOptions<'_>, peer: Option<&Self>) -> Result<Self> {
         let reserved = [reserve()?, reserve()?, reserve()?, reserve()?];
         let [amqp, management, distribution, epmd] = [0, 1, 2, 3].map(|n: usize| reserved[n].get());
+        let epmd = peer.map_or(epmd, |peer| peer.server.ports.epmd);
+        let epmd_folder = peer.map(|peer| peer.server.folder.clone());
         let ports = Ports { amqp, management, distribution, epmd };
         let folder = private::folder("rabbitmq")?;
         let keeper = Keeper::over(&folder, "KILL")?;
-        let server = Server { folder, ports, config: options.extra_config.to_owned() };
+        let server = Server { folder, ports, config: options.extra_config.to_owned(), epmd_folder };
         server.start(SILENT)?;
         Ok(Self { server, _keeper: keeper, _ports: reserved })
     }

@@ -31,6 +31,8 @@ pub(crate) struct Server {
     pub(crate) ports: Ports,
     /// Lines for rabbitmq.conf, after ours.
     pub(crate) config: String,
+    /// The folder of the node whose epmd this one uses, if not its own: the nodes of a cluster share one.
+    pub(crate) epmd_folder: Option<PathBuf>,
 }
 
 impl Server {
@@ -155,7 +157,7 @@ impl Server {
             .env("HOME", path("home"))
             .env("LC_ALL", "C.UTF-8")
             .env("ERL_EPMD_PORT", self.ports.epmd.to_string())
-            .env("RABBITMQ_NODENAME", format!("aftercommit-{}@localhost", self.ports.amqp))
+            .env("RABBITMQ_NODENAME", self.name())
             .env("RABBITMQ_DIST_PORT", self.ports.distribution.to_string())
             .env("RABBITMQ_MNESIA_BASE", path("data"))
             .env("RABBITMQ_LOG_BASE", path("log"))
@@ -170,6 +172,10 @@ impl Server {
         Ok(())
     }
 
+    pub(crate) fn name(&self) -> String {
+        format!("aftercommit-{}@localhost", self.ports.amqp)
+    }
+
     pub(crate) fn log(&self) -> PathBuf {
         self.folder.join("server.log")
     }
@@ -179,7 +185,7 @@ impl Server {
     }
 
     fn epmd_pid_file(&self) -> PathBuf {
-        self.folder.join("epmd.pid")
+        self.epmd_folder.as_ref().unwrap_or(&self.folder).join("epmd.pid")
     }
 }
 

@@ -50,7 +50,7 @@ fn server(place: &Place) -> Server {
         epmd: place.port(75),
     };
     let folder = place.folder().join(Shared.name());
-    Server { folder, ports, config: CONFIG.to_owned() }
+    Server { folder, ports, config: CONFIG.to_owned(), epmd_folder: None }
 }
 
 impl Service for Shared {

@@ -1,0 +1,160 @@
+//! 10,000 messages through a three-node cluster that loses its leader, a disk and its majority.
+
+mod kafka;
+mod rabbitmq;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_core::{Destination, Failure, Message, Outgoing, Publisher, RetryPolicy, Subscription};
+use aftercommit_inbox::letters::{DeadLetters, Filter};
+use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
+use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::products;
+use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_sql::PgInbox;
+use futures_util::{StreamExt, stream};
+use sqlx::PgConnection;
+use tokio::task::block_in_place;
+
+const SOURCE: &str = "orders";
+/// Long enough for messages to wait in the tier during each fault.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
+
+/// A cluster whose source has three replicas. All methods block.
+trait Cluster {
+    fn url(&self) -> String;
+    /// Where messages for the source are published.
+    fn destination(&self) -> Destination;
+    /// Called before the subscription is declared.
+    fn create_source(&self) {}
+    /// The node that leads the source, or a partition of it.
+    fn leader(&self) -> usize;
+    fn kill(&self, node: usize);
+    fn restart(&self, node: usize);
+    fn replace_disk(&self, node: usize);
+    /// Whether the source, the retry tier and the dead letters have three working replicas each.
+    fn is_replicated(&self) -> Result<(), String>;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rabbitmq_loses_nothing() {
+    loses_nothing(&block_in_place(xtask::services::rabbitmq::Cluster::start).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_loses_nothing() {
+    loses_nothing(&block_in_place(xtask::services::kafka::Cluster::start).unwrap()).await;
+}
+
+async fn loses_nothing(cluster: &impl Cluster) {
+    let database = Database::create(&xtask::services::postgres::url().unwrap(), "cluster").await;
+    let retry = RetryPolicy::new([RETRY_DELAY; 3]).unwrap();
+    let subscription = Subscription::new("billing", SOURCE).unwrap().with_retry(retry);
+    block_in_place(|| cluster.create_source());
+    let broker = products::connect(&cluster.url()).await.unwrap();
+    broker.declare(&subscription).await.unwrap();
+    let replicated =
+        || until("three replicas", PATIENCE, || async { block_in_place(|| cluster.is_replicated()) });
+    replicated().await;
+
+    let failed = Arc::new(Mutex::new(BTreeSet::new()));
+    let consumer = Consumer::new(database.inbox(), handler(Arc::clone(&failed)));
+    let running = consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap();
+    let health = running.health();
+    let ready = || {
+        until("ready", PATIENCE, || async {
+            if health.is_ready() { Ok(()) } else { Err(format!("{:?}", health.not_ready())) }
+        })
+    };
+    let publisher = broker.publisher().await.unwrap();
+    // Returns when some of the messages are on their way through the retry tier.
+    let load = async |numbers: Range<usize>| {
+        publish(&*publisher, &cluster.destination(), numbers.clone()).await;
+        until_true("retries", PATIENCE, || failed.lock().unwrap().range(numbers.clone()).count() >= 20).await;
+    };
+
+    eprintln!("killing the leader");
+    let leader = block_in_place(|| cluster.leader());
+    load(0..2_500).await;
+    block_in_place(|| {
+        cluster.kill(leader);
+        cluster.restart(leader);
+    });
+    ready().await;
+    replicated().await;
+
+    eprintln!("replacing the leader's disk");
+    let leader = block_in_place(|| cluster.leader());
+    load(2_500..5_000).await;
+    block_in_place(|| cluster.replace_disk(leader));
+    ready().await;
+    replicated().await;
+
+    // Node 0 stays, so that the consumer can always connect.
+    eprintln!("losing the majority");
+    load(5_000..7_500).await;
+    block_in_place(|| [1, 2].map(|node| cluster.kill(node)));
+    until_true("not ready without a majority", NOT_READY_WITHIN, || !health.is_ready()).await;
+    eprintln!("{:?}", health.not_ready());
+    assert!(health.is_alive());
+    block_in_place(|| [1, 2].map(|node| cluster.restart(node)));
+    ready().await;
+
+    load(7_500..10_000).await;
+    let (poison, healthy): (Vec<_>, Vec<_>) = (0..10_000).partition(|number| is_poison(*number));
+    let ids = |numbers: Vec<usize>| numbers.iter().map(usize::to_string).collect::<Vec<_>>();
+    // RabbitMQ moves a message out of a tier again three minutes after a failed attempt.
+    database.has_one_effect_each(&ids(healthy), 2 * PATIENCE).await;
+    ready().await;
+    running.until(async {}).await.unwrap();
+
+    let mut browsing = DeadLetters::new(broker, subscription).browse(&Filter::new()).await.unwrap();
+    // A set: a dead letter is stored twice if the broker fails between its publish and the acknowledgement.
+    let mut dead = BTreeSet::new();
+    while let Some(seen) = browsing.next().await.unwrap() {
+        dead.insert(seen.letter.message_id.unwrap().to_string());
+    }
+    browsing.close().await.unwrap();
+    assert_eq!(dead, ids(poison).into_iter().collect());
+    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
+}
+
+const fn is_poison(number: usize) -> bool {
+    number % 100 == 7
+}
+
+/// Every twentieth message fails once and is added to `failed`.
+fn handler(failed: Arc<Mutex<BTreeSet<usize>>>) -> impl Handler<PgInbox> {
+    handler_fn(move |db: &mut PgConnection, message: &Message| {
+        let id = String::from_utf8(message.id.as_deref().unwrap().to_vec()).unwrap();
+        let number: usize = id.parse().unwrap();
+        let fails = number.is_multiple_of(20) && failed.lock().unwrap().insert(number);
+        Box::pin(async move {
+            if is_poison(number) {
+                return Err(Failure::poison("invalid"));
+            }
+            if fails {
+                return Err(Failure::transient("busy"));
+            }
+            effect(db, &id, "").await?;
+            Ok(Handled::Applied)
+        })
+    })
+}
+
+/// Publishes each message to the source until the broker confirms it.
+async fn publish(publisher: &dyn Publisher, to: &Destination, numbers: Range<usize>) {
+    let one = async |number: usize| {
+        let message = Message::new("{}").with_id(number.to_string()).with_key(number.to_string());
+        let outgoing = Outgoing::new(to.clone(), message);
+        until("a confirm", PATIENCE, || async {
+            publisher.publish(outgoing.clone()).await.map_err(|e| e.to_string())
+        })
+        .await;
+    };
+    stream::iter(numbers).for_each_concurrent(100, one).await;
+}
