@@ -7,3 +7,4 @@ mod looking;
 mod position;
 mod replaying;
 mod stage;
+mod throttled;
