@@ -4,7 +4,7 @@
 //! group has been idle for `offsets.retention.minutes`. They would then all be delivered again.
 
 use aftercommit_core::BrokerError;
-use tracing::warn;
+use tracing::error;
 
 use super::Snapshot;
 use super::inspector::{Inspector, Isolation, Probe};
@@ -16,7 +16,7 @@ use crate::topology::Admin;
 const RISK: &str = "discarded or replayed dead letters are still stored: they return when the offsets of their consumer group \
     expire (offsets.retention.minutes, 7 days by default) or the group is deleted";
 
-/// Call after the source's last commit. A failure is a warning, because the settlements themselves are committed.
+/// Call after the source's last commit. A failure is only logged, because the settlements themselves are committed.
 pub(super) async fn settled(snapshot: Snapshot) {
     let Snapshot { config, topic, partitions } = snapshot;
     let name = topic.clone();
@@ -25,7 +25,7 @@ pub(super) async fn settled(snapshot: Snapshot) {
         partitions.iter().try_for_each(|progress| partition(link.config(), &inspector, &name, progress))
     });
     if let Err(error) = purged.await {
-        warn!(topic, %error, "cannot check whether {RISK}. Run `aftercommit dlq list` to check again");
+        error!(topic, %error, "cannot check whether {RISK}. Run `aftercommit dlq list` to check again");
     }
 }
 
@@ -50,11 +50,11 @@ fn partition(
         if let Err(error) =
             Admin::open(config).and_then(|admin| admin.delete_records(topic, partition, committed))
         {
-            warn!(topic, %error, "{RISK}. Deleting them failed: allow this user Delete on the topic, or run {command}");
+            error!(topic, %error, "{RISK}. Deleting them failed: allow this user Delete on the topic, or run {command}");
         }
     } else if matches!(inspector.probe(partition, stored.start)?, Probe::Record(offset) if offset < committed)
     {
-        warn!(
+        error!(
             topic,
             "{RISK}. The next discard or replay of a dead letter deletes them, and so does {command}"
         );
