@@ -108,8 +108,8 @@ pub(crate) struct LettersArgs {
     /// Only those that failed for the last time within this much time
     #[arg(long, value_name = "TIME", value_parser = span)]
     newer_than: Option<Duration>,
-    /// When nothing came for so long, all letters count as read: no broker says which one is the last. For the first, three
-    /// times as long
+    /// When nothing came for so long and the broker reports no more, all letters count as read. For the first, three times as
+    /// long
     #[arg(long, value_name = "TIME", value_parser = span, default_value = "1s")]
     pub(crate) wait: Duration,
     /// How many letters that stay may be in hand before it gives up looking for more
