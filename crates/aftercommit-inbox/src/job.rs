@@ -5,9 +5,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use aftercommit_core::identity::{IdError, Resolved};
-use aftercommit_core::{Delivery, Failure, FailureClass, IdPolicy, Message, MessageId};
+use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, IdPolicy, Message, MessageId};
 
-use crate::made_up;
+use crate::{made_up, origin};
 
 /// All deliveries of one id in a batch. The first is handled, the others share its fate.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ pub(crate) struct Sorted {
 }
 
 /// Sorts a batch. The same id twice becomes one job: the first delivery counts.
-pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy) -> Sorted {
+pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy, consumer: &ConsumerName) -> Sorted {
     let mut sorted = Sorted { jobs: Vec::with_capacity(deliveries.len()), ..Sorted::default() };
     let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
     for delivery in deliveries {
@@ -107,7 +107,7 @@ pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy) -> Sorted {
             job.deliveries.push(delivery);
             continue;
         }
-        let message = Arc::clone(&delivery.message);
+        let message = origin::restored(&delivery.message, consumer);
         sorted.made_up += usize::from(made_up_key.is_some());
         sorted.jobs.push(Job { id, message, deliveries: vec![delivery], made_up_key });
     }

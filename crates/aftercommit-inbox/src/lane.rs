@@ -82,7 +82,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn process(&mut self, deliveries: Vec<Delivery>) {
-        let mut sorted = job::sort(deliveries, &self.settings.ids);
+        let mut sorted = job::sort(deliveries, &self.settings.ids, &self.consumer);
         self.metrics.sorted(&sorted);
         let begun = self.dispatch.begin(&mut sorted);
         let nameless = std::mem::take(&mut sorted.nameless);

@@ -28,6 +28,7 @@ pub mod letters;
 mod made_up;
 mod measures;
 mod order;
+mod origin;
 mod outcome;
 mod parked;
 mod pause;

@@ -63,6 +63,8 @@ struct Shared {
     tools: Tools,
     dead_letter: Destination,
     tasks: TaskTracker,
+    /// The dead letters in flight. Closed from the start, so that waiting ends whenever there are none.
+    dead_lettering: TaskTracker,
     parking: Gate,
     deferring: Gate,
     lingering: Mutex<Vec<(Delivery, Action)>>,
@@ -73,7 +75,19 @@ impl Settler {
         let dead_letter = tools.broker.dead_letter(&tools.subscription);
         let (parking, deferring) = (Gate::new("dead letters"), Gate::new("tiers"));
         let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
-        Self { shared: Arc::new(Shared { tools, dead_letter, tasks, parking, deferring, lingering }) }
+        let dead_lettering = TaskTracker::new();
+        dead_lettering.close();
+        Self {
+            shared: Arc::new(Shared {
+                tools,
+                dead_letter,
+                tasks,
+                dead_lettering,
+                parking,
+                deferring,
+                lingering,
+            }),
+        }
     }
 
     /// Down while a message cannot be parked, or not be moved to its tier.
@@ -88,9 +102,10 @@ impl Settler {
             let shared = Arc::clone(&self.shared);
             match action {
                 Action::Park { diagnostics, id, parking } => {
+                    let in_flight = shared.dead_lettering.token();
                     self.shared.tasks.spawn(async move {
                         shared.park(delivery, *diagnostics, id).await;
-                        drop(parking);
+                        drop((parking, in_flight));
                     });
                 }
                 Action::Defer { diagnostics, delay } => {
@@ -128,6 +143,13 @@ impl Settler {
             });
         }
         lingering.append(&mut actions);
+    }
+
+    /// Waits until no dead letter is between its publish and the acknowledgement of its original.
+    ///
+    /// Cancel safe.
+    pub(crate) async fn dead_letters_finished(&self) {
+        self.shared.dead_lettering.wait().await;
     }
 
     /// Waits until everything submitted is settled.

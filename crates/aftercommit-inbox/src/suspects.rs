@@ -27,6 +27,9 @@ const MAX_LOOKAHEAD: usize = 32;
 /// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
 const MAX_TURN: Duration = Duration::from_secs(60);
 
+/// How long an isolated message waits for dead letters in flight, which take longer only if their destination is unavailable.
+const MAX_DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
+
 /// Held by the isolated message of this process, whichever consumer it belongs to.
 static TURN: Mutex<()> = Mutex::const_new(());
 
@@ -101,6 +104,8 @@ impl<S: InboxStore> Lane<S> {
         let Some(_turn) = self.stop.run_until_cancelled(turn()).await else {
             return self.conclude(vec![(job, Verdict::Stopped)]).await;
         };
+        // If this message kills the process, a dead letter in flight would be stored twice.
+        let _ = tokio::time::timeout(MAX_DEAD_LETTER_WAIT, self.settler.dead_letters_finished()).await;
         let key = job.counter_key().clone();
         match self.persist(&key, |session, consumer, key| session.record_start(consumer, key)).await {
             None => return self.conclude(vec![(job, Verdict::Stopped)]).await,

@@ -76,3 +76,12 @@ fn secrets_are_not_shown() {
         assert!(!error.contains("hunter"), "{error}");
     }
 }
+
+#[test]
+fn no_delivery_limit_is_assumed_only_on_request() {
+    let assumed =
+        |query| Config::new(&format!("amqp://host{query}")).map(|config| config.assume_no_delivery_limit);
+    assert!(!assumed("").unwrap() && !assumed("?assume_no_delivery_limit=false").unwrap());
+    assert!(assumed("?assume_no_delivery_limit=true").unwrap());
+    assert!(assumed("?assume_no_delivery_limit=yes").unwrap_err().to_string().contains("true or false"));
+}

@@ -3,6 +3,7 @@
 
 mod crashes;
 mod guarded;
+mod isolation;
 mod looking;
 mod position;
 mod replaying;

@@ -67,6 +67,7 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
     let expected = scene.stage.expected(&sent);
     for (call, came) in &given {
         as_it_was(&expected, came).map_err(|error| format!("attempt {}: {error}", call.nth))?;
+        ensure!(came.origin == given[0].1.origin, "attempt {}: the origin is {:?}", call.nth, came.origin);
         let failed = i64::try_from(call.nth)? - 1;
         let says = came.headers.get(header::ATTEMPTS);
         match has_tiers(&scene, &subscription) && failed > 0 {
