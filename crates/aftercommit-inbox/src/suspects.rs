@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{FailureClass, MessageId, Redelivered, chain};
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::job::{Failed, Job, Verdict, decode_caught};
@@ -27,11 +27,19 @@ const MAX_LOOKAHEAD: usize = 32;
 /// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
 const MAX_TURN: Duration = Duration::from_secs(60);
 
-/// How long an isolated message waits for dead letters in flight, which take longer only if their destination is unavailable.
+/// How long dead-lettering a crashed message waits for the running suspects, and then makes them wait.
 const MAX_DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
 
 /// Held by the isolated message of this process, whichever consumer it belongs to.
 static TURN: Mutex<()> = Mutex::const_new(());
+
+/// Shared by the lanes that run suspects in parallel, and held alone while a crashed message is dead-lettered. If a suspect
+/// killed the process between that publish and its acknowledgement, the dead letter would be stored twice.
+static SUSPECTS: RwLock<()> = RwLock::const_new(());
+
+async fn admit(started: &[MessageId]) -> Option<RwLockReadGuard<'static, ()>> {
+    if started.is_empty() { None } else { Some(SUSPECTS.read().await) }
+}
 
 /// Takes the turn, until the guard is dropped or [`MAX_TURN`] has passed.
 async fn turn() -> DropGuard {
@@ -39,7 +47,7 @@ async fn turn() -> DropGuard {
     let done = CancellationToken::new();
     let ended = done.clone();
     tokio::spawn(async move {
-        let _ = tokio::time::timeout(MAX_TURN, ended.cancelled()).await;
+        let _ = timeout(MAX_TURN, ended.cancelled()).await;
         drop(turn);
     });
     done.drop_guard()
@@ -64,10 +72,13 @@ impl<S: InboxStore> Lane<S> {
     async fn decide_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
         let mut together = Vec::with_capacity(jobs.len());
         let mut unreadable = Vec::new();
+        let mut admitted = admit(started).await;
         for job in jobs {
             if self.is_suspect(&job) && started.binary_search(job.counter_key()).is_err() {
                 self.decide(std::mem::take(&mut together)).await;
+                drop(admitted);
                 self.isolate(job).await;
+                admitted = admit(started).await;
                 continue;
             }
             match self.decode(&job) {
@@ -104,8 +115,6 @@ impl<S: InboxStore> Lane<S> {
         let Some(_turn) = self.stop.run_until_cancelled(turn()).await else {
             return self.conclude(vec![(job, Verdict::Stopped)]).await;
         };
-        // If this message kills the process, a dead letter in flight would be stored twice.
-        let _ = tokio::time::timeout(MAX_DEAD_LETTER_WAIT, self.settler.dead_letters_finished()).await;
         let key = job.counter_key().clone();
         match self.persist(&key, |session, consumer, key| session.record_start(consumer, key)).await {
             None => return self.conclude(vec![(job, Verdict::Stopped)]).await,
@@ -113,7 +122,10 @@ impl<S: InboxStore> Lane<S> {
             Some(starts) if starts > self.retry.starts() => {
                 let error = format!("its process ended {starts} times while it was handled");
                 let failed = Failed::new(FailureClass::Crash, error);
-                return self.conclude(vec![(job, Verdict::Failed(failed))]).await;
+                let _alone = timeout(MAX_DEAD_LETTER_WAIT, SUSPECTS.write()).await;
+                self.conclude(vec![(job, Verdict::Failed(failed))]).await;
+                let _ = timeout(MAX_DEAD_LETTER_WAIT, self.settler.dead_letters_finished()).await;
+                return;
             }
             Some(_) => {
                 let _guard = self.forget_at_shutdown(vec![key.clone()]);
