@@ -82,12 +82,16 @@ async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
     foreign::does(&place, vec![send(&place.topic, &records)]).await?;
     let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
     until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    // Before the replay, which deletes it.
+    let found = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_eq!((&found[0]["key"], &found[0]["value"]), (&json!("k"), &Value::Null));
     is_broken.store(false, Ordering::SeqCst);
     letters(&place, place.config(), 1, Some(&database)).await?;
     database.has_one_effect_each(&["next", "gone"].map(str::to_owned), PATIENCE).await;
     place.until_no_lag().await;
     end(member).await?;
-    for (topic, copies) in [(place.tier(Some("300ms")), 2), (place.letters(), 1), (place.tier(None), 1)] {
+    for (topic, copies) in [(place.tier(Some("300ms")), 2), (place.letters(), 0), (place.tier(None), 1)] {
         let found = foreign::does(&place, vec![read(&topic)]).await?.remove(0);
         assert_eq!(found.len(), copies, "{topic}: {found:?}");
         for copy in found {
@@ -124,6 +128,10 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
     let tiers: Vec<_> = (0..ATTEMPTS as u64 - 1).map(|n| Duration::from_millis(200 + 50 * (n % 4))).collect();
     let (place, database) = (Place::new(1).await?.with_tiers(&tiers).await?, database().await?);
     let (business, is_broken) = broken(&["small", "large"], &"größe → ∞; ".repeat(4096));
+    // Room for the short diagnostics only: a declared topic has room for all of them.
+    let dead = place.letters();
+    let limit = [("max.message.bytes", "1048718")];
+    place.server.operate(move |operator| operator.configure_topic(&dead, &limit)).await?;
     let mut large = vec![0; 1_048_588 - 200];
     rand::rng().fill_bytes(&mut large);
     for (id, body) in [("small", b"x".to_vec()), ("large", large.clone())] {
