@@ -117,6 +117,11 @@ impl Seen {
             ]
             .map(|(name, value)| (name.to_owned(), value)),
         );
+        if self.consumer.ends_with(Product::Pulsar.name()) {
+            // The broker and the producer choose their values.
+            let names = ["original-producer-name", "original-publish-time", "original-sequence-id"];
+            wanted.extend(names.map(|name| (name.to_owned(), json!(self.says(name)))));
+        }
         let found: BTreeMap<_, _> = self.ours.iter().cloned().collect();
         assert_eq!(found, wanted);
         assert_eq!(found.len(), self.ours.len(), "each once: {:?}", self.ours);
