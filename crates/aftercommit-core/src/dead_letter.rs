@@ -9,6 +9,7 @@ use crate::failure::FailureClass;
 use crate::headers::{HeaderValue, Headers};
 use crate::identity::ConsumerName;
 use crate::message::{Message, Origin};
+use crate::origin;
 use crate::publisher::{Destination, Outgoing};
 
 /// Every header of ours starts with this. Removed from a message before a new set is written, so
@@ -142,7 +143,8 @@ impl Diagnostics {
     }
 
     fn write_rest(&self, message: &Message, headers: &mut Headers) {
-        let Origin { destination, routing_key, position } = first_origin(message);
+        let Origin { destination, routing_key, position } =
+            origin::recorded(&message.headers).unwrap_or_else(|| message.origin.clone());
         headers.set(header::ERROR, readable(&self.error, MAX_ERROR));
         headers.set(header::DESTINATION, readable(&destination, MAX_FIELD));
         let commands = (!message.commands.is_empty()).then(|| as_text(&message.commands));
@@ -156,18 +158,6 @@ impl Diagnostics {
             set_text(headers, name, value);
         }
         set_time(headers, header::LAST_FAILED_AT, self.last_failed_at);
-    }
-}
-
-/// Where a message was found the first time: of one that comes through a tier, its headers say it. Whoever forges them is
-/// shown what he wrote.
-fn first_origin(message: &Message) -> Origin {
-    let text = |name| message.headers.get(name).and_then(HeaderValue::as_str).map(str::to_owned);
-    match text(header::DESTINATION) {
-        Some(destination) => {
-            Origin { destination, routing_key: text(header::ROUTING_KEY), position: text(header::POSITION) }
-        }
-        None => message.origin.clone(),
     }
 }
 

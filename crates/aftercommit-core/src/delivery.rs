@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::acker::{Acker, Redelivery, SettleError, Settled};
 use crate::message::Message;
+use crate::origin;
 
 /// Names one delivery inside this process, so that evidence for one cannot settle another. A
 /// redelivery of the same message is another delivery.
@@ -46,8 +47,9 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Binds a message to the right to settle it.
-    pub fn new(message: Arc<Message>, redelivered: Redelivered, acker: Box<dyn Acker>) -> Self {
+    /// Binds a message to the right to settle it, and restores the origin that a copy [carries](origin::carry).
+    pub fn new(mut message: Arc<Message>, redelivered: Redelivered, acker: Box<dyn Acker>) -> Self {
+        origin::restore(&mut message);
         Self { message, redelivered, id: DeliveryId::next(), acker }
     }
 

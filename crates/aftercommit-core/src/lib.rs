@@ -15,6 +15,7 @@
 //! | [`delivery`], [`acker`] | one message handed out, and the one right to settle it |
 //! | [`source`], [`publisher`], [`broker`] | what a product must do, and what it must never do |
 //! | [`failure`], [`retry`], [`dead_letter`] | what happens when handling does not succeed |
+//! | [`origin`] | where a retried or replayed message was first published |
 //! | [`backoff`] | pauses between tries |
 //! | [`capabilities`], [`health`] | what a product can promise, and whether it works right now |
 //! | [`settings`] | bounds of settings, and the parts of URLs |
@@ -34,6 +35,7 @@ pub mod headers;
 pub mod health;
 pub mod identity;
 pub mod message;
+pub mod origin;
 pub mod publisher;
 pub mod retry;
 mod secret;

@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::link::Link;
-use crate::message::keep_origin;
 use crate::publisher::RabbitPublisher;
 use crate::source::RabbitSource;
 use crate::topology;
@@ -69,13 +68,9 @@ impl Broker for RabbitMq {
         Ok(Box::new(RabbitPublisher::open(Arc::clone(&self.config)).await?))
     }
 
-    fn again(&self, subscription: &Subscription, mut message: Message, after: Duration) -> Option<Outgoing> {
+    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
         let queue = match after.is_zero() {
-            true => {
-                // A replay has no diagnostics, which hold the origin of a message in a retry tier.
-                keep_origin(&mut message);
-                subscription.source.clone()
-            }
+            true => subscription.source.clone(),
             false => topology::tier_queue(subscription, after),
         };
         // The default exchange leads to every queue by its name: nobody else gets it again.

@@ -1,14 +1,16 @@
 //! Messages ↔ AMQP properties and headers. The README says which field travels where.
 
+mod copy_mark;
 mod envelope;
 mod incoming;
-mod origin;
 mod outgoing;
+mod packed;
 mod value;
 
+pub(crate) use copy_mark::CopyMark;
 pub(crate) use incoming::incoming;
-pub(crate) use origin::keep_origin;
 pub(crate) use outgoing::{Prepared, Unsendable, prepare};
+pub(crate) use packed::{pack, unpack};
 pub(crate) use value::short;
 
 /// Names of the headers that are ours between publisher and source. They are not shown to handlers.
@@ -19,10 +21,12 @@ pub(crate) mod own {
     pub(crate) const ABSENT_BODY: &str = "aftercommit-absent-body";
     /// The id, where it is not text and has no place in `message_id`.
     pub(crate) const RAW_ID: &str = "aftercommit-raw-message-id";
-    /// The exchange that a replayed or requeued message was first published to.
-    pub(crate) const EXCHANGE: &str = "aftercommit-exchange";
-    /// The routing key that goes with [`EXCHANGE`].
-    pub(crate) const ROUTING_KEY: &str = "aftercommit-routing-key";
+    /// The headers above, which a publish cannot do without.
+    pub(crate) const REQUIRED: [&str; 3] = [NONCE, ABSENT_BODY, RAW_ID];
+    /// The body starts with the rest of the header table.
+    pub(crate) const PACKED: &str = "aftercommit-headers-in-body";
+    /// See [`CopyMark`](super::CopyMark).
+    pub(crate) const COPY: &str = "aftercommit-copy";
     /// This is the copy of a message that the broker had delivered before.
     pub(crate) const REDELIVERED: &str = "aftercommit-redelivered";
 }

@@ -7,16 +7,20 @@ mod management;
 mod pattern;
 mod permissions;
 mod queue;
+mod replicas;
 mod tier;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
-use lapin::types::ShortString;
+use lapin::options::QueueDeclareOptions;
+use lapin::types::{FieldTable, ShortString};
+use lapin::{Channel, Queue};
 
 use crate::message::short;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use inspection::has_no_delivery_limit;
+pub(crate) use replicas::lost_majority;
 pub(crate) use tier::tier_queue;
 
 /// AMQP's limit for names.
@@ -51,4 +55,10 @@ fn check_settings(subscription: &Subscription) -> Result<(), BrokerError> {
 /// The default exchange leads to every queue by its name and cannot be unbound.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new("").with_routing_key(dead_letter_queue(subscription))
+}
+
+/// Looks up a queue without changing it. An error closes the channel.
+pub(crate) async fn declare_passive(channel: &Channel, queue: &ShortString) -> Result<Queue, lapin::Error> {
+    let options = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+    channel.queue_declare(queue.clone(), options, FieldTable::default()).await
 }

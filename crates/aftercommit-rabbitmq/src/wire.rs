@@ -8,6 +8,6 @@ mod filter;
 mod kit;
 mod stream;
 
-pub(crate) use filter::Seen;
+pub(crate) use filter::{Seen, parse_headers};
 pub(crate) use kit::runtime;
 pub(crate) use stream::{Wire, open};

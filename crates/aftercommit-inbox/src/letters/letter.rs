@@ -1,5 +1,5 @@
 use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, header, readable};
-use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin};
+use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin, origin};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -67,10 +67,10 @@ impl Letter {
             last_failed_at: time(header::LAST_FAILED_AT),
             occurred_at: message.occurred_at,
             consumer: field(header::CONSUMER),
-            origin: field(header::DESTINATION).map(|destination| Origin {
-                destination,
-                routing_key: field(header::ROUTING_KEY),
-                position: field(header::POSITION),
+            origin: origin::recorded(&message.headers).map(|first| Origin {
+                destination: readable(&first.destination, MAX_FIELD),
+                routing_key: of_message(&first.routing_key),
+                position: of_message(&first.position),
             }),
             commands: field(header::COMMANDS),
             position: message.origin.position.clone(),

@@ -211,6 +211,9 @@ impl DeadLetters {
     fn again(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();
         message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
+        if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
+            aftercommit_core::origin::carry(&first, &mut message.headers);
+        }
         let again = self.broker.again(&self.subscription, message, Duration::ZERO);
         again.ok_or_else(|| {
             let reason = format!("{} has no way to this consumer alone", self.broker.product());

@@ -1,10 +1,10 @@
-use aftercommit_core::{HeaderValue, Headers, Message};
+use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use lapin::BasicProperties;
 use lapin::types::ShortString;
 
 use super::value::table_in;
-use super::{envelope, is_command, native, origin, own};
+use super::{envelope, is_command, native, own};
 
 /// A delivery as a message. `raw_id` is the id as the wire had it where that was not text.
 pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>) -> Message {
@@ -12,6 +12,7 @@ pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>
     let mut headers = properties.headers().as_ref().map(table_in).unwrap_or_default();
     headers.remove(own::NONCE);
     headers.remove(own::REDELIVERED);
+    headers.remove(own::COPY);
     let absent = headers.remove(own::ABSENT_BODY).is_some() && delivery.data.is_empty();
     let carried_id = headers.remove(own::RAW_ID).as_ref().and_then(HeaderValue::as_bytes);
 
@@ -20,7 +21,11 @@ pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>
     message.event_type = properties.kind().as_ref().map(ShortString::to_string);
     message.correlation_id = properties.correlation_id().as_ref().map(ShortString::to_string);
     message.commands = commands(properties, &mut headers);
-    message.origin = origin::read(delivery.exchange.as_str(), delivery.routing_key.as_str(), &mut headers);
+    message.origin = Origin {
+        destination: delivery.exchange.to_string(),
+        routing_key: Some(delivery.routing_key.to_string()),
+        position: None,
+    };
     message.headers = headers;
     message.native = native_of(properties);
     message.body = (!absent).then(|| Bytes::from(delivery.data));

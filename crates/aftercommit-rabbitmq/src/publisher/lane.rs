@@ -20,13 +20,16 @@ use super::scout::Scout;
 use crate::config::Config;
 use crate::error::{self, PRODUCT, code, reply_code};
 use crate::link::Link;
-use crate::message::Prepared;
+use crate::message::{Prepared, pack};
 
 /// How long the publishes that are open when the channel ends may take to say so.
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// The shortest time between two new channels on one connection.
 const RENEWAL: Duration = Duration::from_secs(1);
+
+/// The bytes of a frame beside its payload.
+const FRAME_OVERHEAD: usize = 8;
 
 pub(super) struct Lane {
     config: Arc<Config>,
@@ -167,9 +170,12 @@ impl Lane {
         }
     }
 
-    fn send(&self, command: Command) {
+    fn send(&self, mut command: Command) {
         let most = usize::try_from(self.link.connection().configuration().frame_max()).unwrap_or(usize::MAX);
-        let found = command.prepared.header_len + 8;
+        if command.prepared.header_len + FRAME_OVERHEAD > most {
+            pack(&mut command.prepared, most - FRAME_OVERHEAD);
+        }
+        let found = command.prepared.header_len + FRAME_OVERHEAD;
         if found > most {
             let reason = format!("properties and headers need a frame of {found} bytes, the most is {most}");
             return command.fail(|destination| PublishError::TooLarge { destination, reason });

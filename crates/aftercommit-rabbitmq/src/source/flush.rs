@@ -7,12 +7,10 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lapin::options::BasicCancelOptions;
-use lapin::types::{AMQPValue, FieldTable};
 use tokio::time::timeout;
 
 use super::depth::{Depth, depth};
-use super::session::{Session, consume};
+use super::session::{Session, barrier};
 
 /// How long no delivery must arrive before the queue is asked whether it is empty.
 const IDLE: Duration = Duration::from_millis(25);
@@ -20,32 +18,36 @@ const IDLE: Duration = Duration::from_millis(25);
 const IDLE_PERIODS: u32 = 20;
 
 pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), lapin::Error> {
-    if !session.line().has_acked() || fill(session).await? {
+    // A delivery that is at risk must be republished before this close counts against it.
+    let has_work = session.line().has_acked() || session.republisher.is_enabled();
+    if !has_work || fill(session).await? || !session.line().has_acked() {
         return Ok(());
     }
-    // Subscribing and cancelling go through the queue's log, behind the acknowledgements. With the lowest priority this
-    // consumer receives nothing, since ours has room.
-    let mut lowest = FieldTable::default();
-    lowest.insert("x-priority".into(), AMQPValue::LongInt(i32::MIN));
-    let channel = session.line().channel();
-    let barrier = consume(channel, &session.wanted.queue, 1, lowest).await?;
-    channel.basic_cancel(barrier.tag(), BasicCancelOptions::default()).await
+    barrier(session.line().channel(), &session.wanted.queue).await
 }
 
 /// Receives until the prefetch window is full (`true`) or the queue is empty (`false`). The queue refills the window only for
 /// acknowledgements that it has applied, so a full window proves all of them.
 pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
     let mut idle = 0;
-    while session.line().unacked().len() < usize::from(session.wanted.prefetch) {
+    loop {
+        if session.line().unacked().len() >= usize::from(session.wanted.prefetch) {
+            if !session.republisher.is_pending() {
+                return Ok(true);
+            }
+            session.republisher.publish().await;
+            continue;
+        }
         match timeout(IDLE, session.consumer.next()).await {
             Ok(Some(delivery)) => {
-                session.receive(delivery?);
+                session.accept(delivery?, drop).await;
                 idle = 0;
             }
             Ok(None) => return Ok(false),
+            Err(_) if session.republisher.is_pending() => drop(session.republisher.publish().await),
             Err(_) => {
                 idle += 1;
-                match depth(session).await {
+                match depth(&session.link, &session.wanted).await {
                     Depth::Ready(0) => return Ok(false),
                     Depth::Denied | Depth::Unavailable if idle >= IDLE_PERIODS => return Ok(false),
                     _ => {}
@@ -53,5 +55,4 @@ pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
             }
         }
     }
-    Ok(true)
 }

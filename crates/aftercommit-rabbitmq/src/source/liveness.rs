@@ -10,11 +10,11 @@ use lapin::options::BasicGetOptions;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::depth::declare;
-use super::session::Subscribed;
+use super::session::{Subscribed, barrier};
 use super::shelf::Line;
 use crate::error::{self, code, reply_code};
 use crate::link::Link;
+use crate::topology::{declare_passive, lost_majority};
 
 /// The time between two probes of an idle queue, and the timeout of each.
 const PERIOD: Duration = Duration::from_secs(4);
@@ -28,13 +28,15 @@ pub(super) enum Probe {
     /// `basic.get` needs a majority. It returns no message unless a burst fills our prefetch window at that moment; that
     /// message is requeued, possibly out of order.
     Get,
-    /// A passive declare takes no message, but needs only a leader.
+    /// A queue with a single active consumer refuses `basic.get`. A consumer that joins and leaves needs a majority too.
+    Subscribe,
+    /// A passive declare takes no message, but needs only a leader. The management API, if there is one, shows the majority.
     Declare,
 }
 
 /// Keeps `signal` true to the queue's state while the session is subscribed. Never returns.
 pub(super) async fn watch(wanted: &Subscribed, line: Arc<Line>, signal: &Signal) -> Infallible {
-    let mut prober = Prober { wanted, connection: None, is_supported: true };
+    let mut prober = Prober { wanted, connection: None, probe: Some(wanted.probe) };
     let (mut received, mut failures) = (line.received(), 0);
     loop {
         sleep(PERIOD).await;
@@ -59,6 +61,8 @@ pub(super) async fn watch(wanted: &Subscribed, line: Arc<Line>, signal: &Signal)
 
 enum Answer {
     Available,
+    /// There is a leader, with or without a majority.
+    Leader,
     NoLeader,
     /// The probe received a message, which closing its channel requeues.
     Message,
@@ -68,16 +72,14 @@ enum Answer {
 struct Prober<'a> {
     wanted: &'a Subscribed,
     connection: Option<(Link, Channel)>,
-    is_supported: bool,
+    /// `None` if the queue cannot be probed.
+    probe: Option<Probe>,
 }
 
 impl Prober<'_> {
     /// Why the queue is unavailable; `None` if there is no evidence of that.
     async fn failure(&mut self) -> Option<String> {
-        let Subscribed { queue, probe, .. } = self.wanted;
-        if !self.is_supported {
-            return None;
-        }
+        let (Subscribed { config, queue, .. }, probe) = (self.wanted, self.probe?);
         let (link, channel) = match self.connection.take().filter(|(_, channel)| channel.status().connected())
         {
             Some(open) => open,
@@ -86,14 +88,16 @@ impl Prober<'_> {
         };
         let probing = async {
             Ok::<_, lapin::Error>(match probe {
-                Probe::Get
-                    if channel.basic_get(queue.clone(), BasicGetOptions::default()).await?.is_some() =>
-                {
-                    Answer::Message
-                }
+                Probe::Get => match channel.basic_get(queue.clone(), BasicGetOptions::default()).await? {
+                    Some(_) => Answer::Message,
+                    None => Answer::Available,
+                },
+                Probe::Subscribe => barrier(&channel, queue).await.map(|()| Answer::Available)?,
                 // Without a leader the broker reports no consumers, although we are one.
-                Probe::Declare if declare(&channel, queue).await?.consumer_count() == 0 => Answer::NoLeader,
-                _ => Answer::Available,
+                Probe::Declare => match declare_passive(&channel, queue).await?.consumer_count() {
+                    0 => Answer::NoLeader,
+                    _ => Answer::Leader,
+                },
             })
         };
         match timeout(PERIOD, probing).await {
@@ -103,11 +107,22 @@ impl Prober<'_> {
             }
             Ok(Ok(answer)) => {
                 self.connection = Some((link, channel));
-                matches!(answer, Answer::NoLeader).then(|| format!("it has no leader; {ADVICE}"))
+                let reason = match answer {
+                    Answer::NoLeader => "it has no leader".to_owned(),
+                    Answer::Leader => timeout(PERIOD, lost_majority(config, queue.as_str())).await.ok()??,
+                    Answer::Available | Answer::Message => return None,
+                };
+                Some(format!("{reason}; {ADVICE}"))
+            }
+            Ok(Err(error))
+                if matches!(probe, Probe::Get) && reply_code(&error) == Some(code::RESOURCE_LOCKED) =>
+            {
+                self.probe = Some(Probe::Subscribe);
+                None
             }
             Ok(Err(error)) if is_unsupported(&error) => {
                 debug!(%queue, %error, "the queue cannot be probed");
-                self.is_supported = false;
+                self.probe = None;
                 None
             }
             Ok(Err(error)) => Some(error::reason(&error)),
@@ -123,7 +138,7 @@ impl Prober<'_> {
     }
 }
 
-/// A missing permission, a single active consumer, or a stream.
+/// A missing permission, an exclusive queue, or a stream.
 fn is_unsupported(error: &lapin::Error) -> bool {
     matches!(reply_code(error), Some(code::ACCESS_REFUSED | code::RESOURCE_LOCKED | code::NOT_IMPLEMENTED))
 }

@@ -6,22 +6,23 @@ use std::time::Duration;
 use aftercommit_core::{Backlog, BrokerError, Subscription};
 use futures_util::StreamExt;
 use lapin::message::Delivery;
-use lapin::options::{BasicConsumeOptions, BasicQosOptions};
+use lapin::options::{BasicCancelOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::parsing::parse_field_table;
-use lapin::types::{FieldTable, ShortString};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, Consumer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::delivery_limit::{Guard, Republisher};
+use super::delivery_limit::{Republisher, Rotation};
 use super::liveness::Probe;
 use super::shelf::{Item, Line, Shelf};
 use super::{PREFETCH, depth, flush};
 use crate::config::Config;
 use crate::error::{self, PRODUCT};
 use crate::link::Link;
-use crate::message::{incoming, own};
+use crate::message::{CopyMark, incoming, own, unpack};
 use crate::topology::{dead_letter_queue, name};
 
 /// How often a session looks whether lapin still calls its channel open, should an event be missed.
@@ -35,7 +36,7 @@ pub(crate) struct Subscribed {
     pub(super) config: Arc<Config>,
     pub(super) queue: ShortString,
     pub(super) prefetch: u16,
-    pub(super) guard: Guard,
+    is_dead_letters: bool,
     pub(super) probe: Probe,
 }
 
@@ -46,7 +47,7 @@ impl Subscribed {
             config,
             queue: name(&subscription.source, "the queue's name")?,
             prefetch: subscription.prefetch.unwrap_or(PREFETCH),
-            guard: Guard::source(is_ordered),
+            is_dead_letters: false,
             probe: if is_ordered { Probe::Declare } else { Probe::Get },
         })
     }
@@ -59,7 +60,7 @@ impl Subscribed {
             config,
             queue: name(&dead_letter_queue(subscription), "the queue's name")?,
             prefetch: subscription.prefetch.unwrap_or(PREFETCH),
-            guard: Guard::OnClose,
+            is_dead_letters: true,
             probe: Probe::Declare,
         })
     }
@@ -84,14 +85,19 @@ pub(super) struct Session {
     pub(super) link: Link,
     pub(super) consumer: Consumer,
     line: Arc<Line>,
-    republisher: Republisher,
+    pub(super) republisher: Republisher,
+    rotation: Option<Rotation>,
 }
 
 impl Session {
     pub(super) async fn open(wanted: &Subscribed) -> Result<Self, BrokerError> {
         let Subscribed { config, queue, prefetch, .. } = wanted;
         let link = Link::open(config, &format!("source {queue}")).await?;
-        let republisher = Republisher::open(wanted, link.seen().server_major()).await?;
+        let rotation = match wanted.is_dead_letters {
+            true => Rotation::open(wanted, link.seen().server_major()).await?,
+            false => None,
+        };
+        let republisher = Republisher::new(!wanted.is_dead_letters && !config.assume_no_delivery_limit);
         let channel = link.channel(config).await?;
         let subscribing = consume(&channel, queue, *prefetch, FieldTable::default());
         let consumer = match timeout(config.connect_timeout, subscribing).await {
@@ -105,15 +111,28 @@ impl Session {
                 return Err(BrokerError::Backend { product: PRODUCT, action, source });
             }
         };
-        Ok(Self { wanted: wanted.clone(), link, consumer, line: Arc::new(Line::new(channel)), republisher })
+        Ok(Self {
+            wanted: wanted.clone(),
+            link,
+            consumer,
+            line: Arc::new(Line::new(channel)),
+            republisher,
+            rotation,
+        })
     }
 
     pub(super) const fn line(&self) -> &Arc<Line> {
         &self.line
     }
 
-    /// Puts deliveries on the shelf until the subscription ends. If cancelled, deliveries stay unacknowledged.
-    pub(super) async fn serve(&mut self, shelf: &Shelf, queries: &mut BacklogQueries) -> End {
+    /// Puts deliveries on the shelf until the subscription ends or `stop` is cancelled. Not cancel safe: a delivery could miss
+    /// its turn to be republished.
+    pub(super) async fn serve(
+        &mut self,
+        shelf: &Shelf,
+        queries: &mut BacklogQueries,
+        stop: &CancellationToken,
+    ) -> End {
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // A query, and the broker's answer to it, until the deliveries that preceded that answer are on the shelf.
@@ -121,16 +140,22 @@ impl Session {
         loop {
             let next = tokio::select! {
                 biased;
+                () = stop.cancelled() => return End::Stopped,
                 next = self.consumer.next() => next,
+                () = async {}, if self.republisher.is_pending() => {
+                    self.republisher.publish().await.into_iter().for_each(|item| shelf.put(item));
+                    continue;
+                }
                 () = async {}, if answered.is_some() => {
                     if let Some((query, backlog)) = answered.take() {
+                        let is_empty = shelf.is_empty() && !self.republisher.expects_copies();
                         // The caller may have been cancelled.
-                        let _ = query.send(if shelf.is_empty() { backlog } else { Backlog::Remaining });
+                        let _ = query.send(if is_empty { backlog } else { Backlog::Remaining });
                     }
                     continue;
                 }
                 Some(query) = queries.recv() => {
-                    answered = Some((query, depth::backlog(self).await));
+                    answered = stop.run_until_cancelled(depth::backlog(self)).await.map(|backlog| (query, backlog));
                     continue;
                 }
                 _ = look.tick() => {
@@ -141,13 +166,7 @@ impl Session {
                 }
             };
             match next {
-                Some(Ok(delivery)) => {
-                    let redelivered = delivery.redelivered;
-                    let item = self.receive(delivery);
-                    if !(redelivered && self.republisher.replaces(&item).await) {
-                        shelf.put(item);
-                    }
-                }
+                Some(Ok(delivery)) => self.accept(delivery, |item| shelf.put(item)).await,
                 Some(Err(error)) => return End::Lost(error::reason(&error)),
                 None => {
                     let queue = self.consumer.queue();
@@ -157,25 +176,38 @@ impl Session {
         }
     }
 
+    /// Republishes a delivery or passes it to `keep`, after any earlier ones that could not be republished.
+    pub(super) async fn accept(&mut self, delivery: Delivery, mut keep: impl FnMut(Item)) {
+        let is_redelivered = delivery.redelivered;
+        let (item, mark) = self.receive(delivery);
+        let kept = self.republisher.offer(item, mark, is_redelivered, (&self.link, &self.wanted)).await;
+        // A handler can kill the process, so none gets a message while an original and its copy both exist.
+        if kept.is_some() || self.republisher.is_full() {
+            self.republisher.publish().await.into_iter().chain(kept).for_each(&mut keep);
+        }
+    }
+
     /// Converts a delivery and records it as unacknowledged.
-    pub(super) fn receive(&self, mut delivery: Delivery) -> Item {
+    pub(super) fn receive(&self, mut delivery: Delivery) -> (Item, Option<CopyMark>) {
         let tag = delivery.delivery_tag;
         let raw = self.link.seen().take_raw(self.line.channel().id(), tag);
         // The filter has validated the table.
         if let Some(Ok((_, table))) = raw.table.as_deref().map(parse_field_table) {
             delivery.properties = delivery.properties.with_headers(table);
         }
-        let is_copy =
-            delivery.properties.headers().as_ref().is_some_and(|table| table.contains_key(own::REDELIVERED));
-        let redelivered = delivery.redelivered || is_copy;
-        Item::new(incoming(delivery, raw.id), redelivered, tag, Arc::clone(&self.line))
+        unpack(&mut delivery);
+        let headers = delivery.properties.headers().as_ref();
+        let mark = headers.and_then(CopyMark::read);
+        let redelivered =
+            delivery.redelivered || headers.is_some_and(|table| table.contains_key(own::REDELIVERED));
+        (Item::new(incoming(delivery, raw.id), redelivered, tag, Arc::clone(&self.line)), mark)
     }
 
     /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
     pub(super) async fn finish(&mut self) {
         self.flush().await;
-        if let Some(copier) = self.republisher.for_dead_letters() {
-            copier.rotate(self).await;
+        if let Some(rotation) = self.rotation.take() {
+            rotation.rotate(self).await;
         }
     }
 
@@ -184,8 +216,13 @@ impl Session {
         match timeout(within, flush::acknowledgements(self)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%queue, %error, "the last acknowledgements may be lost"),
+            Err(_) if self.republisher.expects_copies() => {
+                warn!(%queue, "closed while republishing: newer messages will overtake the republished ones");
+            }
             Err(_) => warn!(%queue, "the broker is unresponsive: the last acknowledgements may be lost"),
         }
+        // After a timeout, the originals of the copies in flight are still to be acknowledged.
+        let _ = timeout(within, self.republisher.publish()).await;
     }
 
     pub(super) async fn close(self) {
@@ -203,4 +240,15 @@ pub(super) async fn consume(
     // Before the consumer: nothing else bounds what the broker sends to it.
     channel.basic_qos(prefetch, BasicQosOptions { global: false }).await?;
     channel.basic_consume(queue.clone(), "".into(), BasicConsumeOptions::default(), arguments).await
+}
+
+/// Returns once a quorum queue has applied the channel's earlier commands, which needs a majority of its replicas.
+///
+/// Subscribing and cancelling go through the queue's log. With the lowest priority, this consumer receives nothing while another
+/// one has room or is the single active consumer.
+pub(super) async fn barrier(channel: &Channel, queue: &ShortString) -> Result<(), lapin::Error> {
+    let mut lowest = FieldTable::default();
+    lowest.insert("x-priority".into(), AMQPValue::LongInt(i32::MIN));
+    let consumer = consume(channel, queue, 1, lowest).await?;
+    channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await
 }

@@ -88,6 +88,10 @@ impl Item {
         &self.message
     }
 
+    pub(super) const fn redelivered(&self) -> Redelivered {
+        self.redelivered
+    }
+
     pub(crate) fn line(&self) -> &Line {
         &self.line
     }

@@ -39,8 +39,7 @@ impl Supervisor {
         let line = Arc::clone(session.line());
         let end = tokio::select! {
             biased;
-            () = self.stop.cancelled() => End::Stopped,
-            end = session.serve(&self.shelf, queries) => end,
+            end = session.serve(&self.shelf, queries, &self.stop) => end,
             never = liveness::watch(&self.wanted, line, &self.signal) => match never {},
         };
         let reason = match &end {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use lapin::ExchangeKind;
-use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
+use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
 use super::tier::tiers;
-use super::{check_settings, dead_letter_queue, inspection, name};
+use super::{check_settings, dead_letter_queue, declare_passive, inspection, name};
 use crate::config::Config;
 use crate::error::{PRODUCT, code, reason, reply_code, touching};
 use crate::link::Link;
@@ -85,10 +85,7 @@ async fn over_amqp(
     queues.extend(tiers.iter().map(|tier| (&tier.queue, waiting)));
     for (queue, lost) in queues {
         let name = name(queue, "the queue's name")?;
-        let options = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
-        let there = link.on_channel(config, async |channel| {
-            channel.queue_declare(name, options, FieldTable::default()).await.map(|_| ())
-        });
+        let there = link.on_channel(config, async |channel| declare_passive(channel, &name).await.map(drop));
         let place = format!("queue {queue}");
         findings.extend(missing(config, &place, lost, there.await?)?);
     }

@@ -1,8 +1,11 @@
+use std::sync::Arc;
+
 use aftercommit_core::{Binding, BrokerError, ConfigError, Subscription};
 use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, ExchangeKind};
 
+use super::replicas::{GROUP_SIZES, group_size};
 use super::tier::{Tier, tiers, way_back};
 use super::{check_settings, dead_letter_queue, name};
 use crate::config::{Config, QueueType};
@@ -10,7 +13,7 @@ use crate::error::{code, reply_code, touching};
 use crate::link::Link;
 
 /// Makes queue, tiers, dead-letter queue, missing exchanges and bindings.
-pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Result<(), BrokerError> {
+pub(crate) async fn declare(config: &Arc<Config>, subscription: &Subscription) -> Result<(), BrokerError> {
     check_settings(subscription)?;
     let link = Link::open(config, "topology").await?;
     let made = parts(config, &link, subscription).await;
@@ -18,13 +21,15 @@ pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Res
     made
 }
 
-async fn parts(config: &Config, link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
+async fn parts(config: &Arc<Config>, link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
     source_queue(config, link, &subscription.source).await?;
+    let size = group_size(config, &subscription.source).await;
     // Replicated whatever the source is: a dead letter may be the last copy.
-    let dead = dead_letter_queue(subscription);
-    unlimited(config, link, &dead, QueueType::Quorum).await?;
+    let dead = with_group_size(&unlimited(link, QueueType::Quorum), size);
+    first_accepted(config, link, &dead_letter_queue(subscription), dead).await?;
     for tier in tiers(subscription)? {
-        queue(config, link, &tier.queue, tier_arguments(&tier, &subscription.source)).await?;
+        let arguments = with_group_size(&[tier_arguments(&tier, &subscription.source)], size);
+        first_accepted(config, link, &tier.queue, arguments).await?;
     }
     for binding in &subscription.bindings {
         exchange(config, link, &binding.from).await?;
@@ -35,7 +40,7 @@ async fn parts(config: &Config, link: &Link, subscription: &Subscription) -> Res
 
 async fn source_queue(config: &Config, link: &Link, source: &str) -> Result<(), BrokerError> {
     let Some(limit) = config.delivery_limit else {
-        return unlimited(config, link, source, config.queue_type).await;
+        return first_accepted(config, link, source, unlimited(link, config.queue_type)).await;
     };
     if limit < 0 && !is_unlimited_by_minus_one(link) {
         return Err(BrokerError::Config(ConfigError::Invalid {
@@ -53,23 +58,46 @@ fn is_unlimited_by_minus_one(link: &Link) -> bool {
     link.seen().server_major().is_some_and(|major| major >= 4)
 }
 
-/// A queue without a delivery limit.
-async fn unlimited(
+/// The arguments of a queue without a delivery limit. One that exists may lack the explicit argument: then a policy says it,
+/// which the check sees.
+fn unlimited(link: &Link, queue_type: QueueType) -> Vec<FieldTable> {
+    let mut explicit = arguments(queue_type);
+    explicit.insert("x-delivery-limit".into(), AMQPValue::LongInt(-1));
+    let explicit = (queue_type == QueueType::Quorum && is_unlimited_by_minus_one(link)).then_some(explicit);
+    explicit.into_iter().chain([arguments(queue_type)]).collect()
+}
+
+/// The variants with `wanted`, then with each other size: a queue that exists keeps the size that it was declared with.
+fn with_group_size(variants: &[FieldTable], wanted: Option<i32>) -> Vec<FieldTable> {
+    let sizes = [wanted].into_iter().chain(GROUP_SIZES.into_iter().filter(|size| *size != wanted));
+    let sized = |size: Option<i32>| {
+        variants.iter().cloned().map(move |mut arguments| {
+            if let Some(size) = size {
+                arguments.insert("x-quorum-initial-group-size".into(), AMQPValue::LongInt(size));
+            }
+            arguments
+        })
+    };
+    sizes.flat_map(sized).collect()
+}
+
+/// Declares a missing queue with the first arguments, and accepts an existing one that has any of them. If it has none, the
+/// error is that of the fewest arguments, which names the real difference.
+async fn first_accepted(
     config: &Config,
     link: &Link,
     name: &str,
-    queue_type: QueueType,
+    variants: Vec<FieldTable>,
 ) -> Result<(), BrokerError> {
-    if queue_type == QueueType::Quorum && is_unlimited_by_minus_one(link) {
-        let mut explicit = arguments(queue_type);
-        explicit.insert("x-delivery-limit".into(), AMQPValue::LongInt(-1));
-        match queue(config, link, name, explicit).await {
-            // There already, perhaps without the argument: then a policy says it, which the check sees.
-            Err(BrokerError::Topology { .. }) => {}
+    let mut errors = Vec::new();
+    for arguments in variants {
+        let count = arguments.inner().len();
+        match queue(config, link, name, arguments).await {
+            Err(error @ BrokerError::Topology { .. }) => errors.push((count, error)),
             declared => return declared,
         }
     }
-    queue(config, link, name, arguments(queue_type)).await
+    errors.into_iter().min_by_key(|(count, _)| *count).map_or(Ok(()), |(_, error)| Err(error))
 }
 
 async fn bind(config: &Config, link: &Link, queue: &str, binding: &Binding) -> Result<(), BrokerError> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use serde_json::Value;
 
-use super::management::Api;
+use super::management::{Api, queue_json};
 use super::pattern::covers;
 use super::permissions;
 use super::queue::{Queue, Role, Target};
@@ -38,11 +38,12 @@ pub(super) fn inspect(
     let until = Instant::now() + STATISTICS;
     let source_json = settled(&api, &subscription.source, until)?.unwrap_or_default();
     let source_queue = Queue::new(&subscription.source, &source_json);
-    for (name, role) in [(&subscription.source, source), (&dead, Role::DeadLetters)] {
-        let Some(json) = settled(&api, name, until)? else { continue };
-        let queue = Queue::new(name, &json);
-        let target = target(&api, &queue)?;
-        findings.extend(queue::findings(&queue, role, target, major));
+    if !source_json.is_null() {
+        findings.extend(queue::findings(&source_queue, source, target(&api, &source_queue)?, major));
+    }
+    if let Some(json) = settled(&api, &dead, until)? {
+        let queue = Queue::new(&dead, &json);
+        findings.extend(queue::findings(&queue, Role::DeadLetters, target(&api, &queue)?, major));
         findings.extend(queue::fewer_replicas(&queue, &source_queue));
     }
     for tier in tiers(subscription)? {
@@ -61,15 +62,10 @@ pub(super) fn inspect(
 /// Whether a queue is known to have no delivery limit. Policies are invisible over AMQP, so only the management API or the
 /// operator can tell.
 pub(crate) async fn has_no_delivery_limit(config: &Arc<Config>, queue: &str, major: Option<u32>) -> bool {
-    if config.assume_no_delivery_limit {
-        return true;
-    }
-    let (config, queue) = (Arc::clone(config), queue.to_owned());
-    let asking = tokio::task::spawn_blocking(move || {
-        let json = Api::new(&config, config.management.as_ref()?).ok()?.get("queues", &[&queue]).ok()??;
-        Some(Queue::new(&queue, &json).has_no_delivery_limit(major))
-    });
-    matches!(asking.await, Ok(Some(true)))
+    config.assume_no_delivery_limit
+        || queue_json(config, queue)
+            .await
+            .is_some_and(|json| Queue::new(queue, &json).has_no_delivery_limit(major))
 }
 
 /// The queue with its policies.

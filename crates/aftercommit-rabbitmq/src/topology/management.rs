@@ -1,5 +1,6 @@
 //! The management API: JSON over HTTP, read only and blocking.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::BrokerError;
@@ -78,6 +79,15 @@ impl<'a> Api<'a> {
     fn unreachable(&self, reason: String, source: Option<aftercommit_core::BoxError>) -> BrokerError {
         BrokerError::Unreachable { product: PRODUCT, address: self.management.base.clone(), reason, source }
     }
+}
+
+/// A queue of our virtual host. `None` if it is missing, or the API is not configured or does not answer.
+pub(super) async fn queue_json(config: &Arc<Config>, queue: &str) -> Option<Value> {
+    config.management.as_ref()?;
+    let (config, queue) = (Arc::clone(config), queue.to_owned());
+    let asking =
+        move || Api::new(&config, config.management.as_ref()?).ok()?.get("queues", &[&queue]).ok()?;
+    tokio::task::spawn_blocking(asking).await.ok()?
 }
 
 fn escaped(name: &str) -> String {

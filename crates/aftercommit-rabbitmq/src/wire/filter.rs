@@ -18,6 +18,7 @@ mod table;
 
 pub(crate) use frame::Filter;
 pub(crate) use seen::Seen;
+pub(crate) use table::parse_headers;
 
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,12 @@
 //! A delivery limit that the client cannot see loses nothing.
 
-use aftercommit_core::{Backlog, BrokerError, Delivery, Message, Redelivered, Source, Subscription};
+use aftercommit_core::{
+    Backlog, BrokerError, Delivery, Destination, Message, Redelivered, Source, Subscription,
+};
 use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, ack, broker, many, nothing, plain_config, send, text, unique};
+use crate::support::{Queue, ack, broker, many, nothing, one, plain_config, send, text, unique};
 
 fn texts(deliveries: &[Delivery]) -> Vec<String> {
     deliveries.iter().map(text).collect()
@@ -31,15 +33,22 @@ async fn read(queue: &Queue) -> Box<dyn Source> {
     queue.broker.dead_letters(&queue.subscription).await.unwrap()
 }
 
-#[tokio::test]
-async fn a_crash_loop_loses_nothing() {
-    let subscription = Subscription::new("tester", unique("crashes")).unwrap();
+/// A source that an operator declared with the lowest delivery limit that is protected.
+async fn limited(prefetch: u16) -> Queue {
+    let subscription =
+        Subscription::new("tester", unique("limited")).unwrap().with_prefetch(prefetch).unwrap();
     let queue = Queue::of(broker(plain_config()).await, subscription);
     management::queue(
         &queue.subscription.source,
-        &json!({ "x-queue-type": "quorum", "x-delivery-limit": 3 }),
+        &json!({ "x-queue-type": "quorum", "x-delivery-limit": 2 }),
     );
-    queue.publish(numbers(20)).await;
+    queue
+}
+
+#[tokio::test]
+async fn a_crash_loop_loses_nothing_and_keeps_the_order_of_the_backlog() {
+    let queue = limited(20).await;
+    queue.publish(numbers(70)).await;
     for start in 0..10 {
         // Dropped without a close, as by a crash.
         let mut source = queue.source().await;
@@ -54,6 +63,71 @@ async fn a_crash_loop_loses_nothing() {
             );
         }
     }
+    let mut source = queue.source().await;
+    for expected in numbers(70) {
+        let delivery = one(&mut source).await;
+        assert_eq!(text(&delivery), expected);
+        ack(delivery).await.unwrap();
+    }
+    nothing(&mut source).await;
+}
+
+#[tokio::test]
+async fn restarts_keep_the_order_and_the_origin_while_messages_arrive() {
+    let (queue, exchange) = (limited(10).await, "amq.topic");
+    let key = &queue.subscription.source;
+    management::bind(key, exchange, key);
+    let publisher = queue.broker.publisher().await.unwrap();
+    let publishing = async {
+        for body in numbers(300) {
+            send(&*publisher, Destination::new(exchange).with_routing_key(key), Message::new(body))
+                .await
+                .unwrap();
+        }
+    };
+    let consuming = async {
+        let mut handled = Vec::new();
+        // Some runs end before they have received anything.
+        for count in [0, 3, 0, 0, 1, 2, 0, 4, 1, 0, 0, 0, 3, 2, 284] {
+            let mut source = queue.source().await;
+            for _ in 0..count {
+                let delivery = one(&mut source).await;
+                let origin = &delivery.message.origin;
+                assert_eq!((&*origin.destination, origin.routing_key.as_ref()), (exchange, Some(key)));
+                handled.push(text(&delivery));
+                ack(delivery).await.unwrap();
+            }
+            source.close().await.unwrap();
+        }
+        handled
+    };
+    let ((), handled) = tokio::join!(publishing, consuming);
+    assert_eq!(handled, numbers(300));
+    nothing(&mut queue.source().await).await;
+}
+
+#[tokio::test]
+async fn two_consumers_receive_each_republished_message_once() {
+    let queue = limited(10).await;
+    queue.publish(numbers(100)).await;
+    for _ in 0..2 {
+        let mut source = queue.source().await;
+        many(&mut source, 10).await;
+        source.close().await.unwrap();
+    }
+    let (mut first, mut second) = tokio::join!(queue.source(), queue.source());
+    let mut handled = Vec::new();
+    while handled.len() < 100 {
+        let delivery = tokio::select! {
+            delivery = one(&mut first) => delivery,
+            delivery = one(&mut second) => delivery,
+        };
+        handled.push(text(&delivery).parse::<usize>().unwrap());
+        ack(delivery).await.unwrap();
+    }
+    handled.sort_unstable();
+    assert_eq!(handled, (0..100).collect::<Vec<_>>());
+    tokio::join!(nothing(&mut first), nothing(&mut second));
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ mod oddities;
 mod pairing;
 mod publisher;
 mod raw;
+mod replicas;
 mod restarts;
 mod source;
 mod support;

@@ -60,6 +60,15 @@ pub(crate) fn forget(paths: Vec<String>) {
     let _ = forgetting.join();
 }
 
+pub(crate) fn bind(queue: &str, exchange: &str, key: &str) {
+    must("POST", &format!("bindings/%2f/e/{exchange}/q/{queue}"), Some(&json!({ "routing_key": key })));
+}
+
+pub(crate) fn arguments(queue: &str) -> Value {
+    let body = call("GET", &format!("queues/%2f/{queue}"), None).into_body();
+    serde_json::from_reader::<_, Value>(body.into_reader()).unwrap()["arguments"].take()
+}
+
 pub(crate) fn unbind(queue: &str, exchange: &str, key: &str) {
     delete(&format!("bindings/%2f/e/{exchange}/q/{queue}/{key}"));
 }

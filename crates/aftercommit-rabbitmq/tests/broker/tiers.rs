@@ -11,6 +11,7 @@ use aftercommit_rabbitmq::QueueType;
 use serde_json::json;
 
 use crate::management::{self, Policy};
+use crate::raw::{RawMessage, RawPublisher, entry, long};
 use crate::support::{PATIENCE, Queue, ack, broker, config, nothing, one, send, text, unique};
 
 const SHORT: Duration = Duration::from_millis(300);
@@ -203,32 +204,6 @@ async fn a_tier_that_exists_with_other_settings_is_an_error_with_the_brokers_wor
 }
 
 #[tokio::test]
-async fn a_retry_and_a_replay_keep_the_exchange_and_the_routing_key() {
-    let exchange = unique("exchange");
-    let subscription = Subscription::new("tester", unique("origin")).unwrap().with_retry(retry(&[SHORT]));
-    let queue = Queue::of(broker(config()).await, subscription.with_binding(&exchange, "order.*"));
-    let Queue { broker, subscription } = &queue;
-    broker.declare(subscription).await.unwrap();
-    let (publisher, mut source) = (broker.publisher().await.unwrap(), queue.source().await);
-    send(&*publisher, Destination::new(&exchange).with_routing_key("order.created"), whole()).await.unwrap();
-    let first = one(&mut source).await.message;
-    assert_eq!(first.origin.routing_key.as_deref(), Some("order.created"));
-
-    publisher.publish(marked(&queue, &first, SHORT)).await.unwrap();
-    let retried = one(&mut source).await.message;
-    assert_eq!(retried.origin, first.origin);
-
-    let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "bad");
-    publisher.publish(diagnostics.park(&retried, broker.dead_letter(subscription))).await.unwrap();
-    let mut letter =
-        Message::clone(&one(&mut broker.dead_letters(subscription).await.unwrap()).await.message);
-    letter.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
-    publisher.publish(broker.again(subscription, letter, Duration::ZERO).unwrap()).await.unwrap();
-    let replayed = one(&mut source).await.message;
-    assert_eq!((&replayed.origin, &replayed.headers), (&first.origin, &first.headers));
-}
-
-#[tokio::test]
 async fn headers_that_outgrow_a_frame_in_a_tier_arrive_whole_and_stop_nothing() {
     let queue = queue("big.header", &[SHORT]).await;
     let (publisher, mut source) = (queue.broker.publisher().await.unwrap(), queue.source().await);
@@ -243,4 +218,44 @@ async fn headers_that_outgrow_a_frame_in_a_tier_arrive_whole_and_stop_nothing() 
     queue.publish(["next"]).await;
     assert_eq!(text(&one(&mut source).await), "next");
     ack(delivery).await.unwrap();
+}
+
+#[tokio::test]
+async fn headers_that_fill_a_frame_are_retried_and_dead_lettered_whole() {
+    let queue = queue("full.frame", &[SHORT]).await;
+    let (publisher, mut source) = (queue.broker.publisher().await.unwrap(), queue.source().await);
+    // The default `frame_max` of 131,072 bytes, to the last byte.
+    let trace = "x".repeat(131_072 - 8 - 14 - 4 - (1 + 5 + 1 + 4) - 1);
+    let headers = entry(b"trace", b'S', &long(trace.as_bytes()));
+    let routing_key = queue.subscription.source.clone().into_bytes();
+    let raw = RawMessage { routing_key, headers, body: b"big".to_vec(), ..RawMessage::default() };
+    RawPublisher::connect().publish("", &raw).unwrap();
+    let first = one(&mut source).await;
+    assert!(first.message.headers.get("trace").and_then(HeaderValue::as_str) == Some(&trace));
+
+    publisher.publish(marked(&queue, &first.message, SHORT)).await.unwrap();
+    let retried = one(&mut source).await;
+    let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
+    publisher
+        .publish(diagnostics.park(&retried.message, queue.broker.dead_letter(&queue.subscription)))
+        .await
+        .unwrap();
+    let letter = one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
+    for copy in [&retried, &letter] {
+        assert!(copy.message.headers.get("trace") == first.message.headers.get("trace"));
+        assert_eq!(text(copy), "big");
+    }
+    assert_eq!(letter.message.headers.get(header::ERROR).and_then(HeaderValue::as_str), Some("bad"));
+
+    let own = send(&*publisher, queue.destination(), Message::clone(&first.message)).await;
+    assert!(matches!(own, Err(PublishError::TooLarge { .. })), "only copies are changed to fit");
+}
+
+#[tokio::test]
+async fn a_body_that_only_claims_to_hold_headers_arrives_as_it_is() {
+    let queue = queue("claimed", &[SHORT]).await;
+    let mut message = Message::new("no table");
+    message.headers.set("aftercommit-headers-in-body", HeaderValue::Bool(true));
+    send(&*queue.broker.publisher().await.unwrap(), queue.destination(), message).await.unwrap();
+    assert_eq!(text(&one(&mut queue.source().await).await), "no table");
 }

@@ -2,7 +2,7 @@
 //!
 //! Those that were read are republished to the end of the queue. To keep the order, so are all that were behind them.
 
-use aftercommit_core::{BoxError, Message};
+use aftercommit_core::{BoxError, BrokerError, Message};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use lapin::options::BasicCancelOptions;
@@ -10,24 +10,37 @@ use lapin::types::FieldTable;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::Copier;
+use super::copier::{Copier, GROUP};
 use crate::source::depth::{Depth, depth};
 use crate::source::flush::fill;
-use crate::source::session::{Session, consume};
+use crate::source::session::{Session, Subscribed, consume};
 
 /// The maximum number of unread dead letters that are republished only to keep the order.
 const MAX_UNREAD: u32 = 10_000;
 /// How many of them are in memory at a time.
 const CHUNK: u16 = 200;
-/// How many copies are published at a time. Their acknowledgements stay below the number that the broker buffers and would
-/// drop at the close (see `flush`).
-const GROUP: usize = 16;
 
-impl Copier {
+/// Republishes dead letters when their source is closed.
+pub(in crate::source) struct Rotation(Copier);
+
+impl Rotation {
+    /// `None` if the queue is known to have no delivery limit.
+    ///
+    /// # Errors
+    /// [`BrokerError::Denied`] if there may be a limit and the user cannot republish.
+    pub(in crate::source) async fn open(
+        wanted: &Subscribed,
+        server_major: Option<u32>,
+    ) -> Result<Option<Self>, BrokerError> {
+        let Some(copier) = Copier::open(wanted, server_major).await? else { return Ok(None) };
+        copier.check_permission().await?;
+        Ok(Some(Self(copier)))
+    }
+
     pub(in crate::source) async fn rotate(&self, session: &mut Session) {
         if let Err(error) = self.try_rotate(session).await {
             warn!(
-                queue = %self.wanted.queue, %error,
+                queue = %self.0.wanted.queue, %error,
                 "failed to republish the dead letters that were read; this read counts against the queue's delivery limit, if \
                  it has one"
             );
@@ -35,13 +48,13 @@ impl Copier {
     }
 
     async fn try_rotate(&self, session: &mut Session) -> Result<(), BoxError> {
-        let (queue, within) = (&self.wanted.queue, self.wanted.config.connect_timeout);
+        let (queue, within) = (&self.0.wanted.queue, self.0.wanted.config.connect_timeout);
         // A delivery that is in transit when the consumer is cancelled counts against the limit.
         let is_full = timeout(within, fill(session)).await??;
         if session.line().unacked().is_empty() {
             return Ok(());
         }
-        let mut unread = match depth(session).await {
+        let mut unread = match depth(&session.link, &session.wanted).await {
             _ if !is_full => 0,
             Depth::Ready(unread) if unread <= MAX_UNREAD => unread,
             _ => {
@@ -84,7 +97,7 @@ impl Copier {
         for group in unacked.chunks(GROUP) {
             let mut copies = Vec::new();
             for (tag, message) in group {
-                copies.push(self.replace(line, *tag, Message::clone(message)));
+                copies.push(self.0.replace(line, *tag, Message::clone(message)));
             }
             // Every copy is awaited: one that is abandoned would be stored beside its original.
             join_all(copies).await.into_iter().collect::<Result<(), _>>()?;

@@ -1,7 +1,19 @@
+use lapin::types::FieldTable;
+use lapin::types::parsing::parse_field_table;
+
 use super::cursor::{Cursor, mend_text};
 
 /// Tables and arrays inside each other, the headers themselves included. RabbitMQ has no limit.
 pub(super) const DEEPEST: usize = 64;
+
+/// The header table at the start of `bytes` and its length, for a table that has not passed the filter.
+pub(crate) fn parse_headers(bytes: &[u8]) -> Option<(FieldTable, usize)> {
+    let length = usize::try_from(u32::from_be_bytes(*bytes.first_chunk()?)).ok()?.checked_add(4)?;
+    let mut table = bytes.get(..length)?.to_vec();
+    mend_headers(&mut table[4..], "", &mut None)?;
+    let (_, parsed) = parse_field_table(table.as_slice()).ok()?;
+    Some((parsed, length))
+}
 
 /// Mends headers and puts the content of the long string under `wanted` into `found`. `None` if they
 /// are no table that lapin could read; parts may be mended already.

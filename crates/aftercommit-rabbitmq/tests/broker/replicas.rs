@@ -1,0 +1,95 @@
+//! Queues with several replicas.
+
+use std::time::Duration;
+
+use aftercommit_core::{Message, RetryPolicy, Signal, Subscription};
+use aftercommit_rabbitmq::Config;
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, interval};
+use xtask::services::rabbitmq::Cluster;
+
+use crate::management;
+use crate::support::{PATIENCE, Queue, broker, plain_config, unique};
+
+/// A management API that shows five replicas for every queue, in place of a five-node cluster.
+async fn five_replicas() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://guest:guest@{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        let body = json!({ "members": ["a", "b", "c", "d", "e"] }).to_string();
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut lines = BufReader::new(&mut stream).lines();
+            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn tiers_and_dead_letters_inherit_the_number_of_replicas() {
+    let large = || async { plain_config().with_management(&five_replicas().await).unwrap() };
+    for (first, later, expected) in
+        [(large().await, plain_config(), json!(5)), (plain_config(), large().await, json!(null))]
+    {
+        let queue = Queue::with(first, "replicas", None).await;
+        broker(later).await.declare(&queue.subscription).await.unwrap();
+        let tier =
+            queue.broker.again(&queue.subscription, Message::default(), Duration::from_secs(30)).unwrap();
+        for to in [tier.destination, queue.broker.dead_letter(&queue.subscription)] {
+            assert_eq!(management::arguments(&to.routing_key)["x-quorum-initial-group-size"], expected);
+        }
+    }
+}
+
+async fn until(signals: &[Signal], is_up: bool, within: Duration) {
+    let (deadline, mut ticks) = (Instant::now() + within, interval(Duration::from_millis(100)));
+    while signals.iter().any(|signal| signal.is_up() != is_up) {
+        assert!(
+            ticks.tick().await < deadline,
+            "{:?}",
+            signals.iter().map(Signal::reason).collect::<Vec<_>>()
+        );
+    }
+}
+
+/// The leader goes on answering, and tells its consumers nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
+    let cluster = block_in_place(Cluster::start).unwrap();
+    let node = &cluster.nodes()[0];
+    let plain = Config::new(&node.amqp_url()).unwrap();
+    let managed = plain.clone().with_management(&node.management_url()).unwrap();
+    let ordered = RetryPolicy::new([Duration::from_secs(1)]).unwrap().blocking_keys();
+    let mut sources = Vec::new();
+    for (config, is_single_active, retry) in [
+        (&plain, false, RetryPolicy::default()),
+        (&plain, true, RetryPolicy::default()),
+        (&managed, false, ordered),
+    ] {
+        let subscription = Subscription::new("tester", unique("majority")).unwrap().with_retry(retry);
+        let arguments = format!(
+            r#"[{{<<"x-queue-type">>, longstr, <<"quorum">>}}, {{<<"x-single-active-consumer">>, bool, {is_single_active}}}]"#
+        );
+        let name = format!(r#"rabbit_misc:r(<<"/">>, queue, <<"{}">>)"#, subscription.source);
+        let declare =
+            format!(r#"rabbit_amqqueue:declare({name}, true, false, {arguments}, none, <<"guest">>)."#);
+        block_in_place(|| node.ctl(&["eval", &declare])).unwrap();
+        assert_eq!(block_in_place(|| cluster.leader(&subscription.source)).unwrap(), 0);
+        sources.push(broker(config.clone()).await.source(&subscription).await.unwrap());
+    }
+    let signals: Vec<_> = sources.iter().map(|source| source.health()).collect();
+    until(&signals, true, PATIENCE).await;
+
+    block_in_place(|| cluster.nodes()[1..].iter().for_each(|node| node.kill().unwrap()));
+    until(&signals, false, Duration::from_secs(30)).await;
+    for signal in &signals {
+        assert!(signal.reason().unwrap().contains("majority"), "{:?}", signal.reason());
+    }
+    block_in_place(|| cluster.nodes()[1..].iter().for_each(|node| node.start_again().unwrap()));
+    until(&signals, true, PATIENCE).await;
+}
