@@ -1,10 +1,12 @@
 //! 10,000 messages through a three-node cluster that loses its leader, a disk and its majority.
 
 mod kafka;
+mod progress;
 mod rabbitmq;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,6 +20,8 @@ use aftercommit_sql::PgInbox;
 use futures_util::{StreamExt, stream};
 use sqlx::PgConnection;
 use tokio::task::block_in_place;
+
+use progress::Progress;
 
 const SOURCE: &str = "orders";
 /// Long enough for messages to wait in the tier during each fault.
@@ -62,9 +66,15 @@ async fn loses_nothing(cluster: &impl Cluster) {
     replicated().await;
 
     let failed = Arc::new(Mutex::new(BTreeSet::new()));
-    let consumer = Consumer::new(database.inbox(), handler(Arc::clone(&failed)));
+    let (progress, is_fixed) = (Arc::new(Progress::default()), Arc::new(AtomicBool::new(false)));
+    let handler = handler(Arc::clone(&failed), Arc::clone(&progress), Arc::clone(&is_fixed));
+    let consumer = Consumer::new(database.inbox(), handler);
     let running = consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap();
     let health = running.health();
+    let watching = tokio::spawn({
+        let (progress, health) = (Arc::clone(&progress), running.health());
+        async move { progress.watch(health).await }
+    });
     let ready = || {
         until("ready", PATIENCE, || async {
             if health.is_ready() { Ok(()) } else { Err(format!("{:?}", health.not_ready())) }
@@ -73,7 +83,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     let publisher = broker.publisher().await.unwrap();
     // Returns when some of the messages are on their way through the retry tier.
     let load = async |numbers: Range<usize>| {
-        publish(&*publisher, &cluster.destination(), numbers.clone()).await;
+        publish(&*publisher, &cluster.destination(), numbers.clone(), &progress).await;
         until_true("retries", PATIENCE, || failed.lock().unwrap().range(numbers.clone()).count() >= 20).await;
     };
 
@@ -110,16 +120,23 @@ async fn loses_nothing(cluster: &impl Cluster) {
     // RabbitMQ moves a message out of a tier again three minutes after a failed attempt.
     database.has_one_effect_each(&ids(healthy), 2 * PATIENCE).await;
     ready().await;
-    running.until(async {}).await.unwrap();
 
-    let mut browsing = DeadLetters::new(broker, subscription).browse(&Filter::new()).await.unwrap();
-    // A set: a dead letter is stored twice if the broker fails between its publish and the acknowledgement.
-    let mut dead = BTreeSet::new();
-    while let Some(seen) = browsing.next().await.unwrap() {
-        dead.insert(seen.letter.message_id.unwrap().to_string());
+    // A dead letter is stored twice if the broker fails between its publish and the acknowledgement of its original.
+    is_fixed.store(true, Ordering::Relaxed);
+    let mut taking = DeadLetters::new(broker, subscription).take(&Filter::new()).await.unwrap();
+    let mut dead = Vec::new();
+    while let Some(taken) = taking.next().await.unwrap() {
+        dead.push(taken.letter.message_id.as_ref().unwrap().to_string());
+        taken.replay().await.unwrap();
     }
-    browsing.close().await.unwrap();
-    assert_eq!(dead, ids(poison).into_iter().collect());
+    taking.close().await.unwrap();
+    eprintln!("{} dead letters for {} messages", dead.len(), poison.len());
+    assert_eq!(BTreeSet::from_iter(dead), ids(poison).into_iter().collect());
+    database.has_one_effect_each(&ids((0..10_000).collect()), PATIENCE).await;
+
+    watching.abort();
+    assert!(watching.await.unwrap_err().is_cancelled(), "health was wrong");
+    running.until(async {}).await.unwrap();
     database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
 }
 
@@ -127,14 +144,20 @@ const fn is_poison(number: usize) -> bool {
     number % 100 == 7
 }
 
-/// Every twentieth message fails once and is added to `failed`.
-fn handler(failed: Arc<Mutex<BTreeSet<usize>>>) -> impl Handler<PgInbox> {
+/// Every twentieth message fails once and is added to `failed`. Poison messages fail until `is_fixed`.
+fn handler(
+    failed: Arc<Mutex<BTreeSet<usize>>>,
+    progress: Arc<Progress>,
+    is_fixed: Arc<AtomicBool>,
+) -> impl Handler<PgInbox> {
     handler_fn(move |db: &mut PgConnection, message: &Message| {
         let id = String::from_utf8(message.id.as_deref().unwrap().to_vec()).unwrap();
         let number: usize = id.parse().unwrap();
         let fails = number.is_multiple_of(20) && failed.lock().unwrap().insert(number);
+        let is_invalid = is_poison(number) && !is_fixed.load(Ordering::Relaxed);
+        progress.delivered.lock().unwrap().insert(number);
         Box::pin(async move {
-            if is_poison(number) {
+            if is_invalid {
                 return Err(Failure::poison("invalid"));
             }
             if fails {
@@ -147,7 +170,7 @@ fn handler(failed: Arc<Mutex<BTreeSet<usize>>>) -> impl Handler<PgInbox> {
 }
 
 /// Publishes each message to the source until the broker confirms it.
-async fn publish(publisher: &dyn Publisher, to: &Destination, numbers: Range<usize>) {
+async fn publish(publisher: &dyn Publisher, to: &Destination, numbers: Range<usize>, progress: &Progress) {
     let one = async |number: usize| {
         let message = Message::new("{}").with_id(number.to_string()).with_key(number.to_string());
         let outgoing = Outgoing::new(to.clone(), message);
@@ -155,6 +178,7 @@ async fn publish(publisher: &dyn Publisher, to: &Destination, numbers: Range<usi
             publisher.publish(outgoing.clone()).await.map_err(|e| e.to_string())
         })
         .await;
+        progress.confirmed.lock().unwrap().insert(number);
     };
     stream::iter(numbers).for_each_concurrent(100, one).await;
 }

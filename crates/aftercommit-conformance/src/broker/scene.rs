@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_core::{
     BoxError, Broker, Delivery, Destination, Message, Outgoing, Publisher, Receipt, SettleError, Settled,
@@ -12,6 +13,9 @@ use aftercommit_core::{
 
 use super::stage::{Depth, Stage};
 use crate::poll::Pacer;
+
+/// How soon a source that cannot make progress must say so.
+const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
 
 /// Fails the trial unless the condition holds.
 macro_rules! ensure {
@@ -175,6 +179,19 @@ impl Scene {
         self.until_within(self.stage.left(open, settled)).await
     }
 
+    /// Waits until the broker has taken back every unsettled delivery.
+    pub(crate) async fn until_released(&self) -> Result<(), BoxError> {
+        let waiting = async {
+            let mut pacer = Pacer::start();
+            while self.depth().await?.unsettled > 0 {
+                self.stage.expire_leases().await?;
+                pacer.pause().await;
+            }
+            Ok(())
+        };
+        self.within("no unsettled delivery", waiting).await?
+    }
+
     async fn until_within(&self, total: RangeInclusive<u64>) -> Result<(), BoxError> {
         let mut last = Depth::default();
         let reached = tokio::time::timeout(self.stage.patience(), async {
@@ -244,7 +261,9 @@ impl Scene {
     }
 
     pub(crate) async fn until_down(&self, health: &Signal) -> Result<(), BoxError> {
-        self.within("health is down", until(|| !health.is_up())).await
+        let is_down = tokio::time::timeout(NOT_READY_WITHIN, until(|| !health.is_up())).await.is_ok();
+        ensure!(is_down, "health is still up after {NOT_READY_WITHIN:?}");
+        Ok(())
     }
 }
 
@@ -257,7 +276,7 @@ pub(crate) async fn until(holds: impl Fn() -> bool + Send) {
 
 /// Between two looks at something that nobody announces.
 pub(crate) async fn pause() {
-    tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 /// The body as text, for messages of trials.

@@ -302,6 +302,43 @@ pub trait Stage: Send + Sync {
         let _ = subscription;
         Err(cannot("limit a source"))
     }
+
+    /// Ends the leases of consumers that have died. Default: nothing, for a broker that notices a closed connection.
+    ///
+    /// # Errors
+    /// When that fails.
+    ///
+    /// # Cancel safety
+    /// A dropped future may have done it.
+    async fn expire_leases(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// Makes the broker drop what is redelivered more than twice from the subscription's source and dead letters. Default:
+    /// nothing, for a broker that has no delivery limit.
+    ///
+    /// # Errors
+    /// When that fails.
+    ///
+    /// # Cancel safety
+    /// A dropped future may have done it.
+    async fn limit_deliveries(&self, subscription: &Subscription) -> Result<(), BoxError> {
+        let _ = subscription;
+        Ok(())
+    }
+
+    /// Raises the size limit of the subscription's source, before it is declared, and returns the size of a body that it
+    /// accepts then. Default: nothing is changed, for a broker with one limit for all destinations.
+    ///
+    /// # Errors
+    /// When that fails.
+    ///
+    /// # Cancel safety
+    /// A dropped future may have made the source.
+    async fn allow_large_messages(&self, subscription: &Subscription) -> Result<usize, BoxError> {
+        let _ = subscription;
+        Ok(self.too_large().saturating_sub(8 << 10).min(4 << 20))
+    }
 }
 
 fn cannot(what: &str) -> BoxError {

@@ -6,6 +6,7 @@ mod dead_letter;
 mod delivery;
 mod message;
 mod publish;
+mod reopen;
 mod settle;
 mod topology;
 
@@ -42,6 +43,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Case> {
         delivery::CASES,
         settle::CASES,
         connection::CASES,
+        reopen::CASES,
         publish::CASES,
         message::CASES,
         topology::CASES,

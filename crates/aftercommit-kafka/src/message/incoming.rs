@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rdkafka::message::{BorrowedMessage, Message as Record};
 use tracing::warn;
 
-use super::{UNREADABLE, envelope, native};
+use super::{FIRST_TIMESTAMP, UNREADABLE, envelope, native};
 
 /// A record as a message.
 pub(crate) fn incoming(record: &BorrowedMessage<'_>) -> Message {
@@ -17,7 +17,8 @@ pub(super) fn from_record<R: Record>(record: &R) -> Message {
     message.key = record.key().map(Bytes::copy_from_slice);
     message.body = record.payload().map(Bytes::copy_from_slice);
     message.headers = record.headers().map(headers).unwrap_or_default();
-    if let Some(millis) = record.timestamp().to_millis() {
+    let first = message.headers.remove(FIRST_TIMESTAMP).and_then(|value| value.as_str()?.parse().ok());
+    if let Some(millis) = first.or_else(|| record.timestamp().to_millis()) {
         message.native = Headers::from_iter([(native::TIMESTAMP.to_owned(), HeaderValue::I64(millis))]);
     }
     message.origin = Origin {

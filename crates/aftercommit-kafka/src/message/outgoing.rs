@@ -1,10 +1,11 @@
 use aftercommit_core::headers::TooDeep;
-use aftercommit_core::{Headers, Outgoing};
+use aftercommit_core::{Headers, Outgoing, dead_letter, origin};
 use bytes::Bytes;
 use rdkafka::message::{Header, OwnedHeaders};
 
-use super::envelope;
 use super::value::travelling;
+use super::{FIRST_TIMESTAMP, envelope, native};
+use crate::topology::is_retry_or_dead_letter;
 
 /// A message ready to be sent. It has no timestamp: the record's is that of sending, since retention counts from it, and the
 /// broker deletes a message with an old one before anybody has read it.
@@ -39,6 +40,9 @@ pub(crate) fn prepare(outgoing: &Outgoing) -> Result<Prepared, Unsendable> {
     }
     let mut headers = travelling(&message.headers)?;
     envelope::write(message, &mut headers);
+    if let Some(millis) = first_timestamp(outgoing) {
+        headers.set(FIRST_TIMESTAMP, millis.to_string());
+    }
     if headers.iter().any(|(name, _)| name.contains('\0')) {
         return Err(Unsendable::Nul);
     }
@@ -49,6 +53,15 @@ pub(crate) fn prepare(outgoing: &Outgoing) -> Result<Prepared, Unsendable> {
         body: message.body.clone(),
         headers,
     })
+}
+
+/// Travels with the origin, so a copy that was shortened to fit has neither.
+fn first_timestamp(Outgoing { destination, message, .. }: &Outgoing) -> Option<i64> {
+    let has_origin = [dead_letter::header::DESTINATION, origin::header::DESTINATION]
+        .iter()
+        .any(|name| message.headers.get(name).is_some());
+    let is_copy = has_origin && is_retry_or_dead_letter(&destination.name);
+    message.native.get(native::TIMESTAMP).filter(|_| is_copy)?.as_i64()
 }
 
 fn partition(routing_key: &str) -> Result<Option<i32>, Unsendable> {

@@ -211,6 +211,14 @@ impl Stage for KafkaStage {
         self.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await
     }
 
+    /// The server's default is 1 MiB.
+    async fn allow_large_messages(&self, subscription: &Subscription) -> Result<usize, BoxError> {
+        let topic = subscription.source.clone();
+        let settings = [("max.message.bytes", "8000000")];
+        self.server.operate(move |operator| operator.create_topic(&topic, 3, &settings)).await?;
+        Ok(6_000_000)
+    }
+
     async fn limit(&self, subscription: &Subscription) -> Result<(), BoxError> {
         let topic = subscription.source.clone();
         self.server

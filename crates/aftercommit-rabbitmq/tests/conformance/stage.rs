@@ -15,6 +15,8 @@ use tokio::task::spawn_blocking;
 
 use super::server::{Server, through};
 
+/// `guest:guest`
+const LOGIN: &str = "Basic Z3Vlc3Q6Z3Vlc3Q=";
 const KEY: &str = "key";
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -46,7 +48,14 @@ impl BrokerFixture for Fixture {
             .with_publish_deadline(deadline)?
             .with_max_message_size(LARGEST)?;
         let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(RabbitStage { server, proxy: Arc::new(proxy), config, name, deadline }))
+        Ok(Arc::new(RabbitStage {
+            server,
+            proxy: Arc::new(proxy),
+            config,
+            name,
+            deadline,
+            queue_type: self.queue_type,
+        }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -60,6 +69,7 @@ struct RabbitStage {
     config: Config,
     name: String,
     deadline: Duration,
+    queue_type: QueueType,
 }
 
 impl RabbitStage {
@@ -69,6 +79,19 @@ impl RabbitStage {
         let connection = Connection::connect(&url, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
         Ok((connection, channel))
+    }
+
+    async fn set_policy(&self, queue: String, key: &'static str, value: u32) -> Result<(), BoxError> {
+        let api = format!("{}/api", self.server.management_url().replace("guest:guest@", ""));
+        spawn_blocking(move || {
+            let pattern = format!("^{}$", queue.replace('.', "\\."));
+            let policy =
+                serde_json::json!({ "pattern": pattern, "apply-to": "queues", "definition": { key: value } });
+            let request = ureq::put(format!("{api}/policies/%2f/{queue}")).header("authorization", LOGIN);
+            request.content_type("application/json").send(policy.to_string())?;
+            shown(&format!("{api}/queues/%2f/{queue}"), key)
+        })
+        .await?
     }
 
     fn exchange(&self, topic: &str) -> String {
@@ -238,16 +261,15 @@ impl Stage for RabbitStage {
     }
 
     async fn limit(&self, subscription: &Subscription) -> Result<(), BoxError> {
-        let queue = subscription.source.clone();
-        let pattern = format!("^{}$", queue.replace('.', "\\."));
-        let set = queue.clone();
-        let definition = r#"{"max-length": 1000}"#;
-        self.server
-            .on(move |node| node.ctl(&["set_policy", &set, &pattern, definition, "--apply-to", "queues"]))
-            .await??;
-        let url =
-            format!("{}/api/queues/%2f/{queue}", self.server.management_url().replace("guest:guest@", ""));
-        spawn_blocking(move || shown(&url)).await?
+        self.set_policy(subscription.source.clone(), "max-length", 1000).await
+    }
+
+    async fn limit_deliveries(&self, subscription: &Subscription) -> Result<(), BoxError> {
+        let dead = format!("{}.{}.dead", subscription.source, subscription.consumer);
+        if self.queue_type == QueueType::Quorum {
+            self.set_policy(subscription.source.clone(), "delivery-limit", 2).await?;
+        }
+        self.set_policy(dead, "delivery-limit", 2).await
     }
 }
 
@@ -263,12 +285,12 @@ fn travelled(value: HeaderValue) -> HeaderValue {
 }
 
 /// Waits until the broker shows the policy, which it does with its statistics.
-fn shown(url: &str) -> Result<(), BoxError> {
+fn shown(url: &str, key: &str) -> Result<(), BoxError> {
     let deadline = Instant::now() + Duration::from_secs(120);
     while Instant::now() < deadline {
-        let mut answer = ureq::get(url).header("authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=").call()?;
+        let mut answer = ureq::get(url).header("authorization", LOGIN).call()?;
         let json: serde_json::Value = serde_json::from_str(&answer.body_mut().read_to_string()?)?;
-        if !json["effective_policy_definition"]["max-length"].is_null() {
+        if !json["effective_policy_definition"][key].is_null() {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(50));

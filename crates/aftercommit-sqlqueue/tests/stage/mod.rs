@@ -143,6 +143,10 @@ impl Stage for QueueStage {
         Ok(())
     }
 
+    async fn expire_leases(&self) -> Result<(), BoxError> {
+        self.cut().await
+    }
+
     async fn take_down(&self) -> Result<(), BoxError> {
         Ok(std::fs::rename(self.disk(), self.away())?)
     }

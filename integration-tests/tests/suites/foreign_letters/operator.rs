@@ -122,6 +122,9 @@ impl Seen {
             let names = ["original-producer-name", "original-publish-time", "original-sequence-id"];
             wanted.extend(names.map(|name| (name.to_owned(), json!(self.says(name)))));
         }
+        if self.consumer.ends_with(Product::Kafka.name()) {
+            wanted.insert("original-timestamp".to_owned(), json!(self.says("original-timestamp")));
+        }
         let found: BTreeMap<_, _> = self.ours.iter().cloned().collect();
         assert_eq!(found, wanted);
         assert_eq!(found.len(), self.ours.len(), "each once: {:?}", self.ours);

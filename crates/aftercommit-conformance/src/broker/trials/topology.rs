@@ -1,8 +1,11 @@
 //! Declared, checked, never made as a side effect.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use aftercommit_core::{BoxError, BrokerError, Finding, Message, Severity};
+use aftercommit_core::{
+    BoxError, BrokerError, Diagnostics, FailureClass, Finding, Message, RetryPolicy, Severity,
+};
 
 use super::cases;
 use crate::broker::scene::{Scene, ensure};
@@ -17,6 +20,7 @@ cases! { "topology":
     a_check_finds_a_missing_dead_letter [RemovedDeadLetter],
     a_check_finds_a_missing_route [RemovedRoute],
     a_check_finds_a_dropping_limit [DroppingLimit],
+    retries_and_dead_letters_accept_what_the_source_accepts,
     the_product_is_named_alike,
 }
 
@@ -107,6 +111,35 @@ async fn a_check_finds_a_dropping_limit(stage: Arc<dyn Stage>) -> Done {
     scene.stage.limit(&scene.subscription).await?;
     let findings = check(&scene).await?;
     ensure!(!findings.is_empty(), "a limit drops messages and the check found nothing");
+    Ok(())
+}
+
+async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn Stage>) -> Done {
+    let scene = Scene::open(stage).await?;
+    let delay = scene.stage.delay();
+    let policy = RetryPolicy::new([delay])?.with_held(Duration::ZERO);
+    let subscription = scene.stage.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
+    let size = scene.stage.allow_large_messages(&subscription).await?;
+    scene.broker.declare(&subscription).await?;
+    // Not a repeated byte, which a client's compression would make small.
+    let mut state = 1_u32;
+    let noise = std::iter::repeat_with(|| {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        state.to_be_bytes()[0]
+    });
+    let message = Message::new(noise.take(size).collect::<Vec<_>>());
+    let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "broken");
+    let copies = [
+        scene.broker.again(&subscription, diagnostics.mark(&message), delay),
+        Some(diagnostics.park(&message, scene.broker.dead_letter(&subscription))),
+    ];
+    let publisher = scene.broker.publisher().await?;
+    for copy in copies.into_iter().flatten() {
+        scene.within("the confirm of a copy", publisher.publish(copy)).await??;
+    }
+    let mut letters = scene.broker.dead_letters(&subscription).await?;
+    let letter = scene.take_one(&mut letters).await?;
+    ensure!(letter.message.body == message.body, "the dead letter lacks its body of {size} bytes");
     Ok(())
 }
 

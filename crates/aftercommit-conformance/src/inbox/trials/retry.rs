@@ -1,12 +1,15 @@
 //! When and where a message that failed is tried again, and who is told when it is given up.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{
-    BoxError, Delay, FailureClass, HeaderValue, IdPolicy, Message, MissingId, RetryPolicy, Subscription,
+    BoxError, Delay, FailureClass, HeaderValue, Headers, IdPolicy, Message, MissingId, RetryPolicy,
+    Subscription,
 };
+use aftercommit_inbox::letters::{DeadLetters, Filter};
 use aftercommit_inbox::{InboxStore, Outcome, Parked};
 
 use super::text;
@@ -16,6 +19,7 @@ use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "retry":
     it_comes_again_in_time_and_as_it_was_until_it_is_parked,
+    a_replayed_message_is_as_it_was_first_delivered,
     the_attempt_limit_holds_without_an_id,
     what_waits_at_the_broker_takes_no_place_of_the_prefetch,
     it_comes_again_to_its_own_consumer_alone [Copies],
@@ -89,6 +93,41 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         ensure!(said == first.map_or("", String::as_str), "{name} is {said:?}, at first it was {first:?}");
     }
     scene.each_once(ids(0..5)).await
+}
+
+async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(scene: Scene<S>) -> Done {
+    let subscription = with_tiers(&scene, &[scene.stage.delay() / 4]).await?;
+    let probe = scene.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
+    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let player = scene.start_on(cast, scene.stage.connect().await?, subscription.clone()).await?;
+    let mut sent = message("bad").with_type("order.created").with_key("k");
+    sent.native = scene.stage.native();
+    sent.headers.append("foreign", HeaderValue::Bool(true));
+    sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
+    scene.send(sent).await?;
+    scene.within("it is dead-lettered", until(|| player.tally.outcome(Outcome::Parked) == 1)).await?;
+
+    let letters = DeadLetters::new(Arc::clone(&scene.broker), subscription).silence(scene.stage.patience());
+    let mut taking = letters.take(&Filter::new()).await?;
+    taking.next().await?.ok_or("there is no dead letter")?.replay().await?;
+    taking.close().await?;
+    scene.until_effects(1).await?;
+    scene.stop(player).await?;
+
+    let given = probe.given("bad");
+    let [(_, first), _, (_, replayed)] = &given[..] else {
+        return Err(format!("{} calls", given.len()).into());
+    };
+    as_it_was(first, replayed)?;
+    // Pulsar's properties have no order.
+    let sorted = |headers: &Headers| -> BTreeMap<_, _> {
+        headers.iter().map(|(name, value)| (name.to_owned(), value.clone())).collect()
+    };
+    let metadata =
+        |message: &Message| (message.origin.clone(), sorted(&message.headers), sorted(&message.native));
+    let (first, replayed) = (metadata(first), metadata(replayed));
+    ensure!(replayed == first, "the replay has {replayed:?}, the first delivery had {first:?}");
+    Ok(())
 }
 
 fn as_it_was(expected: &Message, came: &Message) -> Done {
