@@ -101,7 +101,7 @@ impl DeadLetters {
     ///
     /// While some remain ([`Source::backlog`](aftercommit_core::Source::backlog)), the reading continues, and fails with
     /// [`LettersError::Stalled`] after a minute without a delivery. Where the broker cannot tell, this timeout ends the reading.
-    /// What somebody else has in hand at the same time does not come.
+    /// Dead letters that another reader holds at the same time are not delivered.
     #[must_use]
     pub const fn silence(mut self, time: Duration) -> Self {
         self.silence = time;

@@ -3,7 +3,7 @@
 #[non_exhaustive]
 pub enum End {
     /// Nothing came for a while ([`DeadLetters::silence`](super::DeadLetters::silence)), and the broker reports no more: these
-    /// were all, but for those that somebody else has in hand.
+    /// were all, except those that another reader holds.
     Silence,
     /// As many were there as the [`Filter`](super::Filter) allows. There may be more.
     Limit,

@@ -170,7 +170,7 @@ impl Account {
         }
     }
 
-    /// Whether the next owner would suspect messages that nobody has had, or start at another offset.
+    /// Whether the next owner would suspect messages that were never delivered, or start at another offset.
     pub(super) fn is_loose(&self) -> bool {
         self.assigned.is_leaving() && (self.is_short() || self.is_start_due)
     }

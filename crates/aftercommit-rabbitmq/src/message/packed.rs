@@ -25,14 +25,11 @@ pub(crate) fn pack(prepared: &mut Prepared, room: usize) {
         FieldTable::from(kept.map(|(name, value)| (name.clone(), value.clone())).collect::<BTreeMap<_, _>>())
     };
     let other_properties = prepared.header_len - table_len(table);
-    let needs_room = if table.contains_key(origin::header::DESTINATION) {
-        true
-    } else {
-        // The consumer tries again with fewer diagnostics, which leaves the copy readable for other tools.
-        let bare = select(|name| !name.starts_with(HEADER_PREFIX) || own::REQUIRED.contains(&name));
-        table.contains_key(header::CONSUMER) && other_properties + table_len(&bare) > room
-    };
-    if !needs_room || !prepared.exchange.as_str().is_empty() {
+    let is_replay_or_republish = table.contains_key(origin::header::DESTINATION);
+    // Otherwise the consumer tries again with fewer diagnostics, which leaves the copy readable for other tools.
+    let bare = select(|name| !name.starts_with(HEADER_PREFIX) || own::REQUIRED.contains(&name));
+    let never_fits = table.contains_key(header::CONSUMER) && other_properties + table_len(&bare) > room;
+    if !(prepared.exchange.as_str().is_empty() && (is_replay_or_republish || never_fits)) {
         return;
     }
     let foreign = select(|name| !name.starts_with(HEADER_PREFIX));

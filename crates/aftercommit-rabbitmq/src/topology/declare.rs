@@ -58,7 +58,7 @@ fn is_unlimited_by_minus_one(link: &Link) -> bool {
     link.seen().server_major().is_some_and(|major| major >= 4)
 }
 
-/// The arguments of a queue without a delivery limit. One that exists may lack the explicit argument: then a policy says it,
+/// The arguments of a queue without a delivery limit. One that exists may lack the explicit argument: then a policy sets it,
 /// which the check sees.
 fn unlimited(link: &Link, queue_type: QueueType) -> Vec<FieldTable> {
     let mut explicit = arguments(queue_type);

@@ -81,7 +81,7 @@ impl<'a> Api<'a> {
     }
 }
 
-/// A queue of our virtual host. `None` if it is missing, or the API is not configured or does not answer.
+/// A queue of our virtual host. `None` if it is missing, or the API is not configured or unavailable.
 pub(super) async fn queue_json(config: &Arc<Config>, queue: &str) -> Option<Value> {
     config.management.as_ref()?;
     let (config, queue) = (Arc::clone(config), queue.to_owned());
