@@ -87,8 +87,8 @@ pub enum Settled {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettleError {
-    /// The channel, partition or lease that this delivery came over is no longer ours. Nothing was
-    /// sent. The broker hands the message out again.
+    /// The channel, partition or lease that this delivery came over is no longer ours. The broker
+    /// redelivers the message, unless a Kafka offset commit that covers it was in flight and is still applied.
     #[error("the delivery is no longer ours: {reason}")]
     Lost {
         /// What ended it.

@@ -47,7 +47,8 @@ async fn a_restart_in_a_stream_loses_nothing(stage: Arc<dyn Stage>) -> Done {
 }
 
 /// Publishes and consumes at the same time, and strikes with deliveries out whenever so many are
-/// done. A message counts as done when its ack succeeded; what was lost must come again.
+/// done. A message counts as done when its ack succeeded; what was lost before its ack must come again. An ack
+/// that failed in flight may have been applied, so only the empty source at the end accounts for it.
 async fn stream(scene: Scene, blow: Blow, at: &[usize]) -> Done {
     let mut source = scene.source().await?;
     let mut done = BTreeSet::new();
@@ -69,10 +70,14 @@ async fn stream(scene: Scene, blow: Blow, at: &[usize]) -> Done {
                 next = blows.next();
             }
             for delivery in batch {
-                let body = body(&delivery);
+                let (body, was_lost) = (body(&delivery), delivery.is_lost());
                 match ack(delivery).await {
                     Ok(_) => drop(done.insert(body)),
-                    Err(SettleError::Lost { .. } | SettleError::Backend(_)) => {}
+                    Err(SettleError::Lost { .. } | SettleError::Backend(_)) if was_lost => {}
+                    Err(error @ (SettleError::Lost { .. } | SettleError::Backend(_))) => {
+                        tracing::info!(body, %error, "an ack failed in flight");
+                        done.insert(body);
+                    }
                     Err(error) => return Err(error.into()),
                 }
             }
