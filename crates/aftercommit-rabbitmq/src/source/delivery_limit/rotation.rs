@@ -54,8 +54,9 @@ impl Rotation {
         if session.line().unacked().is_empty() {
             return Ok(());
         }
-        let mut unread = match depth(&session.link, &session.wanted).await {
-            _ if !is_full => 0,
+        // A window with room holds the whole queue.
+        let behind = if is_full { depth(&session.link, &session.wanted).await } else { Depth::Ready(0) };
+        let mut unread = match behind {
             Depth::Ready(unread) if unread <= MAX_UNREAD => unread,
             _ => {
                 warn!(%queue, "the dead letters that were read move to the end of the queue; configure the management URL to avoid this");
