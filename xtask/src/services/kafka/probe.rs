@@ -1,7 +1,7 @@
 //! Whether Kafka serves, asked in its protocol.
 
 use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{Ipv4Addr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use crate::error::{Doing, Error, Result};
@@ -18,6 +18,12 @@ pub(crate) fn serves(address: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::new(format!("kafka on {address} knows no broker yet")))
+}
+
+/// A listener on this port of 127.0.0.1 accepts connections, whatever its security protocol.
+pub(crate) fn accepts(port: u16) -> Result<()> {
+    let connected = TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), PATIENCE);
+    connected.map(drop).doing(|| format!("connecting to kafka's listener on port {port}"))
 }
 
 /// Whether the broker at `HOST:PORT`, which must answer, counts itself as one that serves.

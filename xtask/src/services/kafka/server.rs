@@ -57,8 +57,10 @@ impl Server {
             .map_err(|e| Error::new(format!("kafka did not get ready: {e}\n{}", tail(&self.log()))))
     }
 
+    /// Kafka opens its listeners one by one, in no fixed order, and the first ones already serve meanwhile.
     pub(crate) fn probe(&self) -> Result<()> {
-        probe::serves(&bootstrap_at(self.port))
+        probe::serves(&bootstrap_at(self.port))?;
+        self.settings.listeners.iter().try_for_each(|listener| probe::accepts(listener.port))
     }
 
     /// `TERM` is Kafka's graceful stop.
