@@ -116,8 +116,8 @@ pub(crate) struct Heard {
     pub(crate) denied: Option<String>,
     /// The last trouble of a connection.
     pub(crate) trouble: Option<(Instant, String)>,
-    /// Whether no broker was left.
-    pub(crate) all_down: bool,
+    /// Whether all brokers were reported down since [`Watch::take_all_down`].
+    all_down: bool,
 }
 
 /// Whether a client still knows whom to ask. A broker that starts or stops may name no broker at all; the library then
@@ -168,6 +168,11 @@ impl Memory {
 impl Watch {
     pub(crate) fn heard(&self) -> Heard {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether all brokers were reported down since the last call. The client repeats the report while it holds.
+    pub(crate) fn take_all_down(&self) -> bool {
+        std::mem::take(&mut self.heard.lock().unwrap_or_else(PoisonError::into_inner).all_down)
     }
 
     /// The last trouble, unless it is older.

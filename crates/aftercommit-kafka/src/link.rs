@@ -6,6 +6,7 @@ use aftercommit_core::BrokerError;
 use rdkafka::error::KafkaError;
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::{BaseProducer, Producer};
+use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
@@ -13,13 +14,13 @@ use crate::client::{Watch, base, check};
 use crate::config::Config;
 use crate::error::{Kind, PRODUCT, creating, kind, touching};
 
-/// How long the first question goes on before it is looked at what became of the connections; the later ones double. One that
-/// is over hears no answer any more: after the [`FIRST_TRIES`] it has all the time that is left.
+/// How long to wait for a connection before checking why there is none.
 const SLICE: Duration = Duration::from_millis(100);
 /// Long enough to hear all that there is: without a time, it is one event.
 const HEARING: Duration = Duration::from_millis(5);
-/// For how long all brokers may be down at the beginning: a host can have an address that answers and one that does not.
-const FIRST_TRIES: Duration = Duration::from_secs(1);
+/// How long connections must keep failing before a request fails early. One failure proves nothing: a broker may be
+/// restarting, and a host may have several addresses.
+const DOWN_FOR: Duration = Duration::from_secs(1);
 
 pub(crate) struct Link {
     config: Config,
@@ -41,37 +42,44 @@ impl Link {
 
     /// The cluster's brokers and topics, or one topic of it.
     pub(crate) fn metadata(&self, topic: Option<&str>) -> Result<Metadata, BrokerError> {
-        let since = Instant::now();
+        let (since, timeout) = (Instant::now(), self.config.request_timeout);
+        let (mut wait, mut down_since) = (SLICE, None);
         loop {
-            let (passed, within) = (since.elapsed(), self.config.request_timeout);
-            let slice = if passed < FIRST_TRIES { passed.max(SLICE) } else { within };
-            let slice = slice.min(within.saturating_sub(passed));
-            let error = match self.client.client().fetch_metadata(topic, slice) {
+            let left = timeout.saturating_sub(since.elapsed());
+            let error = match self.client.client().fetch_metadata(topic, wait.min(left)) {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
             };
             // Events of connections are heard here alone.
             self.client.poll(HEARING);
-            let heard = self.watch.heard();
-            if let Some(reason) = heard.denied {
+            if let Some(reason) = self.watch.heard().denied {
                 return Err(BrokerError::Denied { product: PRODUCT, address: self.address(), reason });
             }
-            let retried = crate::error::code(&error).map(kind) == Some(Kind::Unreachable);
-            let patience = if heard.all_down { FIRST_TRIES } else { self.config.request_timeout };
-            if !retried || since.elapsed() >= patience.min(self.config.request_timeout) {
-                return Err(self.failed(topic, error));
+            let code = crate::error::code(&error);
+            if code.map(kind) != Some(Kind::Unreachable) || since.elapsed() >= timeout {
+                return Err(self.failed(topic, error, format!("no answer within {timeout:?}")));
+            }
+            let all_down = self.watch.take_all_down();
+            if code == Some(Code::OperationTimedOut) {
+                // A broker is connected, and slow. A late response is discarded, so the next request waits longer.
+                (wait, down_since) = (timeout, None);
+                continue;
+            }
+            wait = SLICE;
+            if all_down && down_since.get_or_insert_with(Instant::now).elapsed() >= DOWN_FOR {
+                let closed = "the broker closes every connection: check that it is running, and that its listener \
+                              matches the URL's TLS and SASL settings";
+                return Err(self.failed(topic, error, closed.to_owned()));
             }
         }
     }
 
-    fn failed(&self, topic: Option<&str>, error: KafkaError) -> BrokerError {
+    /// `otherwise` is the reason if the client reported no connection error. It reports none for a closed connection.
+    fn failed(&self, topic: Option<&str>, error: KafkaError, otherwise: String) -> BrokerError {
         let place = topic.map_or_else(|| "the cluster".to_owned(), |topic| format!("topic {topic}"));
         let mut failed = touching(&self.address(), &place, "ask for the cluster's metadata", error);
         if let BrokerError::Unreachable { reason, .. } = &mut failed {
-            *reason = match self.watch.heard().trouble {
-                Some((_, trouble)) => trouble,
-                None => format!("no answer within {:?}", self.config.request_timeout),
-            };
+            *reason = self.watch.heard().trouble.map_or(otherwise, |(_, trouble)| trouble);
         }
         failed
     }
@@ -113,3 +121,6 @@ pub(crate) async fn with_link<T: Send + 'static>(
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
