@@ -99,7 +99,9 @@ pub(super) fn left_in_order(received: &[String], aggregates: &[&str], last: i64)
 async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(scene: Scene<S>) -> Done {
     let aggregates = ["K", "L", "M"];
     write(&scene, &aggregates, 1..=8).await?;
-    let players = [scene.start(scene.relay().await?).await?, scene.start(scene.relay().await?).await?];
+    // Small batches: with two that hold everything, claims that ignore the order could be published in order by chance.
+    let start = async || scene.start(scene.relay().await?.batch(6)).await;
+    let players = [start().await?, start().await?];
     scene.until_published().await?;
     for player in players {
         scene.stop(player).await?;
