@@ -186,8 +186,7 @@ impl Shelf {
     /// Everything of the partition below this offset was laid down or is never handed out.
     pub(crate) fn pass(&self, partition: Partition, position: i64) {
         let mut state = self.lock();
-        let known = state.partitions.get_mut(&partition);
-        let Some(account) = known.filter(|known| !known.assigned.is_leaving()) else { return };
+        let Some(account) = state.active(partition) else { return };
         account.offsets.pass(position);
         let has_news = account.news().is_some();
         drop(state);
@@ -199,8 +198,7 @@ impl Shelf {
     /// Nothing of the partition below this offset will be delivered: commits it, even if no record follows.
     pub(crate) fn skip_to(&self, partition: Partition, offset: i64) {
         let mut state = self.lock();
-        let known = state.partitions.get_mut(&partition);
-        let Some(account) = known.filter(|known| !known.assigned.is_leaving()) else { return };
+        let Some(account) = state.active(partition) else { return };
         account.skip_to(offset);
         drop(state);
         self.news.ring();
@@ -354,6 +352,11 @@ enum Empty {
 }
 
 impl State {
+    /// The account of a partition that is assigned and not being revoked.
+    fn active(&mut self, partition: Partition) -> Option<&mut Account> {
+        self.partitions.get_mut(&partition).filter(|account| !account.assigned.is_leaving())
+    }
+
     /// The partition that an item came over, as long as that assignment lasts.
     fn of(&mut self, item: &Item) -> Option<&mut Account> {
         let known = self.partitions.get_mut(&item.assigned().partition())?;
