@@ -124,6 +124,35 @@ impl Finding {
     pub fn warn(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
         Self { severity: Severity::Warn, place: place.into(), what: what.into(), mend: mend.into() }
     }
+
+    /// Refuses an [inbox retention](Subscription::inbox_retention) that downtime alone can defeat: the broker forgets an idle
+    /// consumer's position after `position_expiry`, and then redelivers the acknowledged messages that it has `kept`
+    /// ([`Duration::MAX`]: for ever).
+    #[must_use]
+    pub fn replay_after_downtime(
+        place: &str,
+        inbox: Duration,
+        kept: Duration,
+        position_expiry: Duration,
+    ) -> Option<Self> {
+        let hours = |time: Duration| format!("{} h", time.as_secs().div_ceil(3600));
+        let needed = kept.checked_sub(position_expiry).filter(|needed| *needed > inbox)?;
+        let (kept, raise) = match kept {
+            Duration::MAX => ("for ever".to_owned(), String::new()),
+            kept => {
+                (format!("for {}", hours(kept)), format!("raise the inbox retention to {}, ", hours(needed)))
+            }
+        };
+        let what = format!(
+            "messages are kept {kept} and an idle consumer's position for {}, so longer downtime redelivers messages whose inbox \
+             records were pruned",
+            hours(position_expiry)
+        );
+        let fix = format!(
+            "{raise}shorten the topic's retention, or accept the risk with Retention::ignore_broker_retention"
+        );
+        Some(Self::refuse(place, what, fix))
+    }
 }
 
 impl std::fmt::Display for Finding {
@@ -191,5 +220,20 @@ impl BrokerError {
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Backend { .. })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_is_refused_only_if_downtime_can_redeliver_pruned_messages() {
+        let (day, week) = (Duration::from_hours(24), Duration::from_hours(7 * 24));
+        let find = |inbox, kept| Finding::replay_after_downtime("topic t", inbox, kept, week);
+        assert_eq!([find(day, day), find(day, week), find(week, 2 * week)], [None, None, None]);
+        let finding = find(week, 30 * day).unwrap();
+        assert!(finding.severity == Severity::Refuse && finding.mend.contains("to 552 h"), "{finding}");
+        assert!(find(week, Duration::MAX).unwrap().what.contains("for ever"));
     }
 }

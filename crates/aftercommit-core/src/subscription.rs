@@ -1,5 +1,7 @@
 //! What a consumer reads, and how much of it at once.
 
+use std::time::Duration;
+
 use crate::identity::ConsumerName;
 use crate::retry::RetryPolicy;
 
@@ -75,6 +77,9 @@ pub struct Subscription {
     pub bindings: Vec<Binding>,
     /// How often and how late a failing message is tried again. Its tiers are declared and checked with the source.
     pub retry: RetryPolicy,
+    /// After how long the consumer deletes its inbox records. The consumer sets it, and [`Broker::check`](crate::Broker::check)
+    /// compares it with how long the broker keeps acknowledged messages.
+    pub inbox_retention: Option<Duration>,
 }
 
 impl Subscription {
@@ -89,7 +94,14 @@ impl Subscription {
             return Err(ConfigError::Empty { what: "the source's name" });
         }
         let consumer = ConsumerName::new(consumer)?;
-        Ok(Self { consumer, source, prefetch: None, bindings: Vec::new(), retry: RetryPolicy::default() })
+        Ok(Self {
+            consumer,
+            source,
+            prefetch: None,
+            bindings: Vec::new(),
+            retry: RetryPolicy::default(),
+            inbox_retention: None,
+        })
     }
 
     /// Sets how many deliveries may be unsettled at once.

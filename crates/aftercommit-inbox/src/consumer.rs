@@ -7,11 +7,13 @@ use aftercommit_core::{Broker, IdPolicy, Subscription};
 
 use crate::error::ConsumerError;
 use crate::handler::{BatchHandler, Handler};
+use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::parked::{OnParked, Parked};
+use crate::retention::{Retention, RetentionStore};
 use crate::running::Running;
 use crate::settings::Settings;
 use crate::store::InboxStore;
-use crate::work::Work;
+use crate::work::{Mode, Work};
 
 /// The consumer core, ready to be started: what it writes to, what it calls, how it behaves.
 ///
@@ -19,7 +21,8 @@ use crate::work::Work;
 /// and only then the broker is told. A crash anywhere leaves a redelivery.
 pub struct Consumer<S: InboxStore> {
     pub(crate) store: Arc<S>,
-    pub(crate) work: Arc<Work<S>>,
+    pub(crate) mode: Mode<S>,
+    pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
     pub(crate) settings: Settings,
     pub(crate) on_parked: Option<OnParked>,
 }
@@ -47,13 +50,71 @@ impl<S: InboxStore> Consumer<S> {
         Self::with(store, Work::Batch(Arc::new(handler))).max_batch(50)
     }
 
-    fn with(store: S, work: Work<S>) -> Self {
-        let settings = Settings::default();
-        Self { store: Arc::new(store), work: Arc::new(work), settings, on_parked: None }
+    /// A consumer in [lease mode](crate::lease), for a handler whose effect is outside the database. The handler runs at
+    /// least once, for one instance at a time, and holds no transaction or connection.
+    ///
+    /// ```no_run
+    /// # use aftercommit_core::{Broker, Failure, Subscription};
+    /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(
+    /// #     store: impl aftercommit_inbox::LeaseStore,
+    /// #     broker: std::sync::Arc<dyn Broker>,
+    /// #     orders: Subscription,
+    /// # ) -> Result<(), aftercommit_inbox::ConsumerError> {
+    /// use aftercommit_inbox::{Consumer, Handled, Lease, leased, shutdown_signal};
+    ///
+    /// #[derive(serde::Deserialize)]
+    /// struct Order {
+    ///     phone: String,
+    /// }
+    ///
+    /// async fn notify(order: Order, lease: Lease) -> Result<Handled, Failure> {
+    ///     send_sms(&order.phone, lease.idempotency_key()).await?;
+    ///     Ok(Handled::Applied)
+    /// }
+    ///
+    /// Consumer::leased(store, leased(notify)).lanes(200).run(broker, orders, shutdown_signal()).await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn leased(store: S, handler: impl LeaseHandler<S>) -> Self
+    where
+        S: LeaseStore,
+    {
+        let store = Arc::new(store);
+        let mode = Mode::Leased(Arc::new(Leasing::new(Arc::clone(&store), handler)));
+        let settings = Settings { is_leased: true, ..Settings::default() };
+        Self { store, mode, retention: None, settings, on_parked: None }
     }
 
-    /// How many transactions run side by side, each on a connection of its own. Default: 4, or what
-    /// the pool allows if that is less (its size less two).
+    fn with(store: S, work: Work<S>) -> Self {
+        let (mode, settings) = (Mode::Transactional(Arc::new(work)), Settings::default());
+        Self { store: Arc::new(store), mode, retention: None, settings, on_parked: None }
+    }
+
+    /// In lease mode, how long a lease lasts without renewal, and so how long a crashed instance delays its messages. It is
+    /// renewed after a third of that. Default: 30 s; from 100 ms to 24 hours.
+    #[must_use]
+    pub const fn lease_duration(mut self, duration: Duration) -> Self {
+        self.settings.lease = duration;
+        self
+    }
+
+    /// Deletes this consumer's old inbox records in the background; see [`retention`](crate::retention). Takes a [`Retention`]
+    /// or a [`Duration`]. Default: records are kept for ever.
+    #[must_use]
+    pub fn retention(mut self, retention: impl Into<Retention>) -> Self
+    where
+        S: RetentionStore,
+    {
+        self.retention = Some((retention.into(), self.store.clone()));
+        self
+    }
+
+    /// How many handlers run concurrently.
+    ///
+    /// In transactional mode each has its own connection. Default: 4, or the pool's size less two if that is smaller. In lease
+    /// mode the pool does not limit it. Default: 16.
     #[must_use]
     pub const fn lanes(mut self, lanes: usize) -> Self {
         self.settings.lanes = Some(lanes);

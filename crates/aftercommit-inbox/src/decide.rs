@@ -11,11 +11,24 @@ use crate::lane::Lane;
 use crate::rounds::{Group, Rounds};
 use crate::store::{Fault, InboxStore, StoreError};
 use crate::transaction::{Ended, Transaction};
+use crate::work::{Mode, Work};
 
 impl<S: InboxStore> Lane<S> {
+    /// Handles decoded jobs and settles them.
+    pub(crate) async fn decide(&mut self, jobs: Vec<Job>) {
+        match self.mode.clone() {
+            Mode::Transactional(work) => self.commit(&work, jobs).await,
+            Mode::Leased(leasing) => {
+                for job in jobs {
+                    self.decide_leased(&leasing, job).await;
+                }
+            }
+        }
+    }
+
     /// Runs transactions until each job has a verdict. What a transaction decided is counted and
     /// settled before the next one begins, so that a slow neighbour withholds nobody's confirmation.
-    pub(crate) async fn decide(&mut self, jobs: Vec<Job>) {
+    pub(crate) async fn commit(&mut self, work: &Work<S>, jobs: Vec<Job>) {
         let mut rounds = Rounds::new(jobs);
         while let Some(mut group) = rounds.next(self.batch_size.get()) {
             if self.stop.is_cancelled() {
@@ -28,7 +41,7 @@ impl<S: InboxStore> Lane<S> {
             }
             self.busy.touch();
             let started = Instant::now();
-            match self.transact(&group).await {
+            match self.transact(work, &group).await {
                 Ended::Committed { verdicts, wrote } => {
                     self.is_back();
                     if wrote {
@@ -68,13 +81,13 @@ impl<S: InboxStore> Lane<S> {
         self.conclude(done).await;
     }
 
-    async fn transact(&mut self, group: &Group) -> Ended {
+    async fn transact(&mut self, work: &Work<S>, group: &Group) -> Ended {
         if let Err(error) = self.seated().await {
             return Ended::Store { error, handled: false };
         }
         let transaction = Transaction {
             store: &*self.store,
-            work: &self.work,
+            work,
             consumer: &self.consumer,
             deadline: self.settings.deadline,
             busy: &self.busy,

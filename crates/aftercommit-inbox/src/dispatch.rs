@@ -2,6 +2,7 @@
 
 pub(crate) mod blocked;
 mod in_flight;
+mod owners;
 
 use std::collections::VecDeque;
 use std::collections::hash_map::DefaultHasher;
@@ -16,10 +17,11 @@ use tokio::time::Instant;
 use crate::job::Sorted;
 use blocked::{Blocked, Parking, Queue, Until};
 use in_flight::InFlight;
+use owners::Owners;
 
 const BACKLOG_PER_LANE: usize = 10;
 
-/// Hands deliveries to lanes. One key always goes to the same lane, so that messages of a key never
+/// Hands deliveries to lanes. A key has one lane at a time, so that its messages never
 /// overtake each other; messages without a key go to whichever lane is free. It holds no more than
 /// the source's prefetch: nothing in it is settled, and what a reconnect made void goes when its
 /// successors come.
@@ -33,11 +35,15 @@ pub(crate) struct Dispatch {
 struct State {
     shared: Queue,
     keyed: Vec<Queue>,
-    /// Empty, except where the retry policy blocks keys.
+    /// Keys that wait behind a failed message, or behind one that is in flight elsewhere.
     blocked: Vec<Blocked>,
+    /// `None` where a key's hash chooses its lane.
+    owners: Option<Owners>,
     /// Lanes that wait, the longest waiting first. A lane that was woken stays here until it takes.
     idle: VecDeque<Idle>,
     in_flight: InFlight,
+    /// Lost deliveries that were dropped, and not yet reported by [`Dispatch::push`].
+    lost: usize,
     closed: bool,
 }
 
@@ -53,20 +59,29 @@ impl Dispatch {
             shared: VecDeque::new(),
             keyed: (0..lanes).map(|_| VecDeque::new()).collect(),
             blocked: (0..lanes).map(|_| Blocked::default()).collect(),
+            owners: None,
             idle: VecDeque::new(),
             in_flight: InFlight::default(),
+            lost: 0,
             closed: false,
         };
         Self { state: Mutex::new(state), wake: (0..lanes).map(|_| Arc::default()).collect() }
+    }
+
+    /// Assigns a key to the next free lane instead of by its hash, so that a slow handler delays no other key.
+    pub(crate) fn with_free_lanes(lanes: usize) -> Self {
+        let dispatch = Self::new(lanes);
+        dispatch.lock().owners = Some(Owners::new(lanes));
+        dispatch
     }
 
     /// Adds deliveries, and returns how many lost ones it dropped.
     pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) -> usize {
         let mut state = self.lock();
         let now = Instant::now();
-        let (mut void, mut woken) = (0, Vec::new());
+        let (mut void, mut woken) = (std::mem::take(&mut state.lost), Vec::new());
         for delivery in deliveries {
-            if let Some(key) = &delivery.message.key {
+            if let (Some(key), None) = (&delivery.message.key, &state.owners) {
                 let lane = lane_of(key, state.keyed.len());
                 void += state.push_keyed(lane, now, delivery);
                 woken.extend(state.wake(|idle| idle.lane == lane));
@@ -90,6 +105,8 @@ impl Dispatch {
                 if state.closed {
                     return None;
                 }
+                let owners = state.assign_keys(lane);
+                self.wake_up(owners);
                 let look = state.go_on(lane);
                 let waiting = state.keyed[lane].len() + state.shared.len();
                 let due = state.oldest(lane).map(|oldest| oldest + max_wait);
@@ -127,12 +144,10 @@ impl Dispatch {
         self.lock().in_flight.enter(sorted)
     }
 
-    /// The lane is done with what it began.
-    pub(crate) fn done(&self, ids: &[MessageId]) {
+    /// The lane is done with what it began. Returns how many lost deliveries that dropped.
+    pub(crate) fn done(&self, ids: &[MessageId]) -> usize {
         let waiting = self.lock().in_flight.leave(ids);
-        if !waiting.is_empty() {
-            self.push(waiting);
-        }
+        if waiting.is_empty() { 0 } else { self.push(waiting) }
     }
 
     /// A lane leaves keys blocked at the end of its batch. What is queued of them, and what comes, stands in line.
@@ -162,7 +177,7 @@ impl Dispatch {
         state.closed = true;
         let shared = std::mem::take(&mut state.shared);
         let keyed = state.keyed.iter_mut().flat_map(std::mem::take);
-        let queued: Vec<_> = shared.into_iter().chain(keyed).map(|(_, delivery)| delivery).collect();
+        let queued: Vec<_> = keyed.chain(shared).map(|(_, delivery)| delivery).collect();
         let mut left = state.in_flight.take_waiting();
         left.extend(state.blocked.iter_mut().flat_map(Blocked::take_all));
         left.extend(queued);
@@ -230,7 +245,11 @@ impl State {
         let mut taken = Vec::with_capacity(max.min(self.keyed[lane].len() + fair));
         while taken.len() < max {
             let own = self.keyed[lane].front().map(|(at, _)| *at);
-            let shared = self.shared.front().filter(|_| fair > 0).map(|(at, _)| *at);
+            let shared = self
+                .shared
+                .front()
+                .filter(|(_, next)| fair > 0 && next.message.key.is_none())
+                .map(|(at, _)| *at);
             let next = match (own, shared) {
                 (Some(own), Some(shared)) if shared < own => self.shared.pop_front(),
                 (Some(_), _) => self.keyed[lane].pop_front(),

@@ -78,6 +78,11 @@ impl Health {
     pub fn is_alive(&self) -> bool {
         self.not_alive().is_empty()
     }
+
+    /// Whether a delivery stays unsettled for long, in a handler or waiting for its next attempt.
+    pub(crate) fn has_slow_delivery(&self, time: Duration) -> bool {
+        self.waiting.is_long(time) || self.lanes.iter().filter_map(Busy::busy_for).any(|busy| busy > time)
+    }
 }
 
 /// When a busy lane last went forward: a transaction begun, a handler called.

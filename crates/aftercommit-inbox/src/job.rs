@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_core::identity::{IdError, Resolved};
 use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, IdPolicy, Message, MessageId};
@@ -17,6 +18,8 @@ pub(crate) struct Job {
     pub(crate) deliveries: Vec<Delivery>,
     /// For a message without an id: see [`made_up::counter_key`].
     pub(crate) made_up_key: Option<MessageId>,
+    /// Whether its lease handler has succeeded, so that it must be committed even if its deliveries are lost.
+    pub(crate) has_effect: bool,
 }
 
 /// What is known about a job after its transaction.
@@ -30,6 +33,8 @@ pub(crate) enum Verdict {
     Failed(Failed),
     /// The database refused to serialize it again and again: given back without an attempt.
     Busy,
+    /// Its lease is live elsewhere: checked again after this time, without an attempt.
+    InFlight(Duration),
     /// Not decided, because the consumer stops or the delivery is no longer ours: given back without
     /// an attempt.
     Stopped,
@@ -109,7 +114,7 @@ pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy, consumer: &Cons
         }
         let message = origin::restored(&delivery.message, consumer);
         sorted.made_up += usize::from(made_up_key.is_some());
-        sorted.jobs.push(Job { id, message, deliveries: vec![delivery], made_up_key });
+        sorted.jobs.push(Job { id, message, deliveries: vec![delivery], made_up_key, has_effect: false });
     }
     sorted
 }

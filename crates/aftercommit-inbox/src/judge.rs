@@ -29,16 +29,7 @@ impl<S: InboxStore> Lane<S> {
         let mut actions = Vec::with_capacity(decided.len());
         let mut failures = Vec::new();
         for (job, verdict) in decided {
-            match verdict {
-                Verdict::Applied => self.confirm(job, Outcome::Applied, &mut actions),
-                Verdict::Rejected => self.confirm(job, Outcome::Rejected, &mut actions),
-                Verdict::Duplicate | Verdict::Repeated => {
-                    self.confirm(job, Outcome::Duplicate, &mut actions);
-                }
-                Verdict::Busy => self.give_back(job, Redelivery::After(BUSY_DELAY), &mut actions),
-                Verdict::Stopped => self.give_back(job, Redelivery::Now, &mut actions),
-                Verdict::Failed(failed) => failures.push((job, failed)),
-            }
+            failures.extend(self.act_on(job, verdict, &mut actions));
         }
         if matches!(actions[..], [(_, Action::Committed | Action::Duplicate)]) && self.dispatch.has_backlog()
         {
@@ -48,9 +39,33 @@ impl<S: InboxStore> Lane<S> {
         }
         for (job, failed) in failures {
             let mut actions = Vec::new();
-            self.fail(job, failed, &mut actions).await;
+            match self.excuse(&failed).await {
+                Some(verdict) => drop(self.act_on(job, verdict, &mut actions)),
+                None => self.fail(job, failed, &mut actions).await,
+            }
             self.settler.submit(actions);
         }
+    }
+
+    /// Adds the actions for a verdict that needs no database. Returns a failure instead, which does.
+    fn act_on(
+        &mut self,
+        job: Job,
+        verdict: Verdict,
+        actions: &mut Vec<(Delivery, Action)>,
+    ) -> Option<(Job, Failed)> {
+        match verdict {
+            Verdict::Applied => self.confirm(job, Outcome::Applied, actions),
+            Verdict::Rejected => self.confirm(job, Outcome::Rejected, actions),
+            Verdict::Duplicate | Verdict::Repeated => self.confirm(job, Outcome::Duplicate, actions),
+            Verdict::Busy => self.give_back(job, Redelivery::After(BUSY_DELAY), actions),
+            Verdict::InFlight(delay) => {
+                self.requeue(job, Redelivery::After(delay), Outcome::InFlight, actions)
+            }
+            Verdict::Stopped => self.give_back(job, Redelivery::Now, actions),
+            Verdict::Failed(failed) => return Some((job, failed)),
+        }
+        None
     }
 
     /// A message that its handler cannot read. One that the inbox knows is a duplicate whatever
@@ -66,7 +81,9 @@ impl<S: InboxStore> Lane<S> {
         self.conclude(vec![(job, verdict)]).await;
     }
 
-    fn confirm(&self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
+    fn confirm(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
+        // The inbox record supersedes the lease, so there is nothing to release.
+        self.held = None;
         tracing::debug!(consumer = %self.consumer, message_id = %job.id, outcome = outcome.as_str(), "handled");
         let mut outcome = outcome;
         for delivery in job.deliveries {
@@ -78,7 +95,17 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    fn give_back(&mut self, mut job: Job, when: Redelivery, actions: &mut Vec<(Delivery, Action)>) {
+    fn give_back(&mut self, job: Job, when: Redelivery, actions: &mut Vec<(Delivery, Action)>) {
+        self.requeue(job, when, Outcome::Retried, actions);
+    }
+
+    fn requeue(
+        &mut self,
+        mut job: Job,
+        when: Redelivery,
+        outcome: Outcome,
+        actions: &mut Vec<(Delivery, Action)>,
+    ) {
         let (when, until) = match when {
             Redelivery::Now => (Redelivery::Now, Until::Stopped),
             Redelivery::After(delay) => {
@@ -93,9 +120,11 @@ impl<S: InboxStore> Lane<S> {
         if job.deliveries.is_empty() {
             return;
         }
-        job.deliveries.iter().for_each(|_| self.metrics.outcome(Outcome::Retried));
-        let given_back = self.keep_in_line(job, until).into_iter();
-        actions.extend(given_back.map(|delivery| (delivery, Action::GiveBack(when))));
+        job.deliveries.iter().for_each(|_| self.metrics.outcome(outcome));
+        // A message in flight has not failed, so it keeps its place in its key's order under any retry policy.
+        let blocks_key = outcome == Outcome::InFlight || self.retry.blocks_keys();
+        let given_back = if blocks_key { self.keep_in_line(job, until) } else { job.deliveries };
+        actions.extend(given_back.into_iter().map(|delivery| (delivery, Action::GiveBack(when))));
     }
 
     async fn fail(&mut self, job: Job, failed: Failed, actions: &mut Vec<(Delivery, Action)>) {

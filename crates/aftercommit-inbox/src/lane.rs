@@ -11,19 +11,21 @@ use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::health::Busy;
 use crate::job;
+use crate::lease::Held;
 use crate::measures::Measures;
 use crate::pause::{Gate, Paused};
+use crate::sessions::Sessions;
 use crate::settings::Settings;
 use crate::settle::Settler;
 use crate::store::{InboxStore, Session, StoreError};
-use crate::work::Work;
+use crate::work::Mode;
 
 /// One connection and everything a batch needs on its way through it.
 pub(crate) struct Lane<S: InboxStore> {
     pub(crate) index: usize,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) store: Arc<S>,
-    pub(crate) work: Arc<Work<S>>,
+    pub(crate) mode: Mode<S>,
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Arc<Settings>,
     pub(crate) retry: RetryPolicy,
@@ -36,16 +38,22 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) metrics: Measures,
     pub(crate) gate: Gate,
     pub(crate) stop: CancellationToken,
+    /// Cancelled when the shutdown has finished or timed out.
+    pub(crate) ended: CancellationToken,
     /// The lane's connection, while it has one that is in a known state.
     pub(crate) seat: Option<S::Session>,
+    /// In lease mode, where the lane borrows its connection.
+    pub(crate) sessions: Option<Sessions<S::Session>>,
+    /// In lease mode, the lease of the current message.
+    pub(crate) held: Option<Held>,
     /// Times in a row that the database was away.
     pub(crate) strikes: u32,
     /// Held from the first sign that the database is away until it has done something for us again.
     pub(crate) paused: Option<Paused>,
     pub(crate) settler: Settler,
     pub(crate) busy: Busy,
-    /// What the current batch leaves in line. `None` where keys do not block.
-    pub(crate) blocked: Option<Blocked>,
+    /// What the current batch leaves in line.
+    pub(crate) blocked: Blocked,
     pub(crate) batch_size: Arc<BatchSize>,
     /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.
     pub(crate) lookahead: usize,
@@ -83,27 +91,44 @@ impl<S: InboxStore> Lane<S> {
 
     async fn process(&mut self, deliveries: Vec<Delivery>) {
         let mut sorted = job::sort(deliveries, &self.settings.ids, &self.consumer);
-        self.metrics.sorted(&sorted);
         let begun = self.dispatch.begin(&mut sorted);
+        self.metrics.sorted(&sorted);
         let nameless = std::mem::take(&mut sorted.nameless);
         self.settler.submit(nameless.into_iter().map(|nameless| self.judge_nameless(nameless)).collect());
         if !sorted.jobs.is_empty() {
             let started = tokio::time::Instant::now();
-            self.process_jobs(sorted.jobs).await;
+            if let Mode::Leased(leasing) = self.mode.clone() {
+                for job in sorted.jobs {
+                    self.process_leased(&leasing, job).await;
+                }
+                self.return_session(true);
+            } else {
+                self.process_jobs(sorted.jobs).await;
+            }
             self.metrics.decided(started.elapsed());
         }
-        if let Some(lines) = self.blocked.as_mut().filter(|lines| !lines.is_empty()) {
-            self.dispatch.block(self.index, lines);
+        if !self.blocked.is_empty() {
+            self.dispatch.block(self.index, &mut self.blocked);
         }
-        self.dispatch.done(&begun);
+        self.metrics.lost(self.dispatch.done(&begun));
     }
 
     /// Takes a connection from the pool, unless the lane has one.
     pub(crate) async fn seated(&mut self) -> Result<(), StoreError> {
+        if let (None, Some(sessions)) = (&self.seat, &mut self.sessions) {
+            self.seat = sessions.take().await;
+        }
         if self.seat.is_none() {
             self.seat = Some(self.store.open().await?);
         }
         Ok(())
+    }
+
+    /// In lease mode, passes the connection on to the other lanes; see [`Sessions::put`].
+    pub(crate) fn return_session(&mut self, keep_new: bool) {
+        if let Some(sessions) = &mut self.sessions {
+            sessions.put(self.seat.take(), keep_new);
+        }
     }
 
     /// The database did something for us.

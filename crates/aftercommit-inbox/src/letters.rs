@@ -89,7 +89,8 @@ impl DeadLetters {
         self
     }
 
-    /// For how long the inbox remembers what was handled. Default: 7 days.
+    /// The age from which a dead letter counts as [`Objection::Forgotten`], in case other tools delete inbox records. Default:
+    /// 7 days. Records that [retention](crate::retention) has deleted are taken into account at any age.
     #[must_use]
     pub const fn retention(mut self, age: Duration) -> Self {
         self.retention = age;

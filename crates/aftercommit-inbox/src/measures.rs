@@ -1,6 +1,7 @@
 //! What is counted. Labels come from closed sets and configuration, never from messages.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled};
@@ -38,6 +39,12 @@ pub mod name {
     pub const IN_FLIGHT: &str = "aftercommit_in_flight";
     /// Keys whose messages wait behind one that failed.
     pub const BLOCKED_KEYS: &str = "aftercommit_blocked_keys";
+    /// Expired leases of other attempts that this instance took over.
+    pub const TAKEOVERS: &str = "aftercommit_lease_takeovers_total";
+    /// Attempts that were discarded because they had lost their lease.
+    pub const LEASES_LOST: &str = "aftercommit_leases_lost_total";
+    /// Inbox records that retention deleted.
+    pub const PRUNED: &str = "aftercommit_inbox_pruned_total";
 }
 
 /// One consumer's instruments, looked up once.
@@ -57,7 +64,12 @@ struct Instruments {
     batch: Histogram,
     seconds: Histogram,
     in_flight: Gauge,
+    /// The value of `in_flight`, which a gauge does not expose.
+    unsettled: AtomicUsize,
     blocked_keys: Gauge,
+    takeovers: Counter,
+    leases_lost: Counter,
+    pruned: Counter,
 }
 
 /// One blocked key in the count of them, for as long as this lives.
@@ -112,12 +124,17 @@ impl Measures {
             batch: histogram!(name::BATCH, &labels),
             seconds: histogram!(name::SECONDS, &labels),
             in_flight: gauge!(name::IN_FLIGHT, &labels),
+            unsettled: AtomicUsize::new(0),
             blocked_keys: gauge!(name::BLOCKED_KEYS, &labels),
+            takeovers: counter!(name::TAKEOVERS, &labels),
+            leases_lost: counter!(name::LEASES_LOST, &labels),
+            pruned: counter!(name::PRUNED, &labels),
         }))
     }
 
     pub(crate) fn received(&self, delivery: &Delivery) {
         self.0.in_flight.increment(1.0);
+        self.0.unsettled.fetch_add(1, Ordering::Relaxed);
         if delivery.redelivered == Redelivered::Yes {
             self.0.redelivered.increment(1);
         }
@@ -125,6 +142,23 @@ impl Measures {
 
     fn dropped(&self, deliveries: usize) {
         self.0.in_flight.decrement(count(deliveries));
+        self.0.unsettled.fetch_sub(deliveries, Ordering::Relaxed);
+    }
+
+    pub(crate) fn unsettled(&self) -> usize {
+        self.0.unsettled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn takeover(&self) {
+        self.0.takeovers.increment(1);
+    }
+
+    pub(crate) fn lease_lost(&self) {
+        self.0.leases_lost.increment(1);
+    }
+
+    pub(crate) fn pruned(&self, records: u64) {
+        self.0.pruned.increment(records);
     }
 
     /// No longer ours when their turn came.

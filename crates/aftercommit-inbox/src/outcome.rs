@@ -8,7 +8,7 @@ pub enum Outcome {
     Applied,
     /// The inbox knew it, or its handler did; nothing was done, to be confirmed.
     Duplicate,
-    /// Somebody else handles it right now; given back for later. (Lease mode only.)
+    /// Its lease is live elsewhere. It is checked again later, without an attempt. Lease mode only.
     InFlight,
     /// Failed or interrupted; given back for another attempt.
     Retried,

@@ -62,7 +62,7 @@ impl Rounds {
     pub(crate) fn next(&mut self, limit: usize) -> Option<Group> {
         while let Some(mut group) = self.todo.pop_front() {
             self.postpone(&mut group, limit);
-            let lost = group.jobs.extract_if(.., |job| job.is_lost());
+            let lost = group.jobs.extract_if(.., |job| job.is_lost() && !job.has_effect);
             self.done.extend(lost.map(|job| (job, Verdict::Stopped)));
             if !group.jobs.is_empty() {
                 return Some(group);

@@ -5,7 +5,8 @@ use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
 use async_trait::async_trait;
 
 use crate::handler::{Handled, Handler};
-use crate::store::{Fault, InboxStore, StoreError};
+use crate::store::{InboxStore, StoreError};
+use crate::work::store_failure;
 
 /// The most bytes an aggregate's id may have.
 const MAX_AGGREGATE_ID: usize = 255;
@@ -161,7 +162,7 @@ where
             return self.handler.handle(db, message).await;
         };
         let advance = self.store.advance(db, &self.consumer, aggregate, sequence, self.begins_anywhere);
-        match advance.await.map_err(not_the_messages)? {
+        match advance.await.map_err(store_failure)? {
             Advance::Next => self.handler.handle(db, message).await,
             Advance::After(last) if sequence <= last => {
                 tracing::info!(
@@ -172,17 +173,6 @@ where
             }
             Advance::After(last) => Err(self.ahead(aggregate, sequence, last)),
         }
-    }
-}
-
-/// A table or a right that is missing holds for every message: consumption pauses, and makes no dead letters of a healthy
-/// stream. The store judges everything else.
-fn not_the_messages(error: StoreError) -> Failure {
-    match error.fault() {
-        Fault::Schema | Fault::Refused => {
-            Failure::infrastructure("the inbox's own statement was refused").with_source(error)
-        }
-        _ => error.into(),
     }
 }
 

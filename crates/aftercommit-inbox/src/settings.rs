@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{ConfigError, IdPolicy};
+use aftercommit_core::{ConfigError, IdPolicy, MissingId};
 
 /// Settings of a consumer. The defaults suit a service that writes a few rows per message.
 #[derive(Clone, Debug)]
@@ -15,6 +15,8 @@ pub(crate) struct Settings {
     pub(crate) check_every: Duration,
     pub(crate) stuck_after: Duration,
     pub(crate) ids: IdPolicy,
+    pub(crate) is_leased: bool,
+    pub(crate) lease: Duration,
 }
 
 impl Default for Settings {
@@ -28,6 +30,8 @@ impl Default for Settings {
             check_every: Duration::from_secs(60),
             stuck_after: Duration::from_secs(900),
             ids: IdPolicy::default(),
+            is_leased: false,
+            lease: Duration::from_secs(30),
         }
     }
 }
@@ -41,6 +45,16 @@ const PREFETCH_PER_LANE: usize = 25;
 
 /// The default prefetch in batches per lane. Keys spread unevenly over the lanes, so with only two, batches are not full.
 const BATCHES_PER_LANE: usize = 3;
+
+/// In lease mode, lanes are concurrent handlers and hold no connection.
+const LEASE_LANES: usize = 16;
+
+/// The default prefetch per lane in lease mode. After a crash, one delivery per lane may wait for its lease to expire.
+const PREFETCH_PER_LEASE_LANE: usize = 5;
+
+/// A shorter lease would expire between two round trips to the database.
+const MIN_LEASE: Duration = Duration::from_millis(100);
+const MAX_LEASE: Duration = Duration::from_hours(24);
 
 /// The longest that a batch may be told to wait.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
@@ -72,17 +86,14 @@ impl Settings {
             }
         }
         self.check_times()?;
-        let most = max_sessions.max(1);
-        let lanes = self.lanes.unwrap_or_else(|| most.min(DEFAULT_LANES));
-        if lanes > most {
-            return Err(ConfigError::TooLarge {
-                what: "lanes (the pool's size less two is the most)",
-                found: lanes,
-                most,
-            });
-        }
+        let (lanes, per_lane) = if self.is_leased {
+            self.check_lease()?;
+            (self.lanes.unwrap_or(LEASE_LANES), PREFETCH_PER_LEASE_LANE)
+        } else {
+            (self.transactional_lanes(max_sessions.max(1))?, PREFETCH_PER_LANE)
+        };
         let least = lanes.saturating_mul(self.max_batch);
-        let default = least.saturating_mul(BATCHES_PER_LANE).max(lanes.saturating_mul(PREFETCH_PER_LANE));
+        let default = least.saturating_mul(BATCHES_PER_LANE).max(lanes.saturating_mul(per_lane));
         let prefetch = prefetch.unwrap_or_else(|| u16::try_from(default).unwrap_or(u16::MAX));
         if usize::from(prefetch) < least {
             return Err(ConfigError::TooSmall {
@@ -93,6 +104,32 @@ impl Settings {
             });
         }
         Ok(Sizes { lanes, prefetch })
+    }
+
+    fn transactional_lanes(&self, most: usize) -> Result<usize, ConfigError> {
+        match self.lanes.unwrap_or_else(|| most.min(DEFAULT_LANES)) {
+            found if found > most => Err(ConfigError::TooLarge {
+                what: "lanes (the pool's size less two is the most)",
+                found,
+                most,
+            }),
+            lanes => Ok(lanes),
+        }
+    }
+
+    fn check_lease(&self) -> Result<(), ConfigError> {
+        let (what, reason) = if !(MIN_LEASE..=MAX_LEASE).contains(&self.lease) {
+            ("the lease duration", format!("{:?} is out of range; use 100 ms to 24 hours", self.lease))
+        } else if self.max_batch > 1 {
+            ("max batch", "lease mode handles each message separately; set lanes for concurrency".to_owned())
+        } else if self.ids.missing == MissingId::MakeUp {
+            let reason = "a made-up id changes on redelivery, so it can be neither leased nor used as an idempotency key; \
+                derive the id from the message with IdSource";
+            ("MissingId::MakeUp in lease mode", reason.to_owned())
+        } else {
+            return Ok(());
+        };
+        Err(ConfigError::Invalid { what, reason })
     }
 
     fn check_times(&self) -> Result<(), ConfigError> {
@@ -117,6 +154,29 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lease_mode_has_more_lanes_than_connections_and_refuses_what_it_cannot_honour() {
+        let leased = || Settings { is_leased: true, ..Settings::default() };
+        assert_eq!(leased().sizes(1, None), Ok(Sizes { lanes: 16, prefetch: 80 }));
+        assert_eq!(
+            Settings { lanes: Some(200), ..leased() }.sizes(8, None),
+            Ok(Sizes { lanes: 200, prefetch: 1000 })
+        );
+        for (settings, named) in [
+            (Settings { lease: Duration::ZERO, ..leased() }, "the lease duration"),
+            (Settings { lease: Duration::MAX, ..leased() }, "the lease duration"),
+            (Settings { max_batch: 2, ..leased() }, "max batch"),
+            (
+                Settings { ids: IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() }, ..leased() },
+                "MakeUp",
+            ),
+            (Settings { lanes: Some(usize::MAX), ..leased() }, "prefetch"),
+        ] {
+            let error = settings.sizes(8, None).unwrap_err().to_string();
+            assert!(error.contains(named), "{error}");
+        }
+    }
 
     #[test]
     fn prefetch_follows_lanes_and_batch() {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, ConsumerName, Finding, Hint, Message, MessageId, RetryPolicy, Severity, Signal,
-    Subscription,
+    Broker, BrokerError, ConsumerName, Finding, Hint, Message, MessageId, RetryPolicy, Settlement, Severity,
+    Signal, Subscription,
 };
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -19,20 +19,30 @@ use crate::health::{Busy, Health};
 use crate::lane::Lane;
 use crate::measures::Measures;
 use crate::pause::Gate;
+use crate::retention::Pruner;
 use crate::running::{Died, Parts, Running};
+use crate::sessions::Sessions;
 use crate::settle::{Forget, Settler, Tools};
 use crate::store::{InboxStore, Session as _};
 use crate::waiting::Waiting;
+use crate::work::Mode;
 
 pub(crate) async fn start<S: InboxStore>(
     consumer: Consumer<S>,
     broker: Arc<dyn Broker>,
     mut subscription: Subscription,
 ) -> Result<Running, ConsumerError> {
-    let Consumer { store, work, settings, on_parked } = consumer;
+    let Consumer { store, mode, retention, settings, on_parked } = consumer;
     let sizes = settings.sizes(store.max_sessions(), subscription.prefetch)?;
     subscription.prefetch = Some(sizes.prefetch);
     store.check().await?;
+    if let Mode::Leased(leasing) = &mode {
+        leasing.store.check_leases().await?;
+    }
+    if let Some((retention, store)) = &retention {
+        retention.apply_to(&mut subscription)?;
+        store.check_retention().await?;
+    }
     let topology = Signal::new("topology", "not checked yet");
     look(&*broker, &subscription, &topology).await.map_err(|error| match error {
         Looked::Failed(error) => ConsumerError::Broker(error),
@@ -42,7 +52,11 @@ pub(crate) async fn start<S: InboxStore>(
     let source = broker.source(&subscription).await?;
     let capabilities = source.capabilities();
     let longest_delay = capabilities.delay.longest();
-    let dispatch = Arc::new(Dispatch::new(sizes.lanes));
+    let dispatch = Arc::new(if settings.is_leased {
+        Dispatch::with_free_lanes(sizes.lanes)
+    } else {
+        Dispatch::new(sizes.lanes)
+    });
     let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
     let has_tiers = has_tiers(&*broker, &subscription);
     warn_of_shortened_delays(&subscription.retry, has_tiers, longest_delay);
@@ -81,15 +95,16 @@ pub(crate) async fn start<S: InboxStore>(
     let settings = Arc::new(settings);
     let lanes = TaskTracker::new();
     let died = Died::new(stop.clone());
+    let sessions = settings.is_leased.then(|| Sessions::new(store.max_sessions()));
     let mut ready = Vec::with_capacity(sizes.lanes);
     for (index, busy) in busy.into_iter().enumerate() {
         // Opened now, so that a pool that cannot give so many says so at the start.
-        let seat = Some(store.open().await?);
+        let seat = if sessions.is_none() { Some(store.open().await?) } else { None };
         let lane = Lane {
             index,
             dispatch: Arc::clone(&dispatch),
             store: Arc::clone(&store),
-            work: Arc::clone(&work),
+            mode: mode.clone(),
             consumer: name.clone(),
             settings: Arc::clone(&settings),
             retry: retry.clone(),
@@ -99,12 +114,15 @@ pub(crate) async fn start<S: InboxStore>(
             metrics: metrics.clone(),
             gate: gate.clone(),
             stop: stop.clone(),
+            ended: ended.clone(),
             seat,
+            sessions: sessions.as_ref().map(Sessions::for_lane),
+            held: None,
             strikes: 0,
             paused: None,
             settler: settler.clone(),
             busy,
-            blocked: retry.blocks_keys().then(Blocked::default),
+            blocked: Blocked::default(),
             batch_size: Arc::clone(&batch_size),
             lookahead: 0,
         };
@@ -118,6 +136,11 @@ pub(crate) async fn start<S: InboxStore>(
         });
     }
     lanes.close();
+    if let Some((retention, store)) = retention {
+        let (health, metrics) = (health.clone(), metrics.clone());
+        let (prefetch, has_offsets) = (capabilities.prefetch, capabilities.settlement == Settlement::UpTo);
+        Pruner { store, consumer: name.clone(), retention, metrics }.spawn(health, prefetch, has_offsets);
+    }
     tokio::spawn(keep_looking(broker, subscription, topology, settings.check_every, stop.clone()));
     tracing::info!(
         consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,

@@ -62,6 +62,18 @@ pub trait InboxStore: Send + Sync + 'static {
     /// [`Fault::Conflict`], [`Fault::Unavailable`] or [`Fault::Full`]; `None` for everything that is the handler's
     /// own affair. Implementations walk the chain of sources.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault>;
+
+    /// When the newest record that [retention](crate::retention) has deleted was written. Default: none was deleted.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
+        let _ = consumer;
+        Ok(None)
+    }
 }
 
 /// One connection, used by one lane.

@@ -63,7 +63,7 @@ impl<S: InboxStore> Lane<S> {
         self.forget_starts(&started).await;
         // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
         let next = if began.elapsed() < BATCH_BUDGET { taken * 2 } else { taken / 2 };
-        let look_ahead = !started.is_empty() && self.settings.max_wait.is_zero();
+        let look_ahead = !started.is_empty() && self.settings.max_wait.is_zero() && !self.settings.is_leased;
         self.lookahead = if look_ahead { next.min(MAX_LOOKAHEAD) } else { 0 };
     }
 
@@ -107,11 +107,12 @@ impl<S: InboxStore> Lane<S> {
 
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
-        decode_caught(&job.message, |message| self.work.decode(message))
+        decode_caught(&job.message, |message| self.mode.decode(message))
     }
 
     async fn isolate(&mut self, job: Job) {
         let Some(job) = self.in_order(vec![job]).pop() else { return };
+        self.return_session(true);
         let Some(_turn) = self.stop.run_until_cancelled(turn()).await else {
             return self.conclude(vec![(job, Verdict::Stopped)]).await;
         };

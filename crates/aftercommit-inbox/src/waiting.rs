@@ -46,6 +46,12 @@ impl Waiting {
         }
     }
 
+    /// Whether a key is blocked, or a message will wait in the client for longer than `time`.
+    pub(crate) fn is_long(&self, time: Duration) -> bool {
+        let limit = Instant::now() + time;
+        self.0.dispatch.in_line().0 > 0 || self.due().iter().any(|due| *due > limit)
+    }
+
     /// What there is to say, if they take all places.
     pub(crate) fn complaint(&self) -> Option<String> {
         let (places, now) = (self.0.places, Instant::now());

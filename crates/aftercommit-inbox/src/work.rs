@@ -10,7 +10,32 @@ use futures_util::future::BoxFuture;
 
 use crate::handler::{BatchHandler, Handled, Handler};
 use crate::job::panic_text;
-use crate::store::InboxStore;
+use crate::lease::Leasing;
+use crate::store::{Fault, InboxStore, StoreError};
+
+/// How a consumer calls the application.
+pub(crate) enum Mode<S: InboxStore> {
+    Transactional(Arc<Work<S>>),
+    Leased(Arc<Leasing<S>>),
+}
+
+impl<S: InboxStore> Mode<S> {
+    pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
+        match self {
+            Self::Transactional(work) => work.decode(message),
+            Self::Leased(leasing) => leasing.decode(message),
+        }
+    }
+}
+
+impl<S: InboxStore> Clone for Mode<S> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Transactional(work) => Self::Transactional(Arc::clone(work)),
+            Self::Leased(leasing) => Self::Leased(Arc::clone(leasing)),
+        }
+    }
+}
 
 /// The application's code in either form.
 pub(crate) enum Work<S: InboxStore> {
@@ -27,7 +52,7 @@ pub(crate) enum Broken {
 }
 
 impl<S: InboxStore> Work<S> {
-    pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
             Self::Single(handler) => handler.decode(message),
             Self::Batch(handler) => handler.decode(message),
@@ -72,7 +97,7 @@ impl<S: InboxStore> Work<S> {
 
 /// The deadline wraps the handler's call and nothing else: whoever sees it pass closes the
 /// connection, so no transaction is ever cut off in an unknown state and used again.
-async fn bounded<T>(
+pub(crate) async fn bounded<T>(
     call: BoxFuture<'_, Result<T, Failure>>,
     deadline: Option<Duration>,
 ) -> Result<T, Broken> {
@@ -87,5 +112,16 @@ async fn bounded<T>(
         Ok(Ok(value)) => Ok(value),
         Ok(Err(failure)) => Err(Broken::Failed(failure)),
         Err(panic) => Err(Broken::Cut(format!("the handler panicked: {}", panic_text(&*panic)))),
+    }
+}
+
+/// The failure for a statement of the store that runs as part of a handler. A missing table or privilege affects every message,
+/// so it pauses consumption instead of dead-lettering them. The store classifies all other errors.
+pub(crate) fn store_failure(error: StoreError) -> Failure {
+    match error.fault() {
+        Fault::Schema | Fault::Refused => {
+            Failure::infrastructure("the inbox's own statement was refused").with_source(error)
+        }
+        _ => error.into(),
     }
 }

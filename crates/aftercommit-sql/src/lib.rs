@@ -3,8 +3,8 @@
 //! Each database is a feature, `postgres` and `sqlite`; none is on by default. `tls` adds TLS for
 //! PostgreSQL. A store takes a pool of your own or opens one, has migrations of its own that leave
 //! `sqlx::migrate!` alone, and keeps plain tables that anybody may SELECT from: `inbox_messages` (what was handled),
-//! `inbox_attempts` (what failed or started, and how often), `inbox_sequences` (how far each aggregate has come) and
-//! `outbox_events`.
+//! `inbox_attempts` (what failed or started, and how often), `inbox_sequences` (how far each aggregate has come),
+//! `inbox_leases`, `inbox_retention`, `inbox_archive` and `outbox_events`.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -39,15 +39,23 @@ mod admin;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod claimed;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod clock;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod dialect;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod fault;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod inbox_admin;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod lease;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migration;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod names;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod phase;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod retention;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod row;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

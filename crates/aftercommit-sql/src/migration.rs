@@ -12,6 +12,32 @@ pub(crate) struct Migration {
     pub(crate) sql: &'static str,
 }
 
+/// A migration that creates one table for an optional feature. It leaves the schema version unchanged, so that older releases
+/// still start, and it counts as applied when its table exists. It locks no existing table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Addition {
+    /// Without schema and prefix.
+    pub(crate) name: &'static str,
+    /// The table's placeholder.
+    pub(crate) table: &'static str,
+    pub(crate) sql: &'static str,
+}
+
+/// The [`Addition`]s of a dialect.
+macro_rules! additions {
+    ($dialect:literal) => {
+        $crate::migration::additions!($dialect: "leases", "retention", "archive")
+    };
+    ($dialect:literal: $($name:literal),+) => {
+        &[$($crate::migration::Addition {
+            name: concat!("inbox_", $name),
+            table: concat!("{", $name, "}"),
+            sql: include_str!(concat!("../../../migrations/", $dialect, "/additive/inbox_", $name, ".sql")),
+        }),+]
+    };
+}
+pub(crate) use additions;
+
 /// The migrations that are still to run on a database at version `found` (0: none has run).
 pub(crate) fn missing(all: &'static [Migration], found: i32) -> Result<&'static [Migration], StoreError> {
     let known = latest(all);

@@ -12,6 +12,9 @@ pub(crate) struct Tables {
     pub(crate) events: String,
     pub(crate) sequences: String,
     pub(crate) versions: String,
+    pub(crate) leases: String,
+    pub(crate) retention: String,
+    pub(crate) archive: String,
 }
 
 impl Tables {
@@ -30,10 +33,13 @@ impl Tables {
             events: table("outbox_events"),
             sequences: table("inbox_sequences"),
             versions: table("inbox_schema_versions"),
+            leases: table("inbox_leases"),
+            retention: table("inbox_retention"),
+            archive: table("inbox_archive"),
         }
     }
 
-    /// SQL of ours with the tables' names in place of `{messages}`, `{attempts}`, `{events}`, `{sequences}` and `{versions}`,
+    /// SQL of ours with the tables' names in place of `{messages}`, `{attempts}` and the other fields,
     /// what names start with in place of `{prefix}`, and PostgreSQL's constant for the inbox in place of `{messages_regclass}`.
     pub(crate) fn fill(&self, sql: &str) -> String {
         sql.replace("{prefix}", &self.prefix)
@@ -43,6 +49,9 @@ impl Tables {
             .replace("{events}", &self.events)
             .replace("{sequences}", &self.sequences)
             .replace("{versions}", &self.versions)
+            .replace("{leases}", &self.leases)
+            .replace("{retention}", &self.retention)
+            .replace("{archive}", &self.archive)
     }
 }
 

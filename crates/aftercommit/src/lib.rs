@@ -54,7 +54,8 @@ pub use aftercommit_core::{
     RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{
-    BatchHandler, Consumer, ConsumerError, DeadLetters, Handled, Handler, Health, Outcome, Router, Running,
-    SequenceStore, batch_fn, handler_fn, sequenced, shutdown_signal, typed,
+    BatchHandler, Consumer, ConsumerError, DeadLetters, Handled, Handler, Health, Lease, LeaseHandler,
+    Outcome, Retention, Router, Running, SequenceStore, batch_fn, handler_fn, lease_fn, leased, sequenced,
+    shutdown_signal, typed,
 };
 pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};

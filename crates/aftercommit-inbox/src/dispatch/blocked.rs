@@ -105,7 +105,11 @@ impl Blocked {
     /// Whether a message has to stand in line.
     pub(crate) fn has(&self, message: &Message) -> bool {
         // Nearly always nothing is blocked, and then nothing shall be hashed.
-        !self.0.is_empty() && message.key.as_deref().is_some_and(|key| self.0.contains_key(key))
+        !self.0.is_empty() && message.key.as_deref().is_some_and(|key| self.has_key(key))
+    }
+
+    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+        self.0.contains_key(key)
     }
 
     /// Blocks a key, unless it is blocked already, and puts deliveries at the end of its line.

@@ -27,7 +27,7 @@ impl InFlight {
             Entry::Occupied(occupied) => {
                 let waiting = occupied.into_mut();
                 // Each reconnect brings another one, and voids those before.
-                waiting.retain(|delivery| !delivery.is_lost());
+                sorted.lost += waiting.extract_if(.., |delivery| delivery.is_lost()).count();
                 waiting.append(&mut job.deliveries);
                 false
             }

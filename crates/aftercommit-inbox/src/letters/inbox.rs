@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, MessageId, backoff};
 use async_trait::async_trait;
+use time::OffsetDateTime;
 use tokio::time::sleep;
 
 use crate::store::{Fault, InboxStore, Session as _, StoreError};
@@ -14,6 +15,7 @@ use crate::transaction::is_known;
 pub(super) trait Inbox: Send + Sync {
     async fn check(&self) -> Result<(), StoreError>;
     async fn knows(&self, id: &MessageId) -> Result<bool, StoreError>;
+    async fn pruned_through(&self) -> Result<Option<OffsetDateTime>, StoreError>;
     /// Forgets failures and starts, so that a replay begins anew.
     async fn forget(&self, id: &MessageId) -> Result<(), StoreError>;
 }
@@ -55,6 +57,10 @@ impl<S: InboxStore> Inbox for Asked<S> {
                 answered => return answered,
             }
         }
+    }
+
+    async fn pruned_through(&self) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.store.pruned_through(&self.consumer).await
     }
 
     async fn forget(&self, id: &MessageId) -> Result<(), StoreError> {

@@ -30,8 +30,12 @@ impl Objection {
 }
 
 /// Whether the inbox has forgotten what may have been done with the message since it is known.
-pub(super) fn is_forgotten(letter: &Letter, retention: Duration, now: OffsetDateTime) -> bool {
+pub(super) fn is_forgotten(
+    letter: &Letter,
+    retention: Duration,
+    pruned_through: Option<OffsetDateTime>,
+) -> bool {
     // It was not handled when it failed, so it was afterwards or not at all.
     let since = letter.first_failed_at.or(letter.last_failed_at).or(letter.occurred_at);
-    since.is_none_or(|since| now - since > retention)
+    since.is_none_or(|since| OffsetDateTime::now_utc() - since > retention || Some(since) <= pruned_through)
 }

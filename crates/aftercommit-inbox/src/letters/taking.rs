@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::HEADER_PREFIX;
 use aftercommit_core::{Delivery, Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
-use time::OffsetDateTime;
 
 use super::DeadLetters;
 use super::end::End;
@@ -142,7 +141,9 @@ impl Taken<'_> {
         if inbox.knows(id).await? {
             return Ok(Some(Objection::Applied));
         }
-        let is_forgotten = is_forgotten(&self.letter, self.taking.of.retention, OffsetDateTime::now_utc());
+        // Read after the record, so that a prune in between is seen.
+        let is_forgotten =
+            is_forgotten(&self.letter, self.taking.of.retention, inbox.pruned_through().await?);
         Ok(is_forgotten.then_some(Objection::Forgotten))
     }
 

@@ -29,7 +29,7 @@ fn jobs(count: usize, ours: bool) -> Vec<Job> {
             let message = Arc::new(Message::new(""));
             let delivery = Delivery::new(Arc::clone(&message), Redelivered::No, Box::new(Ours(ours)));
             let id = MessageId::new(format!("evt-{n}")).unwrap();
-            Job { id, made_up_key: None, message, deliveries: vec![delivery] }
+            Job { id, made_up_key: None, message, deliveries: vec![delivery], has_effect: false }
         })
         .collect()
 }
@@ -147,6 +147,14 @@ fn lost_jobs_are_not_run() {
     assert!(rounds.next(usize::MAX).is_none());
     let done = rounds.take_done();
     assert!(done.len() == 3 && done.iter().all(|(_, verdict)| matches!(verdict, Verdict::Stopped)));
+}
+
+#[test]
+fn a_lost_job_whose_effect_has_happened_is_still_committed() {
+    let mut jobs = jobs(2, false);
+    jobs[1].has_effect = true;
+    let group = Rounds::new(jobs).next(usize::MAX).unwrap();
+    assert_eq!(Vec::from_iter(group.jobs.iter().map(|job| job.id.as_str())), ["evt-1"]);
 }
 
 #[test]

@@ -34,10 +34,12 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
     let source_settings = read(source, source_there.is_some())?;
     let dead_settings = read(&dead, dead_there.is_some())?;
     if let (Some(topic), Some(settings)) = (source_there, &source_settings) {
-        let window = link.config().dedup_window;
+        let window = subscription.inbox_retention.unwrap_or(link.config().dedup_window);
         found.extend(findings::source(&place(source), topic.copies, settings, window));
         if let Some(broker) = any_broker(link, &admin)? {
             found.extend(findings::offsets(&place(source), settings, &broker));
+            let replay = |inbox| findings::replay(&place(source), settings, &broker, inbox);
+            found.extend(subscription.inbox_retention.and_then(replay));
         }
     }
     let largest = source_settings.as_ref().and_then(Settings::largest_message);

@@ -41,7 +41,8 @@ pub(super) fn source(place: &str, copies: usize, settings: &Settings, window: Du
                  are handled again",
                 time(window)
             );
-            let mend = "keep inbox rows as long (Config::with_dedup_window says so here), or set a shorter retention.ms";
+            let mend =
+                "raise the inbox retention (without one, Config::with_dedup_window), or lower retention.ms";
             found.push(Finding::warn(place, what, mend));
         }
     }
@@ -65,6 +66,14 @@ pub(super) fn offsets(place: &str, topic: &Settings, broker: &Settings) -> Optio
         );
         Finding::warn(place, what, "set offsets.retention.minutes to more than the topic's retention")
     })
+}
+
+/// Whether expired offsets would redeliver messages that the inbox has pruned.
+pub(super) fn replay(place: &str, topic: &Settings, broker: &Settings, inbox: Duration) -> Option<Finding> {
+    let minutes = u64::try_from(broker.number("offsets.retention.minutes")?).ok()?;
+    let millis = u64::try_from(topic.number("retention.ms")?).ok().filter(|_| topic.has_policy("delete"));
+    let kept = millis.map_or(Duration::MAX, Duration::from_millis);
+    Finding::replay_after_downtime(place, inbox, kept, Duration::from_secs(minutes.saturating_mul(60)))
 }
 
 /// What the topic of the dead letters may do to them. `largest`: of the messages that may become dead letters.

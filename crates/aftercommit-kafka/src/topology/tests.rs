@@ -127,6 +127,21 @@ fn offsets_that_are_forgotten_before_the_messages_are_found() {
 }
 
 #[test]
+fn an_inbox_retention_that_expired_offsets_would_defeat_is_refused() {
+    let broker = Settings::of(&[("offsets.retention.minutes", "10080")]);
+    let severity = |changed| {
+        super::findings::replay("topic t", &by_default(changed), &broker, WEEK)
+            .map(|finding| finding.severity)
+    };
+    assert_eq!([severity(&[]), severity(&[("retention.ms", "1209600000")])], [None, None]);
+    for changed in
+        [&[("retention.ms", "1209600001")], &[("retention.ms", "-1")], &[("cleanup.policy", "compact")]]
+    {
+        assert_eq!(severity(changed), Some(Severity::Refuse), "{changed:?}");
+    }
+}
+
+#[test]
 fn each_threat_to_dead_letters_is_found() {
     let kept = |changed: (&'static str, &'static str)| by_default(&[("retention.ms", "-1"), changed]);
     let compacted = dead_letters("topic d", 1, &kept(("cleanup.policy", "compact")), None);

@@ -15,7 +15,8 @@ const MAKE: &str = "declare the subscription, or make it as your operators do";
 /// Cancel safe.
 pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     let names = names(config, subscription)?;
-    let (settings, prefetch) = (config.clone(), subscription.prefetch);
+    let (prefetch, inbox) = (subscription.prefetch, subscription.inbox_retention);
+    let settings = Config { dedup_window: inbox.unwrap_or(config.dedup_window), ..config.clone() };
     let longest = subscription.retry.tiers().last().copied().map(latest);
     with_api(config, move |api| {
         let Names { source, retry, dead } = &names;
@@ -24,6 +25,7 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
             let seen = Settings::of(api, &source.topic)?;
             let seen = seen.with_members(api, &source.topic, partitions, &source.subscription)?;
             found.extend(findings::source(&source.topic.place(), &seen, &settings, prefetch));
+            found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &seen, inbox)));
         }
         if there(api, retry, &mut found)?.is_some() {
             let seen = Settings::of(api, &retry.topic)?;

@@ -30,8 +30,7 @@ pub(super) fn source(
             if kept == Duration::MAX { "without end".to_owned() } else { format!("for {}", time(kept)) },
             time(config.dedup_window)
         );
-        let mend =
-            "keep inbox rows as long (Config::with_dedup_window says so here), or set a shorter retention";
+        let mend = "raise the inbox retention (without one, Config::with_dedup_window), or lower the topic's";
         found.push(Finding::warn(place, what, mend));
     }
     if let (Some(most), Some(prefetch)) = (settings.unsettled_per_member, prefetch)
@@ -51,6 +50,12 @@ pub(super) fn source(
     }
     found.extend(members(place, settings, config));
     found
+}
+
+/// Whether an expired subscription, declared again, would redeliver messages that the inbox has pruned.
+pub(super) fn replay(place: &str, settings: &Settings, inbox: Duration) -> Option<Finding> {
+    let expiry = settings.subscription_expiry.or(settings.applied_expiry)?;
+    Finding::replay_after_downtime(place, inbox, settings.retention?, expiry)
 }
 
 /// What keeps us from subscribing.

@@ -124,6 +124,17 @@ fn each_threat_to_a_source_is_found() {
 }
 
 #[test]
+fn an_inbox_retention_that_an_expired_subscription_would_defeat_is_refused() {
+    let day = Some(Duration::from_hours(24));
+    let severity = |retention, applied_expiry| {
+        let settings = Settings { retention, applied_expiry, ..Settings::default() };
+        super::findings::replay("topic t", &settings, Duration::from_hours(1)).map(|finding| finding.severity)
+    };
+    assert_eq!([severity(None, day), severity(day, day), severity(Some(Duration::MAX), None)], [None; 3]);
+    assert_eq!(severity(Some(Duration::MAX), day), Some(Severity::Refuse));
+}
+
+#[test]
 fn a_subscription_that_expires_takes_all_dead_letters_along() {
     let expiry = Some(Duration::from_secs(60));
     let findings = dead_letters("topic d", &Settings { subscription_expiry: expiry, ..Settings::default() });

@@ -25,27 +25,25 @@ const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS ver
 pub(super) enum Part {
     Inbox,
     Outbox,
+    Leases,
+    Retention,
 }
 
 impl Part {
     /// What is needed, as pairs of a table and a right on it.
     fn rights(self, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
-        let (messages, attempts, events) = (&*tables.messages, &*tables.attempts, &*tables.events);
-        let rights = match self {
-            Self::Inbox => vec![
-                (messages, "SELECT"),
-                (messages, "INSERT"),
-                (messages, "DELETE"),
-                (attempts, "SELECT"),
-                (attempts, "INSERT"),
-                (attempts, "UPDATE"),
-                (attempts, "DELETE"),
+        const ALL: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
+        let rights: &[(&str, &[&'static str])] = match self {
+            Self::Inbox => &[(&tables.messages, &["SELECT", "INSERT", "DELETE"]), (&tables.attempts, ALL)],
+            Self::Outbox => &[(&tables.events, ALL)],
+            Self::Leases => &[(&tables.leases, ALL)],
+            Self::Retention => &[
+                (&tables.retention, &["SELECT", "INSERT", "UPDATE"]),
+                (&tables.leases, &["SELECT", "DELETE"]),
+                (&tables.archive, &["INSERT"]),
             ],
-            Self::Outbox => {
-                vec![(events, "SELECT"), (events, "INSERT"), (events, "UPDATE"), (events, "DELETE")]
-            }
         };
-        rights.into_iter().unzip()
+        rights.iter().flat_map(|(table, rights)| rights.iter().map(|right| (*table, *right))).unzip()
     }
 }
 
@@ -62,8 +60,8 @@ pub(super) async fn run(
     let row = sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await.map_err(failed)?;
     let settings = Settings::read(&row).map_err(failed)?;
     settings.can_write()?;
-    migrate::check(&mut conn, tables).await?;
     let (places, rights) = part.rights(tables);
+    migrate::check(&mut conn, tables, &places).await?;
     if let Some(denied) = denied(&mut conn, &places, &rights).await.map_err(failed)? {
         return Err(StoreError::new(Fault::Schema, denied));
     }

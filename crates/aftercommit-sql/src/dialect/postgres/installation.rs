@@ -9,6 +9,8 @@ use super::options::PgInboxOptions;
 use super::protocol::Protocol;
 use super::statements::Statements;
 use super::{outbox, sequences};
+use crate::clock::Clock;
+use crate::lease;
 use crate::names::Tables;
 
 const PUBLIC: &str = "public";
@@ -31,6 +33,7 @@ pub(super) struct Installation {
     pub(super) tables: Tables,
     pub(super) sql: Statements,
     pub(super) sequences: sequences::Statements,
+    pub(super) leases: lease::Statements,
     pub(super) outbox: outbox::Statements,
     /// Set by the first session, which asks the server what it supports.
     pub(super) protocol: OnceLock<Arc<Protocol>>,
@@ -43,6 +46,7 @@ impl Installation {
             schema: schema.to_owned(),
             sql: Statements::new(options, &tables),
             sequences: sequences::Statements::new(&tables),
+            leases: lease::Statements::new(&Clock::POSTGRES),
             outbox: outbox::Statements::new(options, &tables),
             protocol: OnceLock::new(),
             tables,

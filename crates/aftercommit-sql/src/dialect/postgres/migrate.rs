@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Connection, Row};
 
 use super::fault;
 use super::installation::{INDEPENDENT, Installation};
-use crate::migration::{Migration, absent, current, missing};
+use crate::migration::{Addition, Migration, absent, additions, current, missing};
 use crate::names::{Tables, quoted};
 
 const MIGRATIONS: &[Migration] = &[
@@ -22,6 +22,8 @@ const MIGRATIONS: &[Migration] = &[
         sql: include_str!("../../../migrations/postgres/0003_sequences.sql"),
     },
 ];
+
+const ADDITIONS: &[Addition] = additions!("postgres");
 
 /// One transaction with a lock that ends with it, so that a pooler in transaction mode and a
 /// process that dies in the middle do no harm.
@@ -49,11 +51,40 @@ pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Resul
     for step in steps {
         apply(&mut transaction, &target.tables, step).await.map_err(failed)?;
     }
+    add_tables(&mut transaction, target).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
     for step in steps {
         tracing::info!(version = step.version, name = step.name, "migrated the tables of inbox and outbox");
     }
     Ok(())
+}
+
+/// An application may call `migrate()` at every start with a role that cannot create tables. It must still start after an
+/// upgrade, as long as it uses no feature that needs them.
+async fn add_tables(conn: &mut PgConnection, target: &Installation) -> Result<(), sqlx::Error> {
+    let may_create = sqlx::query_scalar("SELECT has_schema_privilege($1, 'CREATE')").bind(&target.schema);
+    let may_create: bool = may_create.persistent(false).fetch_one(&mut *conn).await?;
+    for addition in pending(conn, &target.tables).await? {
+        if may_create {
+            sqlx::raw_sql(AssertSqlSafe(target.tables.fill(addition.sql))).execute(&mut *conn).await?;
+        } else {
+            tracing::warn!(
+                table = addition.name,
+                "this role may not create a table that lease mode and retention need; to use them, migrate as the schema's owner"
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn pending(conn: &mut PgConnection, tables: &Tables) -> Result<Vec<Addition>, sqlx::Error> {
+    let mut pending = Vec::new();
+    for addition in ADDITIONS {
+        if !exists(conn, &tables.fill(addition.table)).await? {
+            pending.push(*addition);
+        }
+    }
+    Ok(pending)
 }
 
 /// Takes the lock, makes schema and bookkeeping where they are missing, and answers the version.
@@ -96,11 +127,14 @@ async fn apply(conn: &mut PgConnection, tables: &Tables, step: &Migration) -> Re
 }
 
 /// Refuses tables that are missing or of another version.
-pub(super) async fn check(conn: &mut PgConnection, tables: &Tables) -> Result<(), StoreError> {
+pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str]) -> Result<(), StoreError> {
     let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
     let found = version(conn, tables).await.map_err(failed)?;
     current(MIGRATIONS, found.ok_or_else(|| absent(&tables.versions))?)?;
-    for table in [&tables.messages, &tables.attempts, &tables.events, &tables.sequences] {
+    let mut needed =
+        [&[&*tables.messages, &tables.attempts, &tables.events, &tables.sequences], used].concat();
+    needed.dedup();
+    for table in needed {
         if !exists(conn, table).await.map_err(failed)? {
             return Err(absent(table));
         }

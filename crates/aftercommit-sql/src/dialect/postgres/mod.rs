@@ -1,10 +1,12 @@
 //! PostgreSQL 13 and later.
 
+mod admin;
 mod check;
 mod counters;
 mod driver;
 mod fault;
 mod installation;
+mod lease;
 mod migrate;
 mod options;
 mod outbox;
@@ -12,6 +14,7 @@ mod pooler;
 mod prepared;
 mod proof;
 mod protocol;
+mod retention;
 mod sequences;
 mod session;
 mod short;

@@ -54,6 +54,10 @@ impl Literal {
         let hex: String = nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect();
         Self(format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"))
     }
+
+    pub(super) fn seconds(duration: std::time::Duration) -> Self {
+        Self(format!("{:.6}", duration.as_secs_f64()))
+    }
 }
 
 #[cfg(test)]

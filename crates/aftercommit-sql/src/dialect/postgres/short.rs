@@ -1,8 +1,9 @@
 //! One short transaction of ours, on a session at rest.
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Fault, StoreError};
 use sqlx::postgres::{PgArguments, PgConnection, PgRow, PgTransactionManager, Postgres};
 use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, FromRow};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, roll_back, within};
@@ -19,8 +20,44 @@ pub(super) async fn run(
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Vec<PgRow>, StoreError> {
     session.phase.expect(&[Phase::Rest], call)?;
-    let limit = session.enter();
-    let answer = within(limit, committed(session.conn(), begin, query)).await;
+    let answer = within(session.enter(), committed(session.conn(), begin, query)).await;
+    finish(session, call, answer).await
+}
+
+/// Runs statements without parameters and commits them, in one round trip. A client that freezes then holds no lock.
+pub(super) async fn script(
+    session: &mut PgSession,
+    call: &'static str,
+    statements: &str,
+) -> Result<Vec<PgRow>, StoreError> {
+    session.phase.expect(&[Phase::Rest], call)?;
+    let sql = format!("{}; {statements}; COMMIT", session.installed.sql.begin_counting().0);
+    let answer = within(session.enter(), sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(session.conn())).await;
+    finish(session, call, answer).await
+}
+
+/// Decodes rows that a statement of the store returned.
+pub(super) fn decode<T: for<'r> FromRow<'r, PgRow>>(
+    call: &'static str,
+    rows: &[PgRow],
+) -> Result<Vec<T>, StoreError> {
+    let decoded: Result<_, _> = rows.iter().map(T::from_row).collect();
+    decoded.map_err(|source| fault::error(Fault::Schema, call, source))
+}
+
+/// The same for a statement that always returns one row.
+pub(super) fn decode_one<T: for<'r> FromRow<'r, PgRow>>(
+    call: &'static str,
+    rows: &[PgRow],
+) -> Result<T, StoreError> {
+    decode(call, rows)?.pop().ok_or_else(|| fault::error(Fault::Schema, call, sqlx::Error::RowNotFound))
+}
+
+async fn finish(
+    session: &mut PgSession,
+    call: &'static str,
+    answer: Result<Vec<PgRow>, sqlx::Error>,
+) -> Result<Vec<PgRow>, StoreError> {
     let result = session.leave(call, answer, fault::of_statement, Phase::Rest);
     if session.phase == Phase::Failed {
         // What failed must leave the session usable.

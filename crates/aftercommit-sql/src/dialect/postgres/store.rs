@@ -2,11 +2,13 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::Connection;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, Postgres};
+use time::OffsetDateTime;
 
 use super::check::Part;
 use super::driver::within;
@@ -94,6 +96,22 @@ impl PgInbox {
         migrate::run(&mut conn, &target).await?;
         self.0.installation.get_or_init(|| target);
         Ok(())
+    }
+
+    /// The optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix. Lease mode,
+    /// retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
+    ///
+    /// # Errors
+    /// [`StoreError`] when the database cannot be queried.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
+        let tables = &self.installation().await?.tables;
+        let pending = migrate::pending(&mut *self.acquire().await?, tables).await;
+        let pending = pending
+            .map_err(|source| fault::error(fault::of_statement(&source), "checking the tables", source))?;
+        Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
     /// The schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.
@@ -265,6 +283,10 @@ impl InboxStore for PgInbox {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         along(error, fault::of_handler)
+    }
+
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.newest_pruned(consumer).await
     }
 }
 

@@ -10,7 +10,7 @@ use super::fault;
 use super::options::SqliteInboxOptions;
 use super::sequences::ADVANCE;
 use super::statements::{self, BEGIN};
-use crate::migration::{Migration, absent, current, missing};
+use crate::migration::{Addition, Migration, absent, additions, current, missing};
 
 const MIGRATIONS: &[Migration] = &[
     Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/sqlite/0001_inbox.sql") },
@@ -21,6 +21,8 @@ const MIGRATIONS: &[Migration] = &[
         sql: include_str!("../../../migrations/sqlite/0003_sequences.sql"),
     },
 ];
+
+const ADDITIONS: &[Addition] = additions!("sqlite");
 
 const VERSIONS: &str = "CREATE TABLE {versions} (version INTEGER PRIMARY KEY CHECK (version > 0), \
     name TEXT NOT NULL, applied_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))) STRICT";
@@ -44,6 +46,12 @@ pub(super) async fn run(
     let steps = missing(MIGRATIONS, found).map_err(|error| named(file, &error))?;
     for step in steps {
         apply(&mut transaction, options, step).await.map_err(failed)?;
+    }
+    for addition in pending(&mut transaction, options).await.map_err(failed)? {
+        sqlx::raw_sql(AssertSqlSafe(tables.fill(addition.sql)))
+            .execute(&mut *transaction)
+            .await
+            .map_err(failed)?;
     }
     transaction.commit().await.map_err(failed)?;
     for step in steps {
@@ -91,7 +99,20 @@ pub(super) async fn check(
     Ok(())
 }
 
-fn named(file: &Path, error: &StoreError) -> StoreError {
+pub(super) async fn pending(
+    conn: &mut SqliteConnection,
+    options: &SqliteInboxOptions,
+) -> Result<Vec<Addition>, sqlx::Error> {
+    let mut pending = Vec::new();
+    for addition in ADDITIONS {
+        if !exists(conn, &options.tables().fill(addition.table)).await? {
+            pending.push(*addition);
+        }
+    }
+    Ok(pending)
+}
+
+pub(super) fn named(file: &Path, error: &StoreError) -> StoreError {
     StoreError::new(error.fault(), format!("{}: {error}", file.display()))
 }
 

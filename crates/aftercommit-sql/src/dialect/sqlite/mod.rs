@@ -1,13 +1,16 @@
 //! SQLite 3.37 and later, in a file.
 
+mod admin;
 mod check;
 mod counters;
 mod fault;
 mod hooks;
+mod lease;
 mod migrate;
 mod options;
 mod outbox;
 mod place;
+mod retention;
 mod sequences;
 mod session;
 mod short;

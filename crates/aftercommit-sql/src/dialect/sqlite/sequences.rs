@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
 use super::options::SqliteInboxOptions;
+use super::short;
 use super::statements::safe;
 use super::store::SqliteInbox;
-use super::{fault, short};
 
 pub(super) struct Statements {
     advance: Arc<str>,
@@ -51,10 +51,7 @@ impl SequenceStore for SqliteInbox {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
-        let failed = |source| {
-            let file = self.pool().connect_options();
-            fault::error(file.get_filename(), fault::of_own(&source), "advancing in a sequence", source)
-        };
+        let failed = |source| self.error("advancing in a sequence", source);
         let query = sqlx::query_scalar(safe(&self.sequences().advance))
             .bind(consumer.as_str())
             .bind(aggregate)

@@ -18,11 +18,20 @@ pub(super) async fn run(
     call: &'static str,
     query: Query<'_, Sqlite, SqliteArguments>,
 ) -> Result<Vec<SqliteRow>, StoreError> {
+    run_all(session, call, vec![query]).await
+}
+
+/// Runs statements in one transaction, and returns the rows of the last.
+pub(super) async fn run_all(
+    session: &mut SqliteSession,
+    call: &'static str,
+    queries: Vec<Query<'_, Sqlite, SqliteArguments>>,
+) -> Result<Vec<SqliteRow>, StoreError> {
     session.phase.expect(&[Phase::Rest], call)?;
     session.take_turn().await;
     session.still_there(call)?;
     let hooks = session.hooks.clone();
-    let answer = committed(session.conn(), &hooks, query).await;
+    let answer = committed(session.conn(), &hooks, queries).await;
     hooks.disarm();
     let result = session.leave(call, answer, fault::of_own, Phase::Rest);
     if session.phase == Phase::Failed {
@@ -37,10 +46,13 @@ pub(super) async fn run(
 async fn committed(
     conn: &mut SqliteConnection,
     hooks: &Hooks,
-    query: Query<'_, Sqlite, SqliteArguments>,
+    queries: Vec<Query<'_, Sqlite, SqliteArguments>>,
 ) -> Result<Vec<SqliteRow>, sqlx::Error> {
     SqliteTransactionManager::begin(conn, Some(BEGIN.into_sql_str())).await?;
-    let rows = query.fetch_all(&mut *conn).await?;
+    let mut rows = Vec::new();
+    for query in queries {
+        rows = query.fetch_all(&mut *conn).await?;
+    }
     hooks.arm();
     SqliteTransactionManager::commit(conn).await?;
     Ok(rows)

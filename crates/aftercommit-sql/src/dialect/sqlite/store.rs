@@ -2,11 +2,14 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
-use sqlx::Row;
 use sqlx::pool::PoolConnection;
-use sqlx::sqlite::{Sqlite, SqliteConnection, SqlitePool, SqlitePoolOptions};
+use sqlx::query::Query;
+use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, SqlitePoolOptions, SqliteRow};
+use sqlx::{AssertSqlSafe, FromRow, Row};
+use time::OffsetDateTime;
 
 use super::hooks::Hooks;
 use super::options::SqliteInboxOptions;
@@ -15,7 +18,13 @@ use super::place::Place;
 use super::session::SqliteSession;
 use super::statements::Statements;
 use super::{check, fault, migrate, sequences};
+use crate::clock::Clock;
 use crate::fault::along;
+use crate::lease;
+use crate::migration::absent;
+use crate::names::Tables;
+
+pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
 
 /// An inbox in an SQLite file. Cheap to clone.
 ///
@@ -29,6 +38,8 @@ pub(super) struct Shared {
     pub(super) options: SqliteInboxOptions,
     pub(super) sql: Statements,
     sequences: sequences::Statements,
+    leases: lease::Statements,
+    tables: Tables,
     place: OnceLock<Arc<Place>>,
 }
 
@@ -74,7 +85,8 @@ impl SqliteInbox {
     #[must_use]
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
         let (sql, sequences) = (Statements::new(&options), sequences::Statements::new(&options));
-        Self(Arc::new(Shared { pool, options, sql, sequences, place: OnceLock::new() }))
+        let (leases, tables) = (lease::Statements::new(&Clock::SQLITE), options.tables());
+        Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, place: OnceLock::new() }))
     }
 
     /// Makes or updates the tables of inbox and outbox. Any number of instances may call it at once; a call that
@@ -96,6 +108,60 @@ impl SqliteInbox {
             let _ = conn.close().await;
         }
         result
+    }
+
+    /// The optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix. Lease mode,
+    /// retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
+    ///
+    /// # Errors
+    /// [`StoreError`] when the database cannot be queried.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
+        let pending = migrate::pending(&mut *self.acquire().await?, &self.0.options).await;
+        let pending = pending.map_err(|source| self.error("checking the tables", source))?;
+        Ok(pending.iter().map(|addition| addition.name).collect())
+    }
+
+    /// Refuses a feature whose tables are missing.
+    pub(super) async fn check_additions(&self) -> Result<(), StoreError> {
+        match self.pending_tables().await?.first() {
+            Some(table) => Err(migrate::named(&self.0.file(), &absent(table))),
+            None => Ok(()),
+        }
+    }
+
+    /// A statement with the tables' names filled in.
+    pub(super) fn query(&self, sql: &str) -> SqliteQuery {
+        sqlx::query(AssertSqlSafe(self.0.tables.fill(sql)))
+    }
+
+    /// Runs a query without waiting for the writer.
+    pub(super) async fn read<T: for<'r> FromRow<'r, SqliteRow>>(
+        &self,
+        call: &'static str,
+        query: SqliteQuery,
+    ) -> Result<Vec<T>, StoreError> {
+        let rows = query.fetch_all(&mut *self.acquire().await?).await;
+        self.decode(call, &rows.map_err(|source| self.error(call, source))?)
+    }
+
+    pub(super) fn decode<T: for<'r> FromRow<'r, SqliteRow>>(
+        &self,
+        call: &'static str,
+        rows: &[SqliteRow],
+    ) -> Result<Vec<T>, StoreError> {
+        let decoded: Result<_, _> = rows.iter().map(T::from_row).collect();
+        decoded.map_err(|source| fault::error(&self.0.file(), Fault::Schema, call, source))
+    }
+
+    pub(super) fn error(&self, call: &'static str, source: sqlx::Error) -> StoreError {
+        fault::error(&self.0.file(), fault::of_own(&source), call, source)
+    }
+
+    pub(super) fn leases(&self) -> &lease::Statements {
+        &self.0.leases
     }
 
     /// The outbox beside it: the same file and prefix. [`migrate`](Self::migrate) makes the tables of both.
@@ -173,6 +239,10 @@ impl InboxStore for SqliteInbox {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         along(error, fault::of_handler)
+    }
+
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.newest_pruned(consumer).await
     }
 }
 

@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use sqlx::sqlite::{Sqlite, SqliteRow};
 use sqlx::{QueryBuilder, Row};
 
-use super::super::fault;
 use super::{SqliteOutbox, row};
 use crate::admin::{Act, Dialect, Statement, bounded, group};
 
@@ -29,10 +28,7 @@ impl SqliteOutbox {
     ) -> Result<Vec<T>, StoreError> {
         let mut query = compose(Statement::new(&self.inbox.options().tables(), &DIALECT));
         let rows = query.build().fetch_all(self.inbox.pool()).await;
-        let rows = rows.map_err(|source| {
-            let file = self.inbox.pool().connect_options();
-            fault::error(file.get_filename(), fault::of_own(&source), call, source)
-        })?;
+        let rows = rows.map_err(|source| self.inbox.error(call, source))?;
         let read: Result<_, _> = rows.iter().map(read).collect();
         read.map_err(|source| self.unreadable(call, source))
     }

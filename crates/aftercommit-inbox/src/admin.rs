@@ -1,0 +1,191 @@
+//! The inbox as an operator reads it.
+
+use std::time::Duration;
+
+use aftercommit_core::StoreError;
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use crate::retention::{MAX_AGE, RetentionStore};
+
+/// Queries for operators. They block no consumer, and read the whole inbox unless both consumer and id are given.
+#[async_trait]
+pub trait InboxAdmin: RetentionStore {
+    /// At most `limit` entries, the most recent first.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError>;
+
+    /// The counts of one consumer or of each, sorted by name.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError>;
+}
+
+/// What has become of a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// It has an inbox record, so a redelivery is skipped.
+    #[default]
+    Done,
+    /// It has a live lease.
+    Processing,
+    /// It was attempted and is not done. It awaits redelivery, or was dead-lettered.
+    Unfinished,
+    /// Its record was moved to the archive, so a redelivery is handled again.
+    Archived,
+}
+
+impl State {
+    /// Every state.
+    pub const ALL: &[Self] = &[Self::Done, Self::Processing, Self::Unfinished, Self::Archived];
+
+    /// The state's name.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Done => "done",
+            Self::Processing => "processing",
+            Self::Unfinished => "unfinished",
+            Self::Archived => "archived",
+        }
+    }
+}
+
+/// Which entries to list. The default selects all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Filter {
+    /// Only this consumer's.
+    pub consumer: Option<String>,
+    /// Only this message's.
+    pub id: Option<String>,
+    /// Only those in this state.
+    pub state: Option<State>,
+    /// Only those whose [`Entry::at`] is older than this.
+    pub older_than: Option<Duration>,
+    /// Only those whose [`Entry::at`] is newer than this.
+    pub newer_than: Option<Duration>,
+}
+
+/// What one consumer's tables hold about one message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The consumer.
+    pub consumer: String,
+    /// The message id.
+    pub id: String,
+    /// What has become of it.
+    pub state: State,
+    /// When it was handled; otherwise when it was last leased, or last failed.
+    pub at: Option<OffsetDateTime>,
+    /// How often it was leased. `None` in transactional mode, and once the first lease has completed it.
+    pub leases: Option<u32>,
+    /// The token of a lease that was neither released nor completed.
+    pub holder: Option<String>,
+    /// When that lease expires or expired.
+    pub lease_expires_at: Option<OffsetDateTime>,
+    /// The token from which the latest lease was taken over.
+    pub taken_from: Option<String>,
+    /// Failed attempts since it was last dead-lettered or replayed.
+    pub failures: u32,
+    /// Starts after a redelivery that have not ended: the process crashed, or is still handling it.
+    pub starts: u32,
+    /// When it first failed.
+    pub first_failed_at: Option<OffsetDateTime>,
+    /// When it last failed.
+    pub last_failed_at: Option<OffsetDateTime>,
+    /// The last error.
+    pub last_error: Option<String>,
+}
+
+/// The counts and the retention state of one consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The consumer.
+    pub consumer: String,
+    /// The database's time.
+    pub now: OffsetDateTime,
+    /// Messages in [`State::Done`].
+    pub done: u64,
+    /// Messages in [`State::Processing`].
+    pub processing: u64,
+    /// Messages in [`State::Unfinished`].
+    pub unfinished: u64,
+    /// Records in the archive.
+    pub archived: u64,
+    /// When the oldest inbox record was written.
+    pub oldest: Option<OffsetDateTime>,
+    /// When the newest inbox record was written.
+    pub newest: Option<OffsetDateTime>,
+    /// The retention that an instance last ran with.
+    pub retention: Option<Duration>,
+    /// When all instances had last caught up with the broker. Known only with a retention.
+    pub caught_up_at: Option<OffsetDateTime>,
+    /// When the newest pruned record was written.
+    pub pruned_through: Option<OffsetDateTime>,
+}
+
+impl Summary {
+    /// A consumer without rows.
+    #[must_use]
+    pub const fn new(consumer: String, now: OffsetDateTime) -> Self {
+        Self {
+            consumer,
+            now,
+            done: 0,
+            processing: 0,
+            unfinished: 0,
+            archived: 0,
+            oldest: None,
+            newest: None,
+            retention: None,
+            caught_up_at: None,
+            pruned_through: None,
+        }
+    }
+
+    /// The cutoff for pruning records older than `age` without counting downtime, or `None` if no record is safe to delete.
+    ///
+    /// The age is at least the consumer's retention, and is measured from when the consumer had last caught up. Without a
+    /// retention it is measured from the newest record.
+    #[must_use]
+    pub fn cutoff(&self, age: Duration) -> Option<OffsetDateTime> {
+        let active_at = if self.retention.is_some() { self.caught_up_at } else { self.newest };
+        let age = age.max(self.retention.unwrap_or_default()).min(MAX_AGE);
+        active_at?.min(self.now).checked_sub(age.try_into().ok()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cutoff_counts_no_downtime_and_respects_the_retention() {
+        let (now, day) = (OffsetDateTime::now_utc(), Duration::from_hours(24));
+        let empty = Summary::new("billing".to_owned(), now);
+        assert_eq!(empty.cutoff(day), None);
+        let stopped = Summary { newest: Some(now - 8 * day), ..empty };
+        assert_eq!(stopped.cutoff(7 * day), Some(now - 15 * day));
+        let behind = Summary { newest: Some(now), retention: Some(3 * day), ..stopped };
+        assert_eq!(behind.cutoff(7 * day), None);
+        let caught_up = Summary { caught_up_at: Some(now - day), ..behind };
+        assert_eq!(
+            (caught_up.cutoff(7 * day), caught_up.cutoff(day)),
+            (Some(now - 8 * day), Some(now - 4 * day))
+        );
+        assert_eq!(caught_up.cutoff(Duration::MAX), Some(now - day - MAX_AGE));
+    }
+}

@@ -1,0 +1,98 @@
+//! Lease mode, for handlers whose effect is outside the database.
+//!
+//! ```text
+//! acquire ─► handler, with a heartbeat ─► begin ─ claim ─ check the token ─ own writes ─ commit ─► acknowledge
+//! ```
+//!
+//! A message is `processing` while it has a live lease, and `done` once it has an inbox record. That record is the same in both
+//! modes. Start at [`Consumer::leased`](crate::Consumer::leased).
+
+mod completion;
+mod handler;
+mod heartbeat;
+mod lane;
+mod store;
+
+use std::sync::Arc;
+
+use aftercommit_core::Message;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+pub(crate) use completion::Leasing;
+pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
+pub(crate) use heartbeat::Held;
+pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
+
+/// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
+#[derive(Clone)]
+pub struct Lease {
+    key: Arc<LeaseKey>,
+    attempt: u32,
+    message: Arc<Message>,
+    valid_until: watch::Receiver<Instant>,
+}
+
+impl Lease {
+    /// The message id. It is the same on every attempt, so pass it to the external system, which can then drop repeats.
+    #[must_use]
+    pub fn idempotency_key(&self) -> &str {
+        self.key.id.as_str()
+    }
+
+    /// The fencing token. It differs on every attempt, so it is not an idempotency key.
+    #[must_use]
+    pub fn token(&self) -> &str {
+        &self.key.token
+    }
+
+    /// How often the message has been leased, from 1. Crashes count as well as failures.
+    #[must_use]
+    pub const fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    /// Whether an earlier attempt may have had its effect.
+    #[must_use]
+    pub const fn may_have_run(&self) -> bool {
+        self.attempt > 1
+    }
+
+    /// The message.
+    #[must_use]
+    pub fn message(&self) -> &Message {
+        &self.message
+    }
+
+    /// Whether another instance has taken over, or could have because no renewal succeeded in time. Once true, it stays true.
+    ///
+    /// The handler should then start no further effect and return. An error spends no attempt, and a success is committed only
+    /// if no instance has taken over.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        Instant::now() >= *self.valid_until.borrow()
+    }
+
+    /// Waits until [`is_lost`](Self::is_lost).
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn lost(&self) {
+        let mut valid_until = self.valid_until.clone();
+        while !self.is_lost() {
+            let deadline = *valid_until.borrow_and_update();
+            if let Ok(Err(_heartbeat_ended)) = timeout_at(deadline, valid_until.changed()).await {
+                tokio::time::sleep_until(deadline).await;
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for Lease {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Lease")
+            .field("key", &self.key)
+            .field("attempt", &self.attempt)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,130 @@
+//! Renews a lease while a lane holds it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Message, StoreError, chain};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Lease, LeaseKey};
+
+/// A lease that a lane holds. Dropping it stops the heartbeat.
+pub(crate) struct Held {
+    pub(super) lease: Lease,
+    /// How long the next attempt must wait after this one is released.
+    pub(super) cooldown: Duration,
+    _heartbeat: DropGuard,
+}
+
+/// A granted lease.
+pub(super) struct Grant {
+    pub(super) key: Arc<LeaseKey>,
+    pub(super) attempt: u32,
+    pub(super) duration: Duration,
+    /// Taken before the request, so that the lease ends here no later than in the database.
+    pub(super) requested_at: Instant,
+}
+
+impl Held {
+    /// Starts the heartbeat in a task of its own, so that no renewal is dropped half-way.
+    pub(super) fn start<Fut>(
+        grant: Grant,
+        message: Arc<Message>,
+        renew: impl Fn() -> Fut + Send + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = Result<bool, StoreError>> + Send,
+    {
+        let Grant { key, attempt, duration, requested_at } = grant;
+        let (valid_until, receiver) = watch::channel(requested_at + duration);
+        let lease = Lease { key: Arc::clone(&key), attempt, message, valid_until: receiver };
+        let ended = CancellationToken::new();
+        let guard = ended.clone().drop_guard();
+        tokio::spawn(async move {
+            let mut next = requested_at + duration / 3;
+            while ended.run_until_cancelled(sleep_until(next)).await.is_some() {
+                let requested_at = Instant::now();
+                match renew().await {
+                    Ok(true) => {
+                        valid_until.send_modify(|until| {
+                            // A handler that has seen the loss must keep seeing it.
+                            if Instant::now() < *until {
+                                *until = requested_at + duration;
+                            }
+                        });
+                        next = requested_at + duration / 3;
+                    }
+                    Ok(false) => return valid_until.send_modify(|until| *until = requested_at),
+                    Err(error) => {
+                        tracing::warn!(
+                            consumer = %key.consumer, message_id = %key.id, error = %chain(&error),
+                            "failed to renew a lease; retrying"
+                        );
+                        next = Instant::now() + duration / 10;
+                    }
+                }
+            }
+        });
+        Self { lease, cooldown: Duration::ZERO, _heartbeat: guard }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use aftercommit_core::{ConsumerName, Fault, MessageId};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(30);
+
+    /// `result` takes the number of the renewal, from 1; `None` is a database error.
+    fn hold(result: fn(u32) -> Option<bool>) -> (Held, Arc<AtomicU32>) {
+        let key = LeaseKey::new(ConsumerName::new("sms").unwrap(), MessageId::new("1").unwrap());
+        let grant = Grant { key: Arc::new(key), attempt: 1, duration: LEASE, requested_at: Instant::now() };
+        let renewals = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&renewals);
+        let renew = move || {
+            let result = result(counter.fetch_add(1, Ordering::SeqCst) + 1);
+            std::future::ready(result.ok_or_else(|| StoreError::new(Fault::Unavailable, "unavailable")))
+        };
+        (Held::start(grant, Arc::default(), renew), renewals)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewals_keep_the_lease_until_it_is_dropped() {
+        let (held, renewals) = hold(|_| Some(true));
+        assert!(tokio::time::timeout(LEASE * 10 + LEASE / 6, held.lease.lost()).await.is_err());
+        assert_eq!(renewals.load(Ordering::SeqCst), 30);
+        let lease = held.lease.clone();
+        drop(held);
+        lease.lost().await;
+        assert_eq!(renewals.load(Ordering::SeqCst), 30);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_takeover_is_reported_at_the_next_renewal() {
+        let ((held, _), start) = (hold(|nth| Some(nth < 2)), Instant::now());
+        held.lease.lost().await;
+        assert_eq!(start.elapsed(), LEASE / 3 * 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_outage_does_not_lose_the_lease() {
+        let (held, _) = hold(|nth| (nth > 5).then_some(true));
+        assert!(tokio::time::timeout(LEASE * 3, held.lease.lost()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_outage_loses_the_lease_at_its_expiry_for_good() {
+        let ((held, renewals), start) = (hold(|nth| (nth > 10).then_some(true)), Instant::now());
+        held.lease.lost().await;
+        assert_eq!(start.elapsed(), LEASE);
+        sleep(LEASE).await;
+        assert!(renewals.load(Ordering::SeqCst) > 10 && held.lease.is_lost());
+    }
+}

@@ -1,0 +1,140 @@
+//! What a database must do for lease mode.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::readable;
+use aftercommit_core::{ConsumerName, MessageId};
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use crate::store::{InboxStore, StoreError};
+
+/// A database that leases messages.
+///
+/// # What every implementation guarantees
+/// - **One holder.** A lease is granted only if the message has no inbox record and no live lease, even while another
+///   transaction is completing it.
+/// - **Fencing.** Only the token of the latest grant renews, releases or completes. It does so after the expiry too, until the
+///   next grant.
+/// - **Durable grants.** The attempt count survives a crash of the database.
+/// - **The database's clock** decides when a lease expires.
+#[async_trait]
+pub trait LeaseStore: InboxStore {
+    /// Checks the lease table and the privileges on it.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    async fn check_leases(&self) -> Result<(), StoreError>;
+
+    /// Tries to lease a message, in a commit of its own.
+    ///
+    /// # Errors
+    /// [`StoreError`]: the lease may have been granted, and then expires.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see [`Session`](crate::Session).
+    async fn acquire_lease(
+        &self,
+        session: &mut Self::Session,
+        key: &LeaseKey,
+        duration: Duration,
+    ) -> Result<Acquisition, StoreError>;
+
+    /// Makes the lease last for `duration` from now. Returns `false` if the token no longer holds it.
+    ///
+    /// It takes its own connection, so that a heartbeat does not queue behind slow completions.
+    ///
+    /// # Errors
+    /// [`StoreError`]: not renewed, or unknown.
+    ///
+    /// # Cancel safety
+    /// A dropped future has done all or nothing.
+    async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError>;
+
+    /// Gives up the lease, and allows the next attempt `after` this time. Returns `false` if the token no longer held it.
+    ///
+    /// # Errors
+    /// [`StoreError`]: not released, or unknown.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see [`Session`](crate::Session).
+    async fn release_lease(
+        &self,
+        session: &mut Self::Session,
+        key: &LeaseKey,
+        after: Duration,
+    ) -> Result<bool, StoreError>;
+
+    /// Clears the lease inside the transaction that has claimed the message. No instance can take over until that ends.
+    ///
+    /// # Errors
+    /// [`StoreError`], or [`NotHeld`] inside: the transaction must not be committed.
+    ///
+    /// # Cancel safety
+    /// As any statement of the driver: roll the transaction back.
+    async fn complete_lease(
+        &self,
+        db: &mut Self::Connection,
+        key: &LeaseKey,
+    ) -> Result<Result<(), NotHeld>, StoreError>;
+}
+
+/// A message and the fencing token of one attempt at it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaseKey {
+    /// The consumer.
+    pub consumer: ConsumerName,
+    /// The message.
+    pub id: MessageId,
+    /// `HOSTNAME:pid:uuid`, so that an operator can find the holder. The first part is left out if the variable is not set.
+    pub token: String,
+}
+
+impl LeaseKey {
+    /// A key with a fresh token.
+    #[must_use]
+    pub fn new(consumer: ConsumerName, id: MessageId) -> Self {
+        static PROCESS: LazyLock<String> = LazyLock::new(|| {
+            let host = std::env::var("HOSTNAME").map(|host| format!("{}:", readable(&host, 64)));
+            format!("{}{}", host.unwrap_or_default(), std::process::id())
+        });
+        Self { consumer, id, token: format!("{}:{}", *PROCESS, Uuid::new_v4().simple()) }
+    }
+}
+
+/// The result of [`LeaseStore::acquire_lease`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Acquisition {
+    /// The token holds the lease.
+    Granted {
+        /// How many grants the message has had, this one included.
+        attempt: u32,
+        /// The token whose lease expired without being released.
+        taken_from: Option<String>,
+    },
+    /// Another attempt's lease is live.
+    InFlight {
+        /// Until it expires, unless it is renewed.
+        remaining: Duration,
+    },
+    /// The message has an inbox record.
+    Done,
+}
+
+/// A completion was refused because its token does not hold the lease.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NotHeld {
+    /// Another token holds it.
+    #[error("the lease was taken over by {0}")]
+    HeldBy(String),
+    /// The message has no holder.
+    #[error("the message has no lease")]
+    NoLease,
+}

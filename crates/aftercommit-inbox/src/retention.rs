@@ -1,0 +1,124 @@
+//! Deletes old inbox records. A message whose record is gone is handled again if it is redelivered.
+//!
+//! Age alone does not make a record safe to delete: after downtime, the broker still holds what was committed and not
+//! acknowledged. So a consumer prunes only after all its instances have caught up with the broker.
+//!
+//! ```no_run
+//! # use aftercommit_inbox::{Consumer, InboxStore, Retention, RetentionStore};
+//! # fn example<S: InboxStore + RetentionStore>(consumer: Consumer<S>) -> Consumer<S> {
+//! consumer.retention(Retention::days(7))
+//! # }
+//! ```
+
+mod prune;
+mod pruner;
+mod store;
+
+use std::time::Duration;
+
+use aftercommit_core::{ConfigError, Subscription};
+
+pub use prune::{Prune, Pruned};
+pub(crate) use pruner::Pruner;
+pub use store::{Report, RetentionStore};
+
+/// The longest age that is subtracted from a timestamp: 100 years.
+pub const MAX_AGE: Duration = Duration::from_hours(100 * 365 * 24);
+
+/// Brokers can take this long to notice a dead consumer and redeliver its messages.
+const REDELIVERY_TIME: Duration = Duration::from_hours(1);
+
+/// How long a consumer keeps its inbox records; see [`Consumer::retention`](crate::Consumer::retention).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Retention {
+    age: Duration,
+    archive: bool,
+    ignores_broker: bool,
+}
+
+impl Retention {
+    /// Keeps a record for at least `age` after its message was handled. That must exceed the longest time after which the
+    /// message can be published again: by a retry, an outbox relay, a replay or a restored backup.
+    #[must_use]
+    pub const fn new(age: Duration) -> Self {
+        Self { age, archive: false, ignores_broker: false }
+    }
+
+    /// [`new`](Self::new) in days. 7 suits the default settings of every broker.
+    #[must_use]
+    pub const fn days(days: u32) -> Self {
+        Self::new(Duration::from_hours(days as u64 * 24))
+    }
+
+    /// Moves the records to the table `inbox_archive`. Archived records do not prevent duplicates, and nothing deletes them.
+    #[must_use]
+    pub const fn archive(mut self) -> Self {
+        self.archive = true;
+        self
+    }
+
+    /// Starts even if the broker keeps acknowledged messages so long that downtime alone can redeliver pruned ones. They would
+    /// be **handled twice**.
+    #[must_use]
+    pub const fn ignore_broker_retention(mut self) -> Self {
+        self.ignores_broker = true;
+        self
+    }
+
+    /// Compares it with the retry delays, and has the broker's check compare it with the broker's retention.
+    pub(crate) fn apply_to(&self, subscription: &mut Subscription) -> Result<(), ConfigError> {
+        let (age, retries) = (self.age, subscription.retry.longest());
+        let invalid = |reason| Err(ConfigError::Invalid { what: "the inbox retention", reason });
+        if age <= retries {
+            return invalid(format!(
+                "{age:?} does not exceed the retry delays, {retries:?} in total, so a retried copy could be handled twice; \
+                 raise the retention or shorten the delays"
+            ));
+        }
+        if age > MAX_AGE {
+            return invalid("it exceeds 100 years; leave it unset to keep records for ever".to_owned());
+        }
+        if age < REDELIVERY_TIME {
+            tracing::warn!(
+                consumer = %subscription.consumer, retention = ?age,
+                "the inbox retention is under an hour; a message that the broker redelivers later is handled twice"
+            );
+        }
+        subscription.inbox_retention = (!self.ignores_broker).then_some(age);
+        Ok(())
+    }
+}
+
+impl From<Duration> for Retention {
+    fn from(age: Duration) -> Self {
+        Self::new(age)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(retention: Retention) -> Result<Option<Duration>, String> {
+        let mut subscription = Subscription::new("billing", "orders").unwrap();
+        retention.apply_to(&mut subscription).map_err(|error| error.to_string())?;
+        Ok(subscription.inbox_retention)
+    }
+
+    #[test]
+    fn h27_a_retention_within_the_retry_delays_is_refused() {
+        let delays = Duration::from_secs(30 + 300 + 1800);
+        for age in [Duration::ZERO, Duration::from_secs(1801), delays] {
+            assert!(apply(age.into()).unwrap_err().contains("2130s in total"), "{age:?}");
+        }
+        assert!(apply((delays + Duration::from_secs(1)).into()).is_ok());
+        assert!(apply(Duration::MAX.into()).unwrap_err().contains("100 years"));
+    }
+
+    #[test]
+    fn the_broker_compares_it_unless_told_not_to() {
+        assert_eq!(apply(Retention::days(7)), Ok(Some(Duration::from_secs(604_800))));
+        assert_eq!(apply(Retention::days(7).ignore_broker_retention()), Ok(None));
+    }
+}

@@ -1,0 +1,81 @@
+//! What a database must do for retention.
+
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use super::Prune;
+
+/// An inbox that can delete old records. Any number of instances may call it concurrently.
+///
+/// It also implements [`InboxStore::pruned_through`](crate::InboxStore::pruned_through).
+#[async_trait]
+pub trait RetentionStore: Send + Sync + 'static {
+    /// Checks the retention tables and the privileges on them.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is changed.
+    async fn check_retention(&self) -> Result<(), StoreError>;
+
+    /// Records one instance's report. Returns the database's time if the caller is to prune now: no instance has been behind
+    /// for [`Report::quiet`], and none was told to prune within [`Report::interval`].
+    ///
+    /// # Errors
+    /// [`StoreError`]: not recorded, or unknown.
+    ///
+    /// # Cancel safety
+    /// A dropped future has done all or nothing.
+    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError>;
+
+    /// Deletes one small batch of records, with their leases, in one transaction, and returns how many. `cursor` is `None` for
+    /// the first batch, and is `None` again after the last. An error leaves it unchanged.
+    ///
+    /// # Errors
+    /// [`StoreError`]: not deleted, or unknown.
+    ///
+    /// # Cancel safety
+    /// A dropped future has done all or nothing.
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError>;
+
+    /// Deletes one small batch of attempt counters that have no failure since the cutoff, and returns how many. A dry run
+    /// counts all of them.
+    ///
+    /// # Errors
+    /// [`StoreError`]: not deleted, or unknown.
+    ///
+    /// # Cancel safety
+    /// A dropped future has done all or nothing.
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError>;
+}
+
+/// Whether one instance has caught up with the broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The consumer.
+    pub consumer: ConsumerName,
+    /// Its retention, which is stored for operators.
+    pub retention: Duration,
+    /// Whether the instance has just started, was not ready or had a backlog.
+    pub is_behind: bool,
+    /// How long no instance must have been behind before records are pruned.
+    pub quiet: Duration,
+    /// The minimum time between two prunes.
+    pub interval: Duration,
+}
+
+impl Report {
+    /// The report of an instance that has just started.
+    #[must_use]
+    pub fn new(consumer: ConsumerName, retention: Duration) -> Self {
+        // Two minutes cover the brokers' session timeouts. A prune reads the whole inbox, so it runs only hourly.
+        let quiet = (retention / 10).clamp(Duration::from_secs(2), Duration::from_mins(2));
+        let interval = (retention / 24).clamp(quiet, Duration::from_hours(1));
+        Self { consumer, retention, is_behind: true, quiet, interval }
+    }
+}

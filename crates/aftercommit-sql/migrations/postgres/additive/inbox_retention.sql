@@ -1,0 +1,9 @@
+-- Coordinates the instances of a consumer, and records what was pruned.
+CREATE TABLE {retention} (
+    consumer_name     text COLLATE "C" PRIMARY KEY,
+    retention_seconds double precision,
+    behind_at         timestamptz,
+    caught_up_at      timestamptz,
+    prune_started_at  timestamptz,
+    pruned_through    timestamptz
+);

@@ -1,0 +1,84 @@
+//! Leases in PostgreSQL.
+//!
+//! The statements are not prepared. The lease table is small but churns, and a cached plan from just after a vacuum would scan
+//! all its dead rows.
+
+use std::time::Duration;
+
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
+use async_trait::async_trait;
+use sqlx::AssertSqlSafe;
+use sqlx::postgres::{PgConnection, PgRow};
+
+use super::check::Part;
+use super::installation::Installation;
+use super::prepared::{Literal, inline};
+use super::session::PgSession;
+use super::store::PgInbox;
+use super::{fault, short};
+use crate::lease::{acquisition, not_held};
+
+fn sql(installed: &Installation, template: &str, key: &LeaseKey, duration: Duration) -> String {
+    let [consumer, id, token] = [key.consumer.as_str(), key.id.as_str(), &key.token].map(Literal::text);
+    inline(template, &installed.tables, &[consumer, id, token, Literal::seconds(duration)])
+}
+
+#[async_trait]
+impl LeaseStore for PgInbox {
+    async fn check_leases(&self) -> Result<(), StoreError> {
+        self.look(Part::Leases).await
+    }
+
+    async fn acquire_lease(
+        &self,
+        session: &mut PgSession,
+        key: &LeaseKey,
+        duration: Duration,
+    ) -> Result<Acquisition, StoreError> {
+        const CALL: &str = "acquiring a lease";
+        let leases = &session.installed.leases;
+        let sql = sql(&session.installed, &format!("{}; {}", leases.acquire, leases.status), key, duration);
+        let rows = short::script(session, CALL, &sql).await?;
+        Ok(acquisition(short::decode_one(CALL, &rows)?, &key.token))
+    }
+
+    async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
+        let mut session = self.open().await?;
+        let sql = sql(&session.installed, &session.installed.leases.renew, key, duration);
+        Ok(!short::script(&mut session, "renewing a lease", &sql).await?.is_empty())
+    }
+
+    async fn release_lease(
+        &self,
+        session: &mut PgSession,
+        key: &LeaseKey,
+        after: Duration,
+    ) -> Result<bool, StoreError> {
+        let sql = sql(&session.installed, &session.installed.leases.release, key, after);
+        Ok(!short::script(session, "releasing a lease", &sql).await?.is_empty())
+    }
+
+    async fn complete_lease(
+        &self,
+        db: &mut PgConnection,
+        key: &LeaseKey,
+    ) -> Result<Result<(), NotHeld>, StoreError> {
+        let installed = self.installation_on(db).await?;
+        let sql = |template| sql(&installed, template, key, Duration::ZERO);
+        for statement in [&installed.leases.delete_first, &installed.leases.complete] {
+            if !fetch(db, sql(statement)).await?.is_empty() {
+                return Ok(Ok(()));
+            }
+        }
+        let rows = fetch(db, sql(&installed.leases.status)).await?;
+        Ok(Err(not_held(short::decode_one(COMPLETING, &rows)?)))
+    }
+}
+
+const COMPLETING: &str = "completing a lease";
+
+async fn fetch(db: &mut PgConnection, sql: String) -> Result<Vec<PgRow>, StoreError> {
+    let rows = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(db).await;
+    rows.map_err(|source| fault::error(fault::of_statement(&source), COMPLETING, source))
+}

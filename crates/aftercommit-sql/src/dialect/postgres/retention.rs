@@ -1,0 +1,148 @@
+//! Retention in PostgreSQL.
+//!
+//! A prune walks the table's pages in order. That needs no index on `processed_at`, which every insert would pay for and a
+//! migration would have to build.
+
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_inbox::{Fault, InboxStore as _, RetentionStore, StoreError};
+use async_trait::async_trait;
+use sqlx::postgres::{PgArguments, PgRow, Postgres};
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, FromRow};
+use time::OffsetDateTime;
+
+use super::check::Part;
+use super::short;
+use super::store::PgInbox;
+use crate::clock::Clock;
+use crate::retention::{self, PRUNED_THROUGH};
+
+/// The most records that one transaction deletes.
+const BATCH: i64 = 1000;
+
+/// The pages that one statement reads: 1 MiB, or about 10,000 records.
+const WINDOW: i64 = 128;
+
+/// The pages of the table or of its largest partition, and whether the server can scan a range of them.
+const EXTENT: &str = "SELECT greatest(pg_relation_size({messages_regclass}), \
+    (SELECT max(pg_relation_size(relid)) FROM pg_partition_tree({messages_regclass}))) / current_setting('block_size')::bigint, \
+    current_setting('server_version_num')::int >= 140000";
+
+/// The concatenation keeps the planner off the primary key, by which each batch would read all of a consumer's records.
+const EXPIRED: &str = "consumer_name || '' = $1 AND processed_at < $2";
+
+type PgQuery = Query<'static, Postgres, PgArguments>;
+
+impl PgInbox {
+    /// Runs a statement in its own transaction. It is planned each time, because its best plan depends on the parameters.
+    pub(super) async fn fetch<T: for<'r> FromRow<'r, PgRow>>(
+        &self,
+        call: &'static str,
+        sql: &str,
+        bind: impl FnOnce(PgQuery) -> PgQuery + Send,
+    ) -> Result<Vec<T>, StoreError> {
+        let mut session = self.open().await?;
+        let query = bind(sqlx::query(AssertSqlSafe(session.installed.tables.fill(sql)))).persistent(false);
+        let begin = session.installed.sql.begin_counting();
+        short::decode(call, &short::run(&mut session, call, begin, query).await?)
+    }
+
+    pub(super) async fn newest_pruned(
+        &self,
+        consumer: &ConsumerName,
+    ) -> Result<Option<OffsetDateTime>, StoreError> {
+        const CALL: &str = "reading the retention state";
+        let table = self.installation().await?.tables.retention.clone();
+        let readable = "SELECT has_table_privilege(to_regclass($1), 'SELECT')";
+        match self.fetch(CALL, readable, |query| query.bind(table)).await?.pop() {
+            Some((Some(true),)) => {}
+            Some((Some(false),)) => {
+                // A role that replayed dead letters before the table existed must still be able to.
+                tracing::warn!(
+                    "cannot check replays against pruned records; grant this role SELECT on inbox_retention"
+                );
+                return Ok(None);
+            }
+            Some((None,)) | None => return Ok(None),
+        }
+        let found = self.fetch(CALL, PRUNED_THROUGH, |query| query.bind(consumer.as_str())).await?;
+        Ok(found.into_iter().find_map(|(time,)| time))
+    }
+
+    /// Sums the counts that a statement over one consumer's expired rows returns.
+    async fn count(&self, call: &'static str, sql: &str, prune: &Prune) -> Result<i64, StoreError> {
+        let bind = |query: PgQuery| query.bind(prune.consumer.as_str()).bind(prune.before);
+        Ok(self.fetch::<(i64,)>(call, sql, bind).await?.into_iter().map(|(count,)| count).sum())
+    }
+}
+
+#[async_trait]
+impl RetentionStore for PgInbox {
+    async fn check_retention(&self) -> Result<(), StoreError> {
+        self.look(Part::Retention).await
+    }
+
+    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
+        let sql = retention::report(&Clock::POSTGRES, report);
+        let rows = self
+            .fetch("updating the retention state", &sql, |query| query.bind(report.consumer.as_str()))
+            .await?;
+        Ok(rows.into_iter().find_map(|(now,)| now))
+    }
+
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
+        const CALL: &str = "pruning inbox records";
+        let first: i64 = match cursor.as_deref() {
+            Some(page) => page
+                .parse()
+                .map_err(|_| StoreError::new(Fault::Refused, "the prune cursor is not this store's"))?,
+            None => 0,
+        };
+        let (pages, scans_ranges): (i64, bool) =
+            self.fetch(CALL, EXTENT, |query| query).await?.pop().unwrap_or_default();
+        let expired = format!("{{messages}} WHERE {} AND {EXPIRED}", window(first, scans_ranges));
+        let sql = if prune.dry_run {
+            format!("SELECT count(*) FROM {expired}")
+        } else {
+            delete(&expired, prune.archive)
+        };
+        let count = self.count(CALL, &sql, prune).await?;
+        let next = if count >= BATCH && !prune.dry_run { first } else { first + WINDOW };
+        *cursor = (next < pages).then(|| next.to_string());
+        Ok(count.unsigned_abs())
+    }
+
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
+        let sql = retention::prune_attempts("$2", "FOR UPDATE SKIP LOCKED", prune.dry_run);
+        Ok(self.count("pruning attempt counters", &sql, prune).await?.unsigned_abs())
+    }
+}
+
+/// Selects the rows of [`WINDOW`] pages. PostgreSQL 13 can fetch only listed positions; a row takes at least 28 bytes of a page.
+fn window(first: i64, scans_ranges: bool) -> String {
+    let end = first + WINDOW;
+    if scans_ranges {
+        return format!("ctid >= '({first},0)' AND ctid < '({end},0)'");
+    }
+    format!(
+        "ctid = ANY (ARRAY(SELECT format('(%s,%s)', page, slot)::tid FROM generate_series({first}, {end} - 1) AS page, \
+         generate_series(1, current_setting('block_size')::int / 28) AS slot))"
+    )
+}
+
+/// The condition is repeated because partitions share positions.
+fn delete(expired: &str, archive: bool) -> String {
+    let archive = if archive {
+        format!(", archived AS ({})", retention::archive("deleted WHERE true"))
+    } else {
+        String::new()
+    };
+    format!(
+        "WITH deleted AS (DELETE FROM {{messages}} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {expired} LIMIT {BATCH})) \
+         AND {EXPIRED} RETURNING consumer_name, message_id, processed_at), \
+         leases AS ({}), marked AS ({}){archive} SELECT count(*) FROM deleted",
+        retention::delete_leases("deleted"),
+        retention::mark_pruned("deleted"),
+    )
+}

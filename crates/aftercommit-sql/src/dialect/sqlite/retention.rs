@@ -1,0 +1,93 @@
+//! Retention in SQLite.
+//!
+//! A prune walks the primary key, which is the table's physical order. It takes the write lock only for the ranges that have
+//! expired records.
+
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use super::short;
+use super::store::{SqliteInbox, SqliteQuery};
+use crate::clock::Clock;
+use crate::retention::{self, PRUNED_THROUGH};
+
+/// The cutoff, in the format of the stored times.
+const CUTOFF: &str = "strftime('%Y-%m-%dT%H:%M:%fZ', $2)";
+
+/// The records that one batch reads, and so the most that it deletes.
+const WINDOW: u32 = 2000;
+
+impl SqliteInbox {
+    pub(super) async fn newest_pruned(
+        &self,
+        consumer: &ConsumerName,
+    ) -> Result<Option<OffsetDateTime>, StoreError> {
+        if self.pending_tables().await?.contains(&"inbox_retention") {
+            return Ok(None);
+        }
+        let found = self
+            .read("reading the retention state", self.query(PRUNED_THROUGH).bind(consumer.as_str()))
+            .await?;
+        Ok(found.into_iter().find_map(|(time,)| time))
+    }
+
+    fn prune_query(&self, sql: &str, prune: &Prune) -> SqliteQuery {
+        self.query(sql).bind(prune.consumer.as_str()).bind(prune.before)
+    }
+}
+
+#[async_trait]
+impl RetentionStore for SqliteInbox {
+    async fn check_retention(&self) -> Result<(), StoreError> {
+        self.check_additions().await
+    }
+
+    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
+        const CALL: &str = "updating the retention state";
+        let query = self.query(&retention::report(&Clock::SQLITE, report)).bind(report.consumer.as_str());
+        let rows = short::run(&mut self.open().await?, CALL, query).await?;
+        Ok(self.decode(CALL, &rows)?.into_iter().find_map(|(now,)| now))
+    }
+
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
+        const CALL: &str = "pruning inbox records";
+        let after = cursor.clone().unwrap_or_default();
+        let scan = format!(
+            "SELECT max(message_id), count(*) FILTER (WHERE processed_at < {CUTOFF}) FROM (SELECT message_id, processed_at \
+             FROM {{messages}} WHERE consumer_name = $1 AND message_id > $3 ORDER BY message_id LIMIT {WINDOW})"
+        );
+        let scanned = self.read(CALL, self.prune_query(&scan, prune).bind(&after)).await?.pop();
+        let (last, mut count): (Option<String>, u64) = scanned.unwrap_or_default();
+        if count > 0 && !prune.dry_run {
+            let expired = format!(
+                "{{messages}} WHERE consumer_name = $1 AND processed_at < {CUTOFF} AND message_id > $3 AND message_id <= $4"
+            );
+            let statements = prune.archive.then(|| retention::archive(&expired)).into_iter().chain([
+                retention::mark_pruned(&expired),
+                retention::delete_leases(&expired),
+                format!("DELETE FROM {expired}"),
+                "SELECT changes()".to_owned(),
+            ]);
+            let queries =
+                statements.map(|sql| self.prune_query(&sql, prune).bind(&after).bind(&last)).collect();
+            let rows = short::run_all(&mut self.open().await?, CALL, queries).await?;
+            (count,) = self.decode(CALL, &rows)?.pop().unwrap_or_default();
+        }
+        *cursor = last;
+        Ok(count)
+    }
+
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
+        const CALL: &str = "pruning attempt counters";
+        let query = self.prune_query(&retention::prune_attempts(CUTOFF, "", prune.dry_run), prune);
+        let counts: Vec<(u64,)> = if prune.dry_run {
+            self.read(CALL, query).await?
+        } else {
+            self.decode(CALL, &short::run(&mut self.open().await?, CALL, query).await?)?
+        };
+        Ok(counts.into_iter().map(|(count,)| count).sum())
+    }
+}

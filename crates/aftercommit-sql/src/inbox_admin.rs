@@ -1,0 +1,106 @@
+//! The operators' queries of the inbox. `$1` is the consumer and `$2` the message id; either may be NULL.
+
+use std::time::Duration;
+
+use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
+use time::OffsetDateTime;
+
+use crate::clock::Clock;
+
+type Time = Option<OffsetDateTime>;
+type Text = Option<String>;
+
+pub(crate) type EntryRow =
+    (String, String, String, Time, Option<i32>, Text, Time, Text, Option<i32>, Option<i32>, Time, Time, Text);
+pub(crate) type SummaryRow =
+    (String, OffsetDateTime, i64, i64, i64, i64, Time, Time, Option<f64>, Time, Time);
+
+/// One row for each inbox record, unfinished message and archived record.
+fn states(clock: &Clock) -> String {
+    let now = clock.now;
+    let lacks = |table: &str| {
+        format!(
+            "NOT EXISTS (SELECT 1 FROM {table} AS o WHERE o.consumer_name = t.consumer_name AND o.message_id = t.message_id)"
+        )
+    };
+    let (is_not_done, has_no_lease) = (lacks("{messages}"), lacks("{leases}"));
+    format!(
+        "SELECT consumer_name, message_id, 'done' AS state, processed_at AS at FROM {{messages}} \
+         UNION ALL SELECT consumer_name, message_id, \
+         CASE WHEN token IS NOT NULL AND expires_at > {now} THEN 'processing' ELSE 'unfinished' END, acquired_at \
+         FROM {{leases}} AS t WHERE {is_not_done} \
+         UNION ALL SELECT consumer_name, message_id, 'unfinished', last_failed_at \
+         FROM {{attempts}} AS t WHERE {is_not_done} AND {has_no_lease} \
+         UNION ALL SELECT consumer_name, message_id, 'archived', processed_at FROM {{archive}}"
+    )
+}
+
+/// A condition that mentions the parameter in either case, and can use an index if it has a value.
+fn equals(column: &str, parameter: &str, value: Option<&str>) -> String {
+    if value.is_some() {
+        format!("{column} = {parameter}")
+    } else {
+        format!("CAST({parameter} AS text) IS NULL")
+    }
+}
+
+pub(crate) fn list(clock: &Clock, filter: &Filter, limit: usize) -> String {
+    let conditions = [
+        Some(equals("consumer_name", "$1", filter.consumer.as_deref())),
+        Some(equals("message_id", "$2", filter.id.as_deref())),
+        filter.state.map(|state| format!("state = '{}'", state.as_str())),
+        filter.older_than.map(|age| format!("at < {}", clock.ago(age))),
+        filter.newer_than.map(|age| format!("at >= {}", clock.ago(age))),
+    ];
+    let conditions = conditions.into_iter().flatten().collect::<Vec<_>>().join(" AND ");
+    let (states, limit) = (states(clock), i64::try_from(limit).unwrap_or(i64::MAX));
+    let joins = [("{leases}", "l"), ("{attempts}", "a")].map(|(table, t)| {
+        format!(
+            "LEFT JOIN {table} AS {t} ON {t}.consumer_name = e.consumer_name AND {t}.message_id = e.message_id \
+             AND e.state <> 'archived'"
+        )
+    });
+    format!(
+        "SELECT e.consumer_name, e.message_id, e.state, e.at, l.attempts, l.token, \
+         CASE WHEN l.token IS NOT NULL THEN l.expires_at END, l.taken_from, \
+         a.failures, a.starts, a.first_failed_at, a.last_failed_at, a.last_error \
+         FROM (SELECT * FROM ({states}) AS s WHERE {conditions} ORDER BY at DESC NULLS FIRST, 1, 2 LIMIT {limit}) AS e \
+         {} ORDER BY e.at DESC NULLS FIRST, 1, 2",
+        joins.join(" ")
+    )
+}
+
+pub(crate) fn entry(row: EntryRow) -> Entry {
+    let mut entry = Entry::default();
+    (entry.consumer, entry.id, entry.at) = (row.0, row.1, row.3);
+    entry.state = State::ALL.iter().copied().find(|state| state.as_str() == row.2).unwrap_or_default();
+    (entry.leases, entry.holder, entry.lease_expires_at, entry.taken_from) =
+        (row.4.map(i32::unsigned_abs), row.5, row.6, row.7);
+    [entry.failures, entry.starts] = [row.8, row.9].map(|count| count.map_or(0, i32::unsigned_abs));
+    (entry.first_failed_at, entry.last_failed_at, entry.last_error) = (row.10, row.11, row.12);
+    entry
+}
+
+pub(crate) fn stats(clock: &Clock, consumer: Option<&str>) -> String {
+    let (now, states, condition) = (clock.now, states(clock), equals("consumer_name", "$1", consumer));
+    format!(
+        "SELECT c.consumer_name, {now}, done, processing, unfinished, archived, oldest, newest, \
+         r.retention_seconds, r.caught_up_at, r.pruned_through FROM (SELECT consumer_name, \
+         count(*) FILTER (WHERE state = 'done') AS done, count(*) FILTER (WHERE state = 'processing') AS processing, \
+         count(*) FILTER (WHERE state = 'unfinished') AS unfinished, count(*) FILTER (WHERE state = 'archived') AS archived, \
+         min(at) FILTER (WHERE state = 'done') AS oldest, max(at) FILTER (WHERE state = 'done') AS newest \
+         FROM ({states} UNION ALL SELECT consumer_name, NULL, NULL, NULL FROM {{retention}}) AS s \
+         WHERE {condition} GROUP BY consumer_name) AS c \
+         LEFT JOIN {{retention}} AS r ON r.consumer_name = c.consumer_name ORDER BY 1"
+    )
+}
+
+pub(crate) fn summary(row: SummaryRow) -> Summary {
+    let mut summary = Summary::new(row.0, row.1);
+    [summary.done, summary.processing, summary.unfinished, summary.archived] =
+        [row.2, row.3, row.4, row.5].map(i64::unsigned_abs);
+    (summary.oldest, summary.newest) = (row.6, row.7);
+    summary.retention = row.8.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    (summary.caught_up_at, summary.pruned_through) = (row.9, row.10);
+    summary
+}

@@ -1,0 +1,76 @@
+//! The SQL of lease mode. `$1` is the consumer, `$2` the message id, `$3` the token and `$4` a duration in seconds.
+
+use std::time::Duration;
+
+use aftercommit_inbox::lease::{Acquisition, NotHeld};
+use time::OffsetDateTime;
+
+use crate::clock::Clock;
+
+const MESSAGE: &str = "consumer_name = $1 AND message_id = $2";
+
+pub(crate) struct Statements {
+    pub(crate) acquire: String,
+    /// Returns a [`Status`].
+    pub(crate) status: String,
+    pub(crate) renew: String,
+    pub(crate) release: String,
+    /// Completes a first attempt, whose row holds nothing that the inbox record does not. So the table stays small.
+    pub(crate) delete_first: String,
+    /// Completes a later attempt, and keeps its count for operators.
+    pub(crate) complete: String,
+}
+
+impl Statements {
+    /// The texts still have the tables' placeholders. A statement that changes a lease returns a row if it did.
+    pub(crate) fn new(clock: &Clock) -> Self {
+        let (now, end) = (clock.now, (clock.plus_seconds)("$4"));
+        let done = format!("EXISTS (SELECT 1 FROM {{messages}} WHERE {MESSAGE})");
+        let update =
+            |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3 RETURNING 1");
+        Self {
+            // The second condition spares the callers that poll a live lease from locking its row.
+            acquire: format!(
+                "INSERT INTO {{leases}} AS l (consumer_name, message_id, token, expires_at) SELECT $1, $2, $3, {end} \
+                 WHERE NOT {done} AND NOT EXISTS (SELECT 1 FROM {{leases}} WHERE {MESSAGE} AND expires_at > {now}) \
+                 ON CONFLICT (consumer_name, message_id) DO UPDATE SET attempts = l.attempts + 1, taken_from = l.token, \
+                 token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}"
+            ),
+            status: format!(
+                "SELECT {done}, {now}, token, attempts, taken_from, expires_at \
+                 FROM (SELECT 1) AS one LEFT JOIN {{leases}} ON {MESSAGE}"
+            ),
+            renew: update(&format!("expires_at = {end}")),
+            release: update(&format!("token = NULL, expires_at = {end}")),
+            delete_first: format!(
+                "DELETE FROM {{leases}} WHERE {MESSAGE} AND token = $3 AND attempts = 1 RETURNING 1"
+            ),
+            complete: update(&format!("token = NULL, expires_at = {now}")),
+        }
+    }
+}
+
+/// Whether the message is done, the time, and its lease: token, attempts, the token it was taken from, expiry.
+pub(crate) type Status =
+    (bool, OffsetDateTime, Option<String>, Option<i32>, Option<String>, Option<OffsetDateTime>);
+
+/// The result of `acquire`, from the status after it.
+///
+/// The status must be a statement of its own. On PostgreSQL, `acquire` may wait for a completion and then insert a lease, because
+/// its snapshot does not have the new inbox record.
+pub(crate) fn acquisition(status: Status, own_token: &str) -> Acquisition {
+    match status {
+        (true, ..) => Acquisition::Done,
+        (_, _, Some(token), Some(attempts), taken_from, _) if token == own_token => {
+            Acquisition::Granted { attempt: attempts.unsigned_abs(), taken_from }
+        }
+        (_, now, .., expires_at) => {
+            let remaining = expires_at.and_then(|at| Duration::try_from(at - now).ok());
+            Acquisition::InFlight { remaining: remaining.unwrap_or_default() }
+        }
+    }
+}
+
+pub(crate) fn not_held((_, _, token, ..): Status) -> NotHeld {
+    token.map_or(NotHeld::NoLease, NotHeld::HeldBy)
+}

@@ -1,0 +1,70 @@
+//! The SQL of retention that the dialects share. `$1` is the consumer.
+
+use aftercommit_inbox::retention::Report;
+
+use crate::clock::Clock;
+
+pub(crate) const PRUNED_THROUGH: &str = "SELECT pruned_through FROM {retention} WHERE consumer_name = $1";
+
+/// Returns the time if the caller is to prune, else NULL.
+pub(crate) fn report(clock: &Clock, report: &Report) -> String {
+    let (now, seconds) = (clock.now, report.retention.as_secs_f64());
+    let changes = if report.is_behind {
+        format!("behind_at = {now}")
+    } else {
+        let is_quiet = format!("r.behind_at <= {}", clock.ago(report.quiet));
+        let is_due =
+            format!("(r.prune_started_at IS NULL OR r.prune_started_at <= {})", clock.ago(report.interval));
+        format!(
+            "behind_at = coalesce(r.behind_at, {now}), \
+             caught_up_at = CASE WHEN {is_quiet} THEN {now} ELSE r.caught_up_at END, \
+             prune_started_at = CASE WHEN {is_quiet} AND {is_due} THEN {now} ELSE r.prune_started_at END"
+        )
+    };
+    format!(
+        "INSERT INTO {{retention}} AS r (consumer_name, retention_seconds, behind_at) VALUES ($1, {seconds:.3}, {now}) \
+         ON CONFLICT (consumer_name) DO UPDATE SET retention_seconds = excluded.retention_seconds, {changes} \
+         RETURNING CASE WHEN prune_started_at = {now} AND behind_at < {now} THEN prune_started_at END"
+    )
+}
+
+/// Raises `pruned_through` to the newest of the `records` that are being deleted.
+pub(crate) fn mark_pruned(records: &str) -> String {
+    format!(
+        "INSERT INTO {{retention}} AS r (consumer_name, pruned_through) \
+         SELECT consumer_name, max(processed_at) FROM {records} GROUP BY consumer_name \
+         ON CONFLICT (consumer_name) DO UPDATE SET pruned_through = excluded.pruned_through \
+         WHERE r.pruned_through IS NULL OR r.pruned_through < excluded.pruned_through"
+    )
+}
+
+/// `records` must end with a WHERE clause, which SQLite needs to parse the conflict clause.
+pub(crate) fn archive(records: &str) -> String {
+    format!(
+        "INSERT INTO {{archive}} (consumer_name, message_id, processed_at) \
+         SELECT consumer_name, message_id, processed_at FROM {records} ON CONFLICT DO NOTHING"
+    )
+}
+
+pub(crate) fn delete_leases(records: &str) -> String {
+    format!(
+        "DELETE FROM {{leases}} WHERE consumer_name = $1 AND message_id IN (SELECT message_id FROM {records})"
+    )
+}
+
+/// Deletes a batch of stale counters and returns a row for each, or counts all of them.
+///
+/// A counter without a failure has no timestamp. It exists only while a redelivered message is handled, or after a crash during
+/// that. Deleting one that is in use allows its message one more start.
+pub(crate) fn prune_attempts(cutoff: &str, lock: &str, dry_run: bool) -> String {
+    let stale = format!(
+        "{{attempts}} WHERE consumer_name = $1 AND (last_failed_at IS NULL OR last_failed_at < {cutoff})"
+    );
+    if dry_run {
+        return format!("SELECT count(*) FROM {stale}");
+    }
+    format!(
+        "DELETE FROM {{attempts}} WHERE consumer_name = $1 AND message_id IN (SELECT message_id FROM {stale} LIMIT 1000 {lock}) \
+         RETURNING CAST(1 AS bigint)"
+    )
+}
