@@ -21,8 +21,16 @@ pub fn trials(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn Brok
     let sqlite: Arc<dyn OutboxFixture<SqliteOutbox>> = Arc::new(database::sqlite::outbox::Fixture(folder));
     let mut trials = Vec::new();
     trials.extend(under("postgres::inbox", inbox::trials(with_postgres, &Arc::new(PostgresBooks))));
+    trials.extend(under(
+        "postgres::inbox",
+        inbox::lease_and_retention_trials(with_postgres, &Arc::new(PostgresBooks)),
+    ));
     trials.extend(under("postgres::relay", relay::trials(with_postgres, &postgres)));
     trials.extend(under("sqlite::inbox", inbox::trials(with_sqlite, &Arc::new(SqliteBooks))));
+    trials.extend(under(
+        "sqlite::inbox",
+        inbox::lease_and_retention_trials(with_sqlite, &Arc::new(SqliteBooks)),
+    ));
     trials.extend(under("sqlite::relay", relay::trials(with_sqlite, &sqlite)));
     trials
 }

@@ -13,6 +13,7 @@
 
 mod books;
 mod cast;
+mod lease_probe;
 mod probe;
 mod scene;
 mod tally;
@@ -25,6 +26,7 @@ pub(crate) use tally::Tally;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use aftercommit_inbox::{InboxAdmin, LeaseStore};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
 
@@ -33,8 +35,24 @@ use crate::trial::{self, Absent, Trial};
 
 /// Every trial of the suite, bound to a product and a database.
 pub fn trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
+    bind_all(trials::all(), broker, books)
+}
+
+/// The tests of lease mode and retention, for a store that has both.
+pub fn lease_and_retention_trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial>
+where
+    B::Store: LeaseStore + InboxAdmin + Clone,
+{
+    bind_all(trials::lease_and_retention(), broker, books)
+}
+
+fn bind_all<B: Books>(
+    cases: Vec<trials::Case<B::Store>>,
+    broker: &Arc<dyn BrokerFixture>,
+    books: &Arc<B>,
+) -> Vec<Trial> {
     let absent = broker.absent();
-    let bound = trials::all::<B::Store>().into_iter().map(|case| {
+    let bound = cases.into_iter().map(|case| {
         let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
         let lone = books.one_writer().filter(|_| case.parallel);
         let alone = case.needs.contains(&Ability::Restart);

@@ -131,6 +131,8 @@ pub struct Summary {
     pub newest: Option<OffsetDateTime>,
     /// The retention that an instance last ran with.
     pub retention: Option<Duration>,
+    /// Whether that retention archives.
+    pub archives: bool,
     /// When all instances had last caught up with the broker. Known only with a retention.
     pub caught_up_at: Option<OffsetDateTime>,
     /// When the newest pruned record was written.
@@ -151,6 +153,7 @@ impl Summary {
             oldest: None,
             newest: None,
             retention: None,
+            archives: false,
             caught_up_at: None,
             pruned_through: None,
         }

@@ -9,6 +9,8 @@ pub(crate) struct Clock {
     pub(crate) now: &'static str,
     /// The current time plus an expression in seconds.
     pub(crate) plus_seconds: fn(&str) -> String,
+    /// The seconds from the current time to a timestamp.
+    pub(crate) seconds_until: fn(&str) -> String,
 }
 
 impl Clock {
@@ -16,6 +18,7 @@ impl Clock {
     pub(crate) const POSTGRES: Self = Self {
         now: "statement_timestamp()",
         plus_seconds: |seconds| format!("(statement_timestamp() + make_interval(secs => {seconds}))"),
+        seconds_until: |time| format!("date_part('epoch', {time} - statement_timestamp())"),
     };
 
     #[cfg(feature = "sqlite")]
@@ -24,6 +27,7 @@ impl Clock {
         plus_seconds: |seconds| {
             format!("strftime('%Y-%m-%dT%H:%M:%fZ', 'now', format('%.3f seconds', {seconds}))")
         },
+        seconds_until: |time| format!("(julianday({time}) - julianday('now')) * 86400"),
     };
 
     pub(crate) fn ago(&self, age: Duration) -> String {

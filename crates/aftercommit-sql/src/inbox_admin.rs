@@ -13,7 +13,7 @@ type Text = Option<String>;
 pub(crate) type EntryRow =
     (String, String, String, Time, Option<i32>, Text, Time, Text, Option<i32>, Option<i32>, Time, Time, Text);
 pub(crate) type SummaryRow =
-    (String, OffsetDateTime, i64, i64, i64, i64, Time, Time, Option<f64>, Time, Time);
+    (String, OffsetDateTime, i64, i64, i64, i64, Time, Time, Option<f64>, Time, Time, Option<bool>);
 
 /// One row for each inbox record, unfinished message and archived record.
 fn states(clock: &Clock) -> String {
@@ -85,7 +85,7 @@ pub(crate) fn stats(clock: &Clock, consumer: Option<&str>) -> String {
     let (now, states, condition) = (clock.now, states(clock), equals("consumer_name", "$1", consumer));
     format!(
         "SELECT c.consumer_name, {now}, done, processing, unfinished, archived, oldest, newest, \
-         r.retention_seconds, r.caught_up_at, r.pruned_through FROM (SELECT consumer_name, \
+         r.retention_seconds, r.caught_up_at, r.pruned_through, r.archives FROM (SELECT consumer_name, \
          count(*) FILTER (WHERE state = 'done') AS done, count(*) FILTER (WHERE state = 'processing') AS processing, \
          count(*) FILTER (WHERE state = 'unfinished') AS unfinished, count(*) FILTER (WHERE state = 'archived') AS archived, \
          min(at) FILTER (WHERE state = 'done') AS oldest, max(at) FILTER (WHERE state = 'done') AS newest \
@@ -102,5 +102,6 @@ pub(crate) fn summary(row: SummaryRow) -> Summary {
     (summary.oldest, summary.newest) = (row.6, row.7);
     summary.retention = row.8.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     (summary.caught_up_at, summary.pruned_through) = (row.9, row.10);
+    summary.archives = row.11.unwrap_or_default();
     summary
 }

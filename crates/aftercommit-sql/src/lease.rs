@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use aftercommit_inbox::lease::{Acquisition, NotHeld};
-use time::OffsetDateTime;
 
 use crate::clock::Clock;
 
@@ -37,8 +36,8 @@ impl Statements {
                  token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}"
             ),
             status: format!(
-                "SELECT {done}, {now}, token, attempts, taken_from, expires_at \
-                 FROM (SELECT 1) AS one LEFT JOIN {{leases}} ON {MESSAGE}"
+                "SELECT {done}, token, attempts, taken_from, {} FROM (SELECT 1) AS one LEFT JOIN {{leases}} ON {MESSAGE}",
+                (clock.seconds_until)("expires_at")
             ),
             renew: update(&format!("expires_at = {end}")),
             release: update(&format!("token = NULL, expires_at = {end}")),
@@ -50,9 +49,10 @@ impl Statements {
     }
 }
 
-/// Whether the message is done, the time, and its lease: token, attempts, the token it was taken from, expiry.
-pub(crate) type Status =
-    (bool, OffsetDateTime, Option<String>, Option<i32>, Option<String>, Option<OffsetDateTime>);
+/// Whether the message is done, and its lease: token, attempts, the token it was taken from, seconds until expiry.
+///
+/// It has no timestamp, because sqlx decodes PostgreSQL's text format correctly only in a session whose time zone is UTC.
+pub(crate) type Status = (bool, Option<String>, Option<i32>, Option<String>, Option<f64>);
 
 /// The result of `acquire`, from the status after it.
 ///
@@ -61,16 +61,16 @@ pub(crate) type Status =
 pub(crate) fn acquisition(status: Status, own_token: &str) -> Acquisition {
     match status {
         (true, ..) => Acquisition::Done,
-        (_, _, Some(token), Some(attempts), taken_from, _) if token == own_token => {
+        (_, Some(token), Some(attempts), taken_from, _) if token == own_token => {
             Acquisition::Granted { attempt: attempts.unsigned_abs(), taken_from }
         }
-        (_, now, .., expires_at) => {
-            let remaining = expires_at.and_then(|at| Duration::try_from(at - now).ok());
+        (.., seconds) => {
+            let remaining = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
             Acquisition::InFlight { remaining: remaining.unwrap_or_default() }
         }
     }
 }
 
-pub(crate) fn not_held((_, _, token, ..): Status) -> NotHeld {
+pub(crate) fn not_held((_, token, ..): Status) -> NotHeld {
     token.map_or(NotHeld::NoLease, NotHeld::HeldBy)
 }

@@ -8,7 +8,7 @@ pub(crate) const PRUNED_THROUGH: &str = "SELECT pruned_through FROM {retention} 
 
 /// Returns the time if the caller is to prune, else NULL.
 pub(crate) fn report(clock: &Clock, report: &Report) -> String {
-    let (now, seconds) = (clock.now, report.retention.as_secs_f64());
+    let (now, seconds, archives) = (clock.now, report.retention.as_secs_f64(), report.archives);
     let changes = if report.is_behind {
         format!("behind_at = {now}")
     } else {
@@ -22,8 +22,9 @@ pub(crate) fn report(clock: &Clock, report: &Report) -> String {
         )
     };
     format!(
-        "INSERT INTO {{retention}} AS r (consumer_name, retention_seconds, behind_at) VALUES ($1, {seconds:.3}, {now}) \
-         ON CONFLICT (consumer_name) DO UPDATE SET retention_seconds = excluded.retention_seconds, {changes} \
+        "INSERT INTO {{retention}} AS r (consumer_name, retention_seconds, archives, behind_at) \
+         VALUES ($1, {seconds:.3}, {archives}, {now}) \
+         ON CONFLICT (consumer_name) DO UPDATE SET retention_seconds = excluded.retention_seconds, archives = {archives}, {changes} \
          RETURNING CASE WHEN prune_started_at = {now} AND behind_at < {now} THEN prune_started_at END"
     )
 }

@@ -1,5 +1,7 @@
 //! A database with faults.
 
+mod features;
+
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -114,6 +116,14 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         self.inner.classify(error)
+    }
+
+    async fn pruned_through(
+        &self,
+        consumer: &ConsumerName,
+    ) -> Result<Option<time::OffsetDateTime>, StoreError> {
+        self.outage.check()?;
+        self.inner.pruned_through(consumer).await
     }
 }
 

@@ -208,14 +208,23 @@ impl<S: InboxStore> Scene<S> {
 
     /// Waits until the effects are so many or more.
     pub(crate) async fn until_effects(&self, count: usize) -> Done {
-        let looking = async {
+        self.poll(&format!("{count} effects"), || async { Ok(self.ledger.effects().await?.len() >= count) })
+            .await
+    }
+
+    /// Polls a server until a condition holds.
+    pub(crate) async fn poll<F>(&self, what: &str, holds: impl Fn() -> F) -> Done
+    where
+        F: Future<Output = Result<bool, BoxError>>,
+    {
+        let polling = async {
             let mut pacer = Pacer::start();
-            while self.ledger.effects().await?.len() < count {
+            while !holds().await? {
                 pacer.pause().await;
             }
-            Ok::<_, BoxError>(())
+            Ok(())
         };
-        self.within(&format!("{count} effects"), looking).await?
+        self.within(what, polling).await?
     }
 
     /// Fails unless these ids and no others have one effect each, of this scene's consumer.

@@ -6,16 +6,19 @@ mod failure;
 mod foreign;
 mod ids;
 mod keys;
+mod lease;
 mod once;
 mod outage;
 mod parallel;
+mod retention;
 mod retry;
 mod shutdown;
+mod takeover;
 
 use futures_util::future::BoxFuture;
 
 use aftercommit_core::{BoxError, HeaderValue, Message};
-use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::{InboxAdmin, InboxStore, LeaseStore};
 
 use super::scene::{Scene, TOPIC, id, message};
 use crate::broker::Ability;
@@ -34,10 +37,10 @@ const fn given(words: &[&str]) -> bool {
 }
 
 /// Lists a topic's trials: `name` or `name [Ability, …]`; `& parallel` after those that need
-/// transactions that run side by side.
+/// transactions that run side by side. `where Trait` after the topic adds a bound on the store.
 macro_rules! cases {
-    ($topic:literal: $($name:ident $([$($need:ident),+])? $(& $parallel:ident)?),+ $(,)?) => {
-        pub(super) fn cases<S: aftercommit_inbox::InboxStore>() -> Vec<super::Case<S>> {
+    ($topic:literal $(where $bound:ident)?: $($name:ident $([$($need:ident),+])? $(& $parallel:ident)?),+ $(,)?) => {
+        pub(super) fn cases<S: aftercommit_inbox::InboxStore $(+ $bound)?>() -> Vec<super::Case<S>> {
             vec![$(super::Case {
                 name: concat!($topic, "::", stringify!($name)),
                 needs: &[$($(crate::broker::Ability::$need),+)?],
@@ -64,6 +67,15 @@ pub(super) fn all<S: InboxStore>() -> Vec<Case<S>> {
         shutdown::cases(),
     ];
     topics.into_iter().flatten().collect()
+}
+
+/// A store with lease mode and retention.
+pub(crate) trait FullStore: LeaseStore + InboxAdmin + Clone {}
+
+impl<S: LeaseStore + InboxAdmin + Clone> FullStore for S {}
+
+pub(super) fn lease_and_retention<S: FullStore>() -> Vec<Case<S>> {
+    [lease::cases(), takeover::cases(), retention::cases()].into_iter().flatten().collect()
 }
 
 /// A header as text; empty where it is not there.

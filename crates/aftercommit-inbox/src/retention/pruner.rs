@@ -50,7 +50,10 @@ impl Pruner {
     }
 
     async fn run(self, sample: impl Fn(Duration) -> Sample + Send + Sync, stop: CancellationToken) {
-        let mut report = Report::new(self.consumer.clone(), self.retention.age);
+        let mut report = Report {
+            archives: self.retention.archive,
+            ..Report::new(self.consumer.clone(), self.retention.age)
+        };
         // Two reports per quiet period, so that an instance that stays behind never looks quiet.
         let window = report.quiet / 2;
         let mut pruning: Option<JoinHandle<()>> = None;

@@ -61,6 +61,8 @@ pub struct Report {
     pub consumer: ConsumerName,
     /// Its retention, which is stored for operators.
     pub retention: Duration,
+    /// Whether it archives, which is stored too.
+    pub archives: bool,
     /// Whether the instance has just started, was not ready or had a backlog.
     pub is_behind: bool,
     /// How long no instance must have been behind before records are pruned.
@@ -76,6 +78,6 @@ impl Report {
         // Two minutes cover the brokers' session timeouts. A prune reads the whole inbox, so it runs only hourly.
         let quiet = (retention / 10).clamp(Duration::from_secs(2), Duration::from_mins(2));
         let interval = (retention / 24).clamp(quiet, Duration::from_hours(1));
-        Self { consumer, retention, is_behind: true, quiet, interval }
+        Self { consumer, retention, archives: false, is_behind: true, quiet, interval }
     }
 }

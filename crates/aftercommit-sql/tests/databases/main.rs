@@ -1,9 +1,15 @@
 //! Behaviour specific to each database, and the mutation switches of the store and outbox suites.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
+#[macro_use]
+mod database;
+
+mod leases;
 mod postgres;
+mod retention;
 mod sqlite;
 mod sqlite_files;
 #[path = "../stage/mod.rs"]
 mod stage;
 mod switches;
+mod upgrade;

@@ -2,6 +2,7 @@
 CREATE TABLE {retention} (
     consumer_name     text COLLATE "C" PRIMARY KEY,
     retention_seconds double precision,
+    archives          boolean NOT NULL DEFAULT false,
     behind_at         timestamptz,
     caught_up_at      timestamptz,
     prune_started_at  timestamptz,

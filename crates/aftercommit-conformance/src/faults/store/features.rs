@@ -1,0 +1,75 @@
+//! Leases and retention of a [`FaultyStore`]. They are subject to its outages.
+
+use std::time::Duration;
+
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_inbox::{LeaseStore, RetentionStore, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use super::FaultyStore;
+
+#[async_trait]
+impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
+    async fn check_leases(&self) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.check_leases().await
+    }
+
+    async fn acquire_lease(
+        &self,
+        session: &mut Self::Session,
+        key: &LeaseKey,
+        duration: Duration,
+    ) -> Result<Acquisition, StoreError> {
+        self.outage.check()?;
+        self.inner.acquire_lease(&mut session.inner, key, duration).await
+    }
+
+    async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
+        self.outage.check()?;
+        self.inner.renew_lease(key, duration).await
+    }
+
+    async fn release_lease(
+        &self,
+        session: &mut Self::Session,
+        key: &LeaseKey,
+        after: Duration,
+    ) -> Result<bool, StoreError> {
+        self.outage.check()?;
+        self.inner.release_lease(&mut session.inner, key, after).await
+    }
+
+    async fn complete_lease(
+        &self,
+        db: &mut S::Connection,
+        key: &LeaseKey,
+    ) -> Result<Result<(), NotHeld>, StoreError> {
+        self.inner.complete_lease(db, key).await
+    }
+}
+
+#[async_trait]
+impl<S: RetentionStore> RetentionStore for FaultyStore<S> {
+    async fn check_retention(&self) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.check_retention().await
+    }
+
+    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.outage.check()?;
+        self.inner.report(report).await
+    }
+
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
+        self.outage.check()?;
+        self.inner.prune_records(prune, cursor).await
+    }
+
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
+        self.outage.check()?;
+        self.inner.prune_attempts(prune).await
+    }
+}

@@ -1,0 +1,132 @@
+//! A lease handler that does what a test tells it, and the test's own access to the leases.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
+use aftercommit_inbox::admin::{Entry, Filter};
+use aftercommit_inbox::lease::{Acquisition, LeaseKey};
+use aftercommit_inbox::{Consumer, Handled, InboxStore, Lease, LeaseHandler};
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+
+use super::books::{Effect, Ledger};
+use super::probe::name_of;
+use super::scene::{CONSUMER, Cast, Scene};
+use super::trials::FullStore;
+use crate::faults::{FaultyStore, Script};
+
+/// Longer than any test.
+pub(crate) const HOUR: Duration = Duration::from_hours(1);
+
+/// The lease of each handler call, in order.
+#[derive(Clone, Default)]
+pub(crate) struct Calls(Arc<Mutex<Vec<Lease>>>);
+
+impl Calls {
+    pub(crate) fn all(&self) -> Vec<Lease> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn attempts(&self) -> Vec<u32> {
+        self.all().iter().map(Lease::attempt).collect()
+    }
+}
+
+/// Its completion writes an effect whose note is the attempt, and then fails if the body is `refused`.
+struct LeaseProbe<S: InboxStore> {
+    ledger: Arc<dyn Ledger<S>>,
+    calls: Calls,
+    effect: Box<dyn Fn(Lease) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>,
+}
+
+#[async_trait]
+impl<S: InboxStore> LeaseHandler<FaultyStore<S>> for LeaseProbe<S> {
+    type Output = u32;
+
+    async fn handle(&self, lease: &Lease) -> Result<u32, Failure> {
+        self.calls.0.lock().unwrap_or_else(PoisonError::into_inner).push(lease.clone());
+        (self.effect)(lease.clone()).await.map(|()| lease.attempt())
+    }
+
+    async fn complete(
+        &self,
+        db: &mut S::Connection,
+        attempt: &u32,
+        message: &Message,
+    ) -> Result<Handled, Failure> {
+        let effect = Effect {
+            consumer: CONSUMER.to_owned(),
+            id: name_of(message).into_bytes(),
+            note: attempt.to_string(),
+        };
+        self.ledger.record(db, &effect).await?;
+        match message.body.as_deref() {
+            Some(b"refused") => Err(Failure::invariant("no such order")),
+            _ => Ok(Handled::Applied),
+        }
+    }
+}
+
+/// The effect of a handler that succeeds at once.
+pub(crate) async fn succeed(_: Lease) -> Result<(), Failure> {
+    Ok(())
+}
+
+impl<S: FullStore> Scene<S> {
+    /// A consumer in lease mode whose leases outlast the test.
+    pub(crate) async fn leased<F>(
+        &self,
+        effect: impl Fn(Lease) -> F + Send + Sync + 'static,
+    ) -> Result<(Cast<S>, Calls), BoxError>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        Ok(self.leased_on(self.ledger.store().await?, &Script::record(), effect))
+    }
+
+    pub(crate) fn leased_on<F>(
+        &self,
+        store: S,
+        script: &Script,
+        effect: impl Fn(Lease) -> F + Send + Sync + 'static,
+    ) -> (Cast<S>, Calls)
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let calls = Calls::default();
+        let handler = LeaseProbe {
+            ledger: Arc::clone(&self.ledger),
+            calls: calls.clone(),
+            effect: Box::new(move |lease| Box::pin(effect(lease))),
+        };
+        let consumer = |store| Consumer::leased(store, handler).lease_duration(HOUR).deadline(None);
+        (Cast::new(store, script, consumer), calls)
+    }
+
+    /// The attempts whose completions were committed.
+    pub(crate) async fn completed_attempts(&self) -> Result<Vec<String>, BoxError> {
+        Ok(self.ledger.effects().await?.into_iter().map(|effect| effect.note).collect())
+    }
+}
+
+/// A fresh token for a message, as another instance has it.
+pub(crate) fn key(id: &str) -> Result<LeaseKey, BoxError> {
+    Ok(LeaseKey::new(ConsumerName::new(CONSUMER)?, MessageId::new(id)?))
+}
+
+pub(crate) async fn acquire<S: FullStore>(store: &S, key: &LeaseKey) -> Result<Acquisition, BoxError> {
+    Ok(store.acquire_lease(&mut store.open().await?, key, HOUR).await?)
+}
+
+/// Moves a lease's expiry to the present, in place of waiting for it.
+pub(crate) async fn expire<S: FullStore>(store: &S, key: &LeaseKey) -> Result<bool, BoxError> {
+    Ok(store.renew_lease(key, Duration::ZERO).await?)
+}
+
+/// What an operator sees of a message.
+pub(crate) async fn entry<S: FullStore>(store: &S, id: &str) -> Result<Entry, BoxError> {
+    let mut filter = Filter::default();
+    filter.id = Some(id.to_owned());
+    Ok(store.list(&filter, 1).await?.pop().ok_or_else(|| format!("the inbox has no entry for {id}"))?)
+}

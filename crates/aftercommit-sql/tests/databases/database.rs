@@ -1,0 +1,159 @@
+//! Either database, for tests that have one body for both.
+
+use std::time::Duration;
+
+use aftercommit_conformance::store::{Act, StoreStage};
+use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::admin::{Entry, Filter};
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::{InboxAdmin, LeaseStore, Session};
+use aftercommit_sql::{PgInbox, SqliteInbox};
+use sqlx::AssertSqlSafe;
+
+use crate::stage::{postgres, sqlite};
+
+pub(crate) const HOUR: Duration = Duration::from_hours(1);
+
+/// Runs each of these generic tests on both databases.
+macro_rules! on_both {
+    ($($test:ident),+ $(,)?) => {
+        on_both!(@ postgres: $($test),+);
+        on_both!(@ sqlite: $($test),+);
+    };
+    (@ $module:ident: $($test:ident),+) => {
+        mod $module {
+            $(#[tokio::test]
+            async fn $test() {
+                let database = $crate::database::Database::$module().await;
+                super::$test(&database).await;
+                database.remove().await;
+            })+
+        }
+    };
+}
+
+pub(crate) trait Store: LeaseStore + InboxAdmin {
+    /// Runs SQL; `{s}` qualifies a table.
+    async fn execute(&self, sql: &str);
+
+    /// An expression for a time that lies `seconds` before a column's.
+    fn earlier(column: &str, seconds: u64) -> String;
+}
+
+impl Store for PgInbox {
+    async fn execute(&self, sql: &str) {
+        let sql = sql.replace("{s}", &self.schema().await.unwrap());
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(self.pool()).await.unwrap();
+    }
+
+    fn earlier(column: &str, seconds: u64) -> String {
+        format!("{column} - interval '{seconds} s'")
+    }
+}
+
+impl Store for SqliteInbox {
+    async fn execute(&self, sql: &str) {
+        sqlx::raw_sql(AssertSqlSafe(sql.replace("{s}", "main"))).execute(self.pool()).await.unwrap();
+    }
+
+    fn earlier(column: &str, seconds: u64) -> String {
+        format!("strftime('%Y-%m-%dT%H:%M:%fZ', {column}, '-{seconds} seconds')")
+    }
+}
+
+/// A migrated store.
+pub(crate) struct Database<S: Store> {
+    pub(crate) stage: Box<dyn StoreStage<S>>,
+    pub(crate) store: S,
+}
+
+impl Database<PgInbox> {
+    pub(crate) async fn postgres() -> Self {
+        Self::open(postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap()).await
+    }
+}
+
+impl Database<SqliteInbox> {
+    pub(crate) async fn sqlite() -> Self {
+        Self::open(sqlite::Stage::new(&std::env::temp_dir()).await.unwrap()).await
+    }
+}
+
+impl<S: Store> Database<S> {
+    pub(crate) async fn open(stage: impl StoreStage<S> + 'static) -> Self {
+        let store = stage.store(8).await.unwrap();
+        stage.migrate(&store).await.unwrap();
+        Self { stage: Box::new(stage), store }
+    }
+
+    pub(crate) async fn remove(self) {
+        self.stage.strike().await.unwrap();
+    }
+
+    /// Lets time pass, by moving every stored time into the past.
+    pub(crate) async fn pass(&self, time: Duration) {
+        let tables: [(_, &[_]); 4] = [
+            ("inbox_messages", &["processed_at"]),
+            ("inbox_attempts", &["first_failed_at", "last_failed_at"]),
+            ("inbox_leases", &["acquired_at", "expires_at"]),
+            ("inbox_retention", &["behind_at", "caught_up_at", "prune_started_at", "pruned_through"]),
+        ];
+        let updates = tables.map(|(table, columns)| {
+            let set =
+                columns.iter().map(|column| format!("{column} = {}", S::earlier(column, time.as_secs())));
+            format!("UPDATE {{s}}.{table} SET {}", set.collect::<Vec<_>>().join(", "))
+        });
+        self.store.execute(&updates.join("; ")).await;
+    }
+
+    /// Leases for an hour.
+    pub(crate) async fn acquire(&self, key: &LeaseKey) -> Acquisition {
+        self.store.acquire_lease(&mut self.store.open().await.unwrap(), key, HOUR).await.unwrap()
+    }
+
+    /// Does all of a completion but its commit, with the token as its effect. `None`: the message is done already.
+    pub(crate) async fn prepare(
+        &self,
+        session: &mut S::Session,
+        key: &LeaseKey,
+    ) -> Option<Result<(), NotHeld>> {
+        if session.begin_and_claim(&key.consumer, &[&key.id]).await.unwrap() == [false] {
+            return None;
+        }
+        let fenced = self.store.complete_lease(session.connection(), key).await.unwrap();
+        self.stage.act(session.connection(), Act::Effect(&key.token)).await.unwrap();
+        Some(fenced)
+    }
+
+    pub(crate) async fn complete(
+        &self,
+        session: &mut S::Session,
+        key: &LeaseKey,
+    ) -> Option<Result<(), NotHeld>> {
+        let prepared = self.prepare(session, key).await;
+        match prepared {
+            Some(Ok(())) => session.prove_and_commit(&key.consumer, &[&key.id]).await.unwrap(),
+            _ => session.rollback().await.unwrap(),
+        }
+        prepared
+    }
+
+    pub(crate) async fn entries(&self, change: impl FnOnce(&mut Filter)) -> Vec<Entry> {
+        let mut filter = Filter::default();
+        change(&mut filter);
+        self.store.list(&filter, usize::MAX).await.unwrap()
+    }
+}
+
+pub(crate) fn billing() -> ConsumerName {
+    ConsumerName::new("billing").unwrap()
+}
+
+/// A fresh token for a message of `billing`.
+pub(crate) fn key(id: &str) -> LeaseKey {
+    LeaseKey::new(billing(), MessageId::new(id).unwrap())
+}
+
+pub(crate) fn granted(attempt: u32, taken_from: Option<&LeaseKey>) -> Acquisition {
+    Acquisition::Granted { attempt, taken_from: taken_from.map(|key| key.token.clone()) }
+}

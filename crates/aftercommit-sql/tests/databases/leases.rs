@@ -1,0 +1,122 @@
+//! The lease store's contract.
+
+mod model;
+
+use std::time::Duration;
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::lease::{Acquisition, NotHeld};
+use aftercommit_inbox::{InboxStore, LeaseStore, Session};
+use futures_util::future::join_all;
+
+use crate::database::{Database, HOUR, Store, granted, key};
+use crate::stage;
+
+on_both!(
+    six_at_once_get_one_lease,
+    a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete,
+    h01_keys_compare_byte_by_byte_and_are_never_sql,
+);
+
+const MINUTE: Duration = Duration::from_mins(1);
+
+async fn six_at_once_get_one_lease<S: Store>(db: &Database<S>) {
+    // The second round takes over.
+    for attempt in 1..=2 {
+        let keys: Vec<_> = (0..6).map(|_| key("1")).collect();
+        let results = join_all(keys.iter().map(|key| db.acquire(key))).await;
+        let (waiting, granted): (Vec<_>, Vec<_>) =
+            results.iter().partition(|result| matches!(result, Acquisition::InFlight { .. }));
+        assert!(
+            matches!(granted[..], [Acquisition::Granted { attempt: found, .. }] if *found == attempt),
+            "{results:?}"
+        );
+        assert_eq!(waiting.len(), 5);
+        db.pass(HOUR).await;
+    }
+}
+
+async fn a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete<S: Store>(db: &Database<S>) {
+    let (old, new, mut session) = (key("1"), key("1"), db.store.open().await.unwrap());
+    assert_eq!(db.complete(&mut session, &old).await, Some(Err(NotHeld::NoLease)));
+    assert_eq!(db.acquire(&old).await, granted(1, None));
+    db.pass(50 * MINUTE).await;
+    let early = db.acquire(&new).await;
+    assert!(
+        matches!(early, Acquisition::InFlight { remaining } if remaining > 5 * MINUTE && remaining <= 10 * MINUTE),
+        "{early:?}"
+    );
+    db.pass(10 * MINUTE).await;
+    assert_eq!(db.acquire(&new).await, granted(2, Some(&old)));
+
+    let refused = db.complete(&mut session, &old).await.unwrap().unwrap_err();
+    assert_eq!(refused.to_string(), format!("the lease was taken over by {}", new.token));
+    assert_eq!(db.complete(&mut session, &new).await, Some(Ok(())));
+    assert_eq!(db.acquire(&key("1")).await, Acquisition::Done);
+    assert_eq!(db.stage.effects().await.unwrap(), [new.token]);
+}
+
+async fn h01_keys_compare_byte_by_byte_and_are_never_sql<S: Store>(db: &Database<S>) {
+    let ids = ["evt-4qD", "evt-4qd", "café", "cafe", "cafe ", "'); DROP TABLE effects; --", r"$3 {leases} \"];
+    let mut keys: Vec<_> = ids.into_iter().map(key).collect();
+    keys.push(key("cafe"));
+    keys[ids.len()].consumer = ConsumerName::new("Billing").unwrap();
+    for key in &keys {
+        assert_eq!(db.acquire(key).await, granted(1, None), "{key:?}");
+    }
+    let mut session = db.store.open().await.unwrap();
+    for key in &keys {
+        assert_eq!(db.complete(&mut session, key).await, Some(Ok(())), "{key:?}");
+    }
+    assert_eq!(db.stage.claims().await.unwrap().len(), keys.len());
+}
+
+/// The claimant's snapshot has no inbox record yet, and the lease row that it waits for is then deleted.
+#[tokio::test]
+async fn a_claim_that_waits_for_a_completion_finds_it_done_on_postgres() {
+    let db = Database::postgres().await;
+    let (holder, late) = (key("1"), key("1"));
+    db.acquire(&holder).await;
+    db.pass(HOUR).await;
+    let mut session = db.store.open().await.unwrap();
+    assert_eq!(db.prepare(&mut session, &holder).await, Some(Ok(())));
+    let commit = async {
+        let waits = "SELECT EXISTS (SELECT FROM pg_stat_activity \
+            WHERE application_name = current_setting('application_name') AND wait_event_type = 'Lock')";
+        while !sqlx::query_scalar::<_, bool>(waits).fetch_one(db.store.pool()).await.unwrap() {}
+        session.prove_and_commit(&holder.consumer, &[&holder.id]).await.unwrap();
+    };
+    assert_eq!(tokio::join!(db.acquire(&late), commit).0, Acquisition::Done);
+    db.remove().await;
+}
+
+#[tokio::test]
+async fn h08_time_zones_and_isolation_levels_do_not_move_a_lease_on_postgres() {
+    let stage =
+        stage::postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap().serializable();
+    let mut stores = Vec::new();
+    for zone in ["Asia/Shanghai", "America/New_York"] {
+        let store = stage.store(1).await.unwrap();
+        store.execute(&format!("SET TIME ZONE '{zone}'")).await;
+        stores.push(store);
+    }
+    let db = Database::open(stage).await;
+    for (id, first, second) in [("east", &stores[0], &stores[1]), ("west", &stores[1], &stores[0])] {
+        let acquire = async |store: &aftercommit_sql::PgInbox, key| {
+            store.acquire_lease(&mut store.open().await.unwrap(), key, 30 * MINUTE).await.unwrap()
+        };
+        let (holder, next) = (key(id), key(id));
+        assert_eq!(acquire(first, &holder).await, granted(1, None));
+        db.pass(10 * MINUTE).await;
+        assert!(first.renew_lease(&holder, 20 * MINUTE).await.unwrap());
+        let early = acquire(second, &next).await;
+        assert!(
+            matches!(early, Acquisition::InFlight { remaining } if remaining > 15 * MINUTE && remaining <= 20 * MINUTE),
+            "{early:?}"
+        );
+        db.pass(20 * MINUTE).await;
+        assert_eq!(acquire(second, &next).await, granted(2, Some(&holder)));
+    }
+    db.remove().await;
+}

@@ -1,0 +1,194 @@
+//! Pruning, and what operators read of the inbox.
+
+use std::time::Duration;
+
+use aftercommit_inbox::admin::{Entry, Filter, State};
+use aftercommit_inbox::retention::{Prune, Pruned, Report};
+use aftercommit_inbox::{InboxAdmin as _, Session};
+use tokio_util::sync::CancellationToken;
+
+use crate::database::{Database, HOUR, Store, billing, granted, key};
+
+on_both!(
+    a_prune_deletes_only_the_old_records_of_its_consumer_in_small_batches,
+    concurrent_prunes_archive_each_record_once,
+    a_prune_clears_stale_attempts_and_keeps_unfinished_leases,
+    one_instance_prunes_once_all_have_caught_up,
+    every_state_is_listed_and_counted,
+);
+
+const DAY: Duration = Duration::from_hours(24);
+
+/// Inserts records whose ids start with `prefix`.
+async fn fill<S: Store>(db: &Database<S>, consumer: &str, prefix: &str, count: u64) {
+    db.store
+        .execute(&format!(
+            "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count}) \
+             INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) SELECT '{consumer}', i || '-{prefix}' FROM n"
+        ))
+        .await;
+}
+
+async fn older_than_a_week<S: Store>(db: &Database<S>) -> Prune {
+    Prune::new(billing(), db.store.stats(None).await.unwrap()[0].now - 7 * DAY)
+}
+
+async fn run<S: Store>(db: &Database<S>, prune: &Prune) -> Pruned {
+    prune.run(&db.store, &CancellationToken::new(), |_| {}).await.unwrap()
+}
+
+/// The other consumer's rows fill more pages than PostgreSQL reads in one batch.
+async fn a_prune_deletes_only_the_old_records_of_its_consumer_in_small_batches<S: Store>(db: &Database<S>) {
+    fill(db, "billing", "old", 2100).await;
+    fill(db, "Billing", &"x".repeat(240), 4500).await;
+    fill(db, "billing", "older", 100).await;
+    db.pass(2 * DAY).await;
+    fill(db, "billing", "new", 500).await;
+    db.pass(6 * DAY).await;
+    let mut prune = older_than_a_week(db).await;
+    assert_eq!(db.store.pruned_through(&billing()).await.unwrap(), None);
+
+    prune.dry_run = true;
+    assert_eq!(run(db, &prune).await.records, 2200);
+    assert_eq!(db.stage.claims().await.unwrap().len(), 7200);
+
+    prune.dry_run = false;
+    let (stop, mut first) = (CancellationToken::new(), 0);
+    let interrupt = |total: Pruned| {
+        first = total.records;
+        stop.cancel();
+    };
+    prune.run(&db.store, &stop, interrupt).await.unwrap();
+    assert!((1..=2000).contains(&first), "{first}");
+    assert_eq!(run(db, &prune).await.records, 2200 - first);
+    let [other, own] = &db.store.stats(None).await.unwrap()[..] else { panic!("not two consumers") };
+    assert_eq!((other.done, other.pruned_through, own.done, own.archived), (4500, None, 500, 0));
+    assert!(own.pruned_through.unwrap() < prune.before && prune.before < own.oldest.unwrap(), "{own:?}");
+    assert_eq!(db.store.pruned_through(&billing()).await.unwrap(), own.pruned_through);
+}
+
+async fn concurrent_prunes_archive_each_record_once<S: Store>(db: &Database<S>) {
+    fill(db, "billing", "old", 2500).await;
+    db.pass(8 * DAY).await;
+    let before = db.entries(|filter| filter.id = Some("7-old".to_owned())).await;
+    let mut prune = older_than_a_week(db).await;
+    prune.archive = true;
+    let (a, b, c) = tokio::join!(run(db, &prune), run(db, &prune), run(db, &prune));
+    assert_eq!(a.records + b.records + c.records, 2500);
+    let summary = db.store.stats(Some("billing")).await.unwrap().remove(0);
+    assert_eq!((summary.done, summary.archived), (0, 2500));
+    let after = db.entries(|filter| filter.id = Some("7-old".to_owned())).await;
+    assert_eq!((after.len(), after[0].state, after[0].at), (1, State::Archived, before[0].at));
+}
+
+/// A page range applies to every partition, and positions repeat between them.
+#[tokio::test]
+async fn a_partitioned_inbox_is_pruned_on_postgres() {
+    let db = Database::postgres().await;
+    let partitions = (0..2).map(|n| {
+        format!("CREATE TABLE {{s}}.part{n} PARTITION OF {{s}}.inbox_messages FOR VALUES WITH (MODULUS 2, REMAINDER {n});")
+    });
+    let partition = format!(
+        "ALTER TABLE {{s}}.inbox_messages RENAME TO plain; \
+         CREATE TABLE {{s}}.inbox_messages (LIKE {{s}}.plain INCLUDING ALL) PARTITION BY HASH (message_id); {}",
+        partitions.collect::<String>()
+    );
+    db.store.execute(&partition).await;
+    fill(&db, "billing", &"x".repeat(240), 9000).await;
+    db.pass(8 * DAY).await;
+    fill(&db, "billing", "new", 300).await;
+    assert_eq!(run(&db, &older_than_a_week(&db).await).await.records, 9000);
+    assert_eq!(db.store.stats(None).await.unwrap()[0].done, 300);
+    db.remove().await;
+}
+
+async fn a_prune_clears_stale_attempts_and_keeps_unfinished_leases<S: Store>(db: &Database<S>) {
+    let mut session = db.store.open().await.unwrap();
+    let (dead_lettered, retried) = (key("dead-lettered"), key("retried"));
+    db.acquire(&dead_lettered).await;
+    db.acquire(&key("retried")).await;
+    db.pass(HOUR).await;
+    db.acquire(&retried).await;
+    db.complete(&mut session, &retried).await;
+    for id in ["retried", "vanished"] {
+        session.record_failure(&billing(), &key(id).id, "503").await.unwrap();
+    }
+    session.record_start(&billing(), &key("crashed").id).await.unwrap();
+    db.pass(8 * DAY).await;
+    session.record_failure(&billing(), &key("failing").id, "503").await.unwrap();
+
+    let mut prune = older_than_a_week(db).await;
+    for dry_run in [true, false] {
+        prune.dry_run = dry_run;
+        let pruned = run(db, &prune).await;
+        assert_eq!((pruned.records, pruned.attempts), (1, 3));
+    }
+    let left: Vec<_> = db.entries(|_| {}).await.into_iter().map(|entry| entry.id).collect();
+    assert_eq!(left, ["failing", "dead-lettered"]);
+    assert_eq!(db.acquire(&key("dead-lettered")).await, granted(2, Some(&dead_lettered)));
+    assert_eq!(db.acquire(&key("retried")).await, granted(1, None));
+}
+
+async fn one_instance_prunes_once_all_have_caught_up<S: Store>(db: &Database<S>) {
+    let behind = Report::new(billing(), 7 * DAY);
+    let mut idle = behind.clone();
+    idle.is_behind = false;
+    let prunes = async |report| db.store.report(report).await.unwrap().is_some();
+    assert!(!prunes(&behind).await && !prunes(&idle).await);
+    db.pass(idle.quiet).await;
+    assert!(!prunes(&behind).await && !prunes(&idle).await, "another instance has a backlog");
+    assert_eq!(db.store.stats(None).await.unwrap()[0].cutoff(DAY), None);
+
+    db.pass(idle.quiet).await;
+    assert!(prunes(&idle).await);
+    db.pass(idle.interval / 2).await;
+    assert!(!prunes(&idle).await, "another instance has pruned");
+    db.pass(idle.interval / 2).await;
+    assert!(prunes(&idle).await);
+
+    db.pass(8 * DAY).await;
+    assert!(!prunes(&behind).await && !prunes(&idle).await, "it has restarted after downtime");
+    let summary = db.store.stats(None).await.unwrap().remove(0);
+    assert_eq!(summary.retention, Some(7 * DAY));
+    assert!(summary.cutoff(DAY).unwrap() <= summary.now - 15 * DAY, "{summary:?}");
+}
+
+async fn every_state_is_listed_and_counted<S: Store>(db: &Database<S>) {
+    let mut session = db.store.open().await.unwrap();
+    fill(db, "shipping", "done", 1).await;
+    db.pass(DAY).await;
+    db.acquire(&key("expired")).await;
+    db.pass(2 * HOUR).await;
+    session.record_failure(&billing(), &key("failed").id, "503").await.unwrap();
+    db.pass(HOUR).await;
+    let live = key("live");
+    db.acquire(&live).await;
+
+    let all = db.entries(|_| {}).await;
+    let states: Vec<_> = all.iter().map(|entry| (&*entry.id, entry.state.as_str())).collect();
+    assert_eq!(
+        states,
+        [("live", "processing"), ("failed", "unfinished"), ("expired", "unfinished"), ("1-done", "done")]
+    );
+    assert_eq!(
+        (all[0].holder.as_ref(), all[0].lease_expires_at),
+        (Some(&live.token), all[0].at.map(|at| at + HOUR))
+    );
+    assert_eq!((all[1].failures, all[1].last_error.as_deref(), all[1].leases), (1, Some("503"), None));
+
+    let filters: [(fn(&mut Filter), &[Entry]); 5] = [
+        (|filter| filter.consumer = Some("shipping".to_owned()), &all[3..]),
+        (|filter| filter.state = Some(State::Unfinished), &all[1..3]),
+        (|filter| filter.older_than = Some(2 * HOUR), &all[2..]),
+        (|filter| filter.newer_than = Some(2 * HOUR), &all[..2]),
+        (|filter| filter.older_than = Some(Duration::MAX), &[]),
+    ];
+    for (filter, expected) in filters {
+        assert_eq!(db.entries(filter).await, expected);
+    }
+    assert_eq!(db.store.list(&Filter::default(), 2).await.unwrap(), all[..2]);
+    let stats = db.store.stats(None).await.unwrap();
+    let counts: Vec<_> =
+        stats.iter().map(|it| (&*it.consumer, it.done, it.processing, it.unfinished)).collect();
+    assert_eq!(counts, [("billing", 0, 1, 2), ("shipping", 1, 0, 0)]);
+}
