@@ -1,7 +1,7 @@
 //! The command line.
 
 mod dlq;
-mod inbox;
+pub(crate) mod inbox;
 pub(crate) mod outbox;
 mod place;
 mod relay;
@@ -16,13 +16,13 @@ pub(crate) use dlq::{ActArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, Replay
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 use outbox::OutboxArgs;
 pub(crate) use relay::RelayArgs;
-pub(crate) use span::said;
+pub(crate) use span::{roughly, said};
 
 const EXIT_CODES: &str = "\
 Exit codes:
   0    all is as it must be
   1    the promise was broken, or an assertion failed (a counter-experiment always fails); `dlq` or `outbox` did not do
-       all it was told; `inbox reconcile` found a difference
+       all it was told; `inbox reconcile` found a difference; `inbox show` found no such message
   2    the command line, or a variable that stands for a part of it, is wrong
   3    it could not be run: a server, a file or a feature of this build is missing
   4    a counter-experiment passed: the experiment proves nothing
@@ -51,7 +51,7 @@ pub(crate) enum Command {
     Dlq(Box<DlqArgs>),
     /// Look at the events of an outbox, have those that failed sent again, or throw them away
     Outbox(Box<OutboxArgs>),
-    /// Compare what two services have done
+    /// Inspect or prune an inbox, or compare two services' databases
     Inbox(Box<InboxArgs>),
     /// Print a completion script for a shell
     #[command(
@@ -75,6 +75,7 @@ impl Command {
             Self::Dlq(args) => args.command.letters().json,
             Self::Outbox(args) => args.command.events().json,
             Self::Inbox(args) => match &args.command {
+                InboxCommand::Records(command) => command.records().json,
                 InboxCommand::Reconcile(args) => args.json,
             },
             _ => false,
@@ -91,6 +92,7 @@ impl Command {
             Self::Dlq(args) => args.command.notes(),
             Self::Outbox(args) => args.command.notes(),
             Self::Inbox(args) => match &args.command {
+                InboxCommand::Records(command) => command.records().notes(),
                 InboxCommand::Reconcile(args) => args.notes(),
             },
             _ => Vec::new(),
@@ -196,7 +198,9 @@ Examples:
   aftercommit lab kafka consumer-crash
   aftercommit lab pulsar consumer-crash
   aftercommit lab rabbitmq consumer-crash --database postgres://aftercommit@127.0.0.1:25432/aftercommit --json
-  aftercommit lab rabbitmq consumer-crash --counter no-inbox --out runs";
+  aftercommit lab rabbitmq consumer-crash --counter no-inbox --out runs
+  aftercommit lab sqlqueue lease-takeover
+  aftercommit lab sqlqueue lease-takeover --counter no-fencing";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LAB_EXAMPLES)]
@@ -258,6 +262,8 @@ impl Product {
 pub(crate) enum Experiment {
     /// The consumer dies after its commit and before its confirm
     ConsumerCrash,
+    /// A lease holder is frozen past its lease, another takes over, and the first wakes up
+    LeaseTakeover,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -268,6 +274,8 @@ pub(crate) enum CounterName {
     TwoTransactions,
     /// There is no inbox
     NoInbox,
+    /// For lease-takeover: the handler writes its result without checking the lease's token
+    NoFencing,
 }
 
 impl From<CounterName> for Counter {
@@ -276,6 +284,7 @@ impl From<CounterName> for Counter {
             CounterName::ConfirmFirst => Self::ConfirmFirst,
             CounterName::TwoTransactions => Self::TwoTransactions,
             CounterName::NoInbox => Self::NoInbox,
+            CounterName::NoFencing => Self::NoFencing,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 #[cfg(feature = "postgres")]
 use std::time::Duration;
 
+use aftercommit::inbox::InboxAdmin;
 use aftercommit::outbox::OutboxAdmin;
 #[cfg(feature = "postgres")]
 use aftercommit::sql::{PgInbox, PgInboxOptions};
@@ -37,6 +38,15 @@ impl Database {
             sqlite(url, schema, owner).await
         } else {
             postgres(url, schema, owner).await
+        }
+    }
+
+    pub(crate) const fn inbox(&self) -> &dyn InboxAdmin {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Server(ref inbox) => inbox,
+            #[cfg(feature = "sqlite")]
+            Self::File(ref inbox) => inbox,
         }
     }
 

@@ -2,7 +2,7 @@ use std::path::PathBuf;
 
 use aftercommit_lab::{Archive, Experiment, LabError, Program, Report, Verdict};
 
-use crate::args::LabArgs;
+use crate::args::{self, LabArgs};
 use crate::exit;
 use crate::interrupt::{REMOVING, interrupted};
 use crate::progress::Progress;
@@ -13,9 +13,17 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, LabError> {
     let (broker, database) = args.run.places(Some(args.product))?;
     let counter = args.counter.map(Into::into);
     let parent = args.out.map_or_else(data_folder, Ok)?;
-    let archive = Archive::open(&parent, &broker, &database, counter)?;
+    let name = match args.experiment {
+        args::Experiment::ConsumerCrash => Experiment::CONSUMER_CRASH,
+        args::Experiment::LeaseTakeover => Experiment::LEASE_TAKEOVER,
+    };
+    let archive = Archive::open_for(name, &parent, &broker, &database, counter)?;
     let experiment = Experiment { program: Program::this("role")?, broker, database, counter };
-    let report = experiment.consumer_crash(&Progress { lines: !args.run.json }, interrupted).await?;
+    let progress = Progress { lines: !args.run.json };
+    let report = match args.experiment {
+        args::Experiment::ConsumerCrash => experiment.consumer_crash(&progress, interrupted).await?,
+        args::Experiment::LeaseTakeover => experiment.lease_takeover(&progress, interrupted).await?,
+    };
     // Before it is told, since there is one answer; but the answer is given even if no copy can be stored any more.
     let stored = archive.store(&report);
     if args.run.json {

@@ -1,11 +1,12 @@
 //! The program `aftercommit`: a demonstration that survives crashes, crash experiments, migrations, a relay, and what
-//! operators need for outboxes and dead letters.
+//! operators need for inboxes, outboxes and dead letters.
 
 mod args;
 mod database;
 mod demo;
 mod dlq;
 mod exit;
+mod inbox;
 mod interrupt;
 mod lab;
 mod message;
@@ -55,6 +56,7 @@ async fn run(command: Command) -> ExitCode {
         Command::Dlq(args) => dlq::run(args.command).await,
         Command::Outbox(args) => outbox::run(&args.command).await,
         Command::Inbox(args) => match args.command {
+            InboxCommand::Records(command) => inbox::run(&command).await,
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
             InboxCommand::Reconcile(args) => reconcile::run(&args).await,
             #[cfg(not(any(feature = "postgres", feature = "sqlite")))]

@@ -79,8 +79,16 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
     };
     let asking = |error| asking(error, SCHEMA);
     let migrated = async {
-        let before = version().await.map_err(asking)?;
+        let mut before = (version().await.map_err(asking)?, store.pending_tables().await.map_err(failed)?);
         store.migrate().await.map_err(failed)?;
+        let pending = store.pending_tables().await.map_err(failed)?;
+        if !pending.is_empty() {
+            let tables = pending.join(", ");
+            say::err(format!(
+                "this role may not create {tables}; for lease mode and retention, run it as the schema's owner"
+            ));
+            before.1.clear();
+        }
         Ok::<_, LabError>((before, version().await.map_err(asking)?))
     };
     let (before, after) = wait::telling(migrated, async || wait::holders(url).await).await?;
@@ -124,8 +132,9 @@ async fn in_file(store: &aftercommit::sql::SqliteInbox, place: &str) -> Result<(
     };
     let asking = |error| asking(error, FILE);
     let migrated = async {
-        let before = version().await.map_err(asking)?;
-        store.migrate().await.map_err(|error| failed(error, place, FILE))?;
+        let failed = |error| failed(error, place, FILE);
+        let before = (version().await.map_err(asking)?, store.pending_tables().await.map_err(failed)?);
+        store.migrate().await.map_err(failed)?;
         Ok::<_, LabError>((before, version().await.map_err(asking)?))
     };
     let holder = async || format!("another program has a transaction open in {place}: end it there");
@@ -155,16 +164,19 @@ fn complete(checked: Result<(), StoreError>, place: &str) -> Result<(), LabError
 
 /// Says what a migration did.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn tell(place: &str, before: Option<i32>, after: Option<i32>) {
-    let (before, after) = (before.unwrap_or_default(), after.unwrap_or_default());
-    if before == after {
-        say::out(format!("nothing to do: the tables in {place} are of version {after}"));
-    } else if before == 0 {
+fn tell(place: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
+    let (before, after, added) = (before.unwrap_or_default(), after.unwrap_or_default(), added.join(", "));
+    if before == 0 {
         say::out(format!(
             "made inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in {place}, version {after}"
         ));
-    } else {
+    } else if before != after {
         say::out(format!("brought the tables in {place} from version {before} to {after}"));
+    } else if added.is_empty() {
+        say::out(format!("nothing to do: the tables in {place} are of version {after}"));
+    }
+    if !added.is_empty() {
+        say::out(format!("added {added} in {place}, version {after}"));
     }
 }
 

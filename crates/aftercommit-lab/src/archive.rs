@@ -5,8 +5,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::consumer_crash::Report;
-use crate::{Card, Counter, LabError, broker_of, consumer_crash, database_of};
+use crate::{Card, Counter, Experiment, LabError, Report, broker_of, database_of};
 
 /// A folder for the copies of the runs of one experiment.
 #[derive(Clone, Debug)]
@@ -15,7 +14,7 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// The folder below `parent` for an experiment with a broker and a database. It is made, and tried for writing: that
+    /// The folder below `parent` for `consumer-crash` with a broker and a database. It is made, and tried for writing: that
     /// nothing can be written is found out before a run, not after it.
     ///
     /// # Errors
@@ -26,9 +25,24 @@ impl Archive {
         database: &str,
         counter: Option<Counter>,
     ) -> Result<Self, LabError> {
+        Self::open_for(Experiment::CONSUMER_CRASH, parent, broker, database, counter)
+    }
+
+    /// The same for the experiment of this name.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), and [`LabError::Usage`] for another experiment's counter-experiment.
+    pub fn open_for(
+        experiment: &str,
+        parent: &Path,
+        broker: &str,
+        database: &str,
+        counter: Option<Counter>,
+    ) -> Result<Self, LabError> {
+        Counter::check(counter, experiment)?;
         let (product, database) = (broker_of(broker)?, database_of(database)?);
         let counter = counter.map(|counter| format!("-{}", counter.as_str())).unwrap_or_default();
-        let group = parent.join(format!("{product}-{database}-{}{counter}", consumer_crash::NAME));
+        let group = parent.join(format!("{product}-{database}-{experiment}{counter}"));
         let failed = |error| {
             let what = format!(
                 "the folder {} for copies of runs cannot be written, say another one with --out DIR",

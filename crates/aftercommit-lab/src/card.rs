@@ -52,7 +52,7 @@ pub struct Components {
 pub struct ExitCodes {
     /// The producer.
     pub producer: i32,
-    /// The consumer that was to die.
+    /// The consumer that was to die, or was frozen.
     pub crashed: i32,
     /// The consumer that drained the queue, the last one if there were several.
     pub drained: i32,

@@ -1,4 +1,5 @@
 use crate::role::Method;
+use crate::{Experiment, LabError};
 
 /// A consumer as it is often written by hand. The experiment must fail with it; if it does not, it proves nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +11,8 @@ pub enum Counter {
     TwoTransactions,
     /// No inbox at all: a crash before the confirm applies the effect twice.
     NoInbox,
+    /// For `lease-takeover`: the handler writes its result itself, so a stale holder's write is not refused.
+    NoFencing,
 }
 
 impl Counter {
@@ -20,7 +23,22 @@ impl Counter {
             Self::ConfirmFirst => "confirm-first",
             Self::TwoTransactions => "two-transactions",
             Self::NoInbox => "no-inbox",
+            Self::NoFencing => "no-fencing",
         }
+    }
+
+    /// Refuses the counter-experiment of another experiment.
+    pub(crate) fn check(counter: Option<Self>, experiment: &str) -> Result<(), LabError> {
+        let Some(counter) = counter else { return Ok(()) };
+        let own =
+            if counter == Self::NoFencing { Experiment::LEASE_TAKEOVER } else { Experiment::CONSUMER_CRASH };
+        if own == experiment {
+            return Ok(());
+        }
+        Err(LabError::Usage(format!(
+            "{} is a counter-experiment of {own}, not of {experiment}",
+            counter.as_str()
+        )))
     }
 
     pub(crate) const fn method(self) -> Method {
@@ -28,6 +46,7 @@ impl Counter {
             Self::ConfirmFirst => Method::ConfirmFirst,
             Self::TwoTransactions => Method::TwoTransactions,
             Self::NoInbox => Method::NoInbox,
+            Self::NoFencing => Method::Inbox,
         }
     }
 }

@@ -10,13 +10,13 @@ mod sqlite;
 
 use std::sync::Arc;
 
-use aftercommit::inbox::ConsumerError;
+use aftercommit::inbox::{ConsumerError, InboxAdmin};
 use aftercommit::{Broker, Message, Running, Subscription};
 use aftercommit_conformance::faults::Script;
 use async_trait::async_trait;
 
 use crate::belonging::Belonging;
-use crate::role::Journal;
+use crate::role::{Holder, Journal};
 use crate::site::Site;
 use crate::{LabError, urls};
 
@@ -53,6 +53,19 @@ pub(crate) trait Ledger: Send + Sync {
         journal: Journal,
         script: Script,
     ) -> Result<Running, ConsumerError>;
+
+    /// Starts the real consumer in lease mode.
+    async fn start_holder(
+        &self,
+        broker: Arc<dyn Broker>,
+        subscription: Subscription,
+        holder: Holder,
+    ) -> Result<Running, ConsumerError>;
+
+    fn inbox(&self) -> &dyn InboxAdmin;
+
+    /// Whether a write succeeds. It changes nothing.
+    async fn is_writable(&self) -> bool;
 
     /// One statement, one commit: the effect alone.
     async fn write_effect(&self, message: &Message) -> Result<(), LabError>;

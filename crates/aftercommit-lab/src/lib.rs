@@ -1,7 +1,7 @@
 //! Crash experiments: producer and consumer run as processes of their own against a real product, a fault is injected,
 //! they are started again, and what is then in database and queue is compared with what must be.
 //!
-//! - [`Experiment`] runs `consumer-crash`, with the real consumer or with one of the [`Counter`]-experiments that must
+//! - [`Experiment`] runs `consumer-crash` or `lease-takeover`, with the real consumer or with one of the [`Counter`]-experiments that must
 //!   fail, and answers with every [`LogLine`] and an evidence [`Card`].
 //! - [`Demo`] runs a thousand orders through four crashes.
 //! - [`role`] is what the program does when a run starts it as one of its processes.
@@ -18,6 +18,8 @@ mod counter;
 mod database;
 mod demo;
 mod error;
+mod experiment;
+mod lease_takeover;
 mod line;
 mod order;
 mod plan;
@@ -36,10 +38,10 @@ pub use archive::Archive;
 pub use assertion::Assertion;
 pub use belonging::word;
 pub use card::{Card, Components, ExitCodes, Verdict};
-pub use consumer_crash::{Experiment, Report};
 pub use counter::Counter;
 pub use demo::{Demo, Figures};
 pub use error::LabError;
+pub use experiment::{Experiment, Report};
 pub use line::{KEYS, LogLine};
 pub use program::{Component, Program};
 pub use role::run as role;

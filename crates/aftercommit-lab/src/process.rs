@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
@@ -62,13 +62,34 @@ impl Process {
         timeout(PATIENCE, self.line()).await.map_err(late)?
     }
 
-    /// Asks it to end in good order.
+    /// Asks it to shut down gracefully.
     pub(crate) fn terminate(&self) {
-        let pid = self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        if let Some(pid) = pid {
-            // It may have ended by itself in the meantime.
-            let _ = kill_process(pid, Signal::TERM);
+        self.signal(Signal::TERM);
+    }
+
+    /// Sends SIGSTOP, and waits until all its threads have stopped or it has exited.
+    pub(crate) async fn freeze(&self) {
+        self.signal(Signal::STOP);
+        let options =
+            WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        while self.pid().is_some_and(|pid| matches!(waitid(WaitId::Pid(pid), options), Ok(None))) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    pub(crate) fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(pid) = self.pid() {
+            // It may have ended by itself in the meantime.
+            let _ = kill_process(pid, signal);
+        }
+    }
+
+    fn pid(&self) -> Option<Pid> {
+        self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw)
     }
 
     /// Its exit code once it has ended; a signal counts from 128, as shells do.

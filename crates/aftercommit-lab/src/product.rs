@@ -28,6 +28,11 @@ pub(crate) trait Outside: Send + Sync {
     /// What is in the queue.
     async fn look(&self) -> Result<Sight, LabError>;
 
+    /// Whether other processes can write, which a frozen client can prevent only on a queue file.
+    async fn is_writable(&self) -> bool {
+        true
+    }
+
     /// Removes what the run made. What is not there is removed already.
     async fn remove(&self) -> Result<(), LabError>;
 

@@ -4,6 +4,7 @@ mod acker;
 mod assignment;
 mod broker;
 mod consumer;
+mod holder;
 mod journal;
 mod naive;
 mod producer;
@@ -19,6 +20,7 @@ use tokio::sync::oneshot;
 use crate::LabError;
 
 pub(crate) use assignment::{Assignment, Consume, Method, Part};
+pub(crate) use holder::Holder;
 pub(crate) use journal::{Journal, now, snapshot};
 
 /// As a process that was killed by a signal looks to its shell.
@@ -60,6 +62,7 @@ async fn play() -> Result<(), LabError> {
     match told.part {
         Part::Producer { sends, at_once } => producer::run(&told.site, sends, at_once, stop).await,
         Part::Consumer(part) => consumer::run(&told.site, part, stop).await,
+        Part::Holder { is_fenced } => holder::run(&told.site, is_fenced, stop).await,
     }
 }
 

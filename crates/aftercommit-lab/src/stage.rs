@@ -20,7 +20,7 @@ use crate::database::{self, Ledger};
 use crate::product::{self, Outside};
 use crate::remedy::silent;
 use crate::site::Site;
-use crate::{LabError, Program, Watch, urls};
+use crate::{Experiment, LabError, Program, Watch, urls};
 
 /// How long making queue and tables may take.
 const MAKING: Duration = Duration::from_secs(30);
@@ -61,7 +61,11 @@ impl<'a> Stage<'a> {
         let broker = match product {
             // What a dead consumer held comes again after so many seconds.
             "sqlqueue" => format!("sqlqueue:{}?visibility=1", files.in_url("queue.db")?),
-            "kafka" => urls::kafka_of_a_run(&places.broker, places.partitions),
+            // Its consumers overlap, and static members with one id would fence each other.
+            "kafka" if places.lab == Experiment::LEASE_TAKEOVER => {
+                urls::kafka_of_a_run(&places.broker, places.partitions)
+            }
+            "kafka" => urls::kafka_of_a_run(&places.broker, places.partitions) + urls::STATIC_MEMBER,
             "pulsar" => urls::pulsar_of_a_run(&places.broker, places.partitions),
             _ => places.broker,
         };

@@ -52,14 +52,15 @@ fn has_key(url: &str, name: &str) -> bool {
     query.split('&').any(|pair| pair.split('=').next() == Some(name))
 }
 
-/// Each consumer of a run has the same name in the group: it goes on at once where its predecessor died, for which the
-/// broker would else wait until its session is over. Sessions are as short as brokers take them if they are not told
-/// otherwise, because a group is not deleted before.
+/// The default session timeout is the shortest that brokers accept, because a group cannot be deleted before it passes.
 pub(crate) fn kafka_of_a_run(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
     let session = if has_key(url, "session_timeout") { "" } else { "session_timeout=6000&" };
-    format!("{url}{first}{session}partitions={partitions}&group_instance_id=aftercommit-lab")
+    format!("{url}{first}{session}partitions={partitions}")
 }
+
+/// Appended to a Kafka URL, lets a consumer replace a dead one without waiting for its session to time out.
+pub(crate) const STATIC_MEMBER: &str = "&group_instance_id=aftercommit-lab";
 
 /// A topic that is not divided is Pulsar's own default.
 pub(crate) fn pulsar_of_a_run(url: &str, partitions: u32) -> String {
@@ -163,7 +164,7 @@ mod tests {
             ("kafka://a?session_timeout=9", "kafka://a?session_timeout=9&"),
         ] {
             let ours = "partitions=3&group_instance_id=aftercommit-lab";
-            assert_eq!(kafka_of_a_run(url, 3), format!("{sent}{ours}"));
+            assert_eq!(kafka_of_a_run(url, 3) + STATIC_MEMBER, format!("{sent}{ours}"));
         }
         assert!(has_routes("rabbitmq") && has_routes("sqlqueue"));
         assert!(!has_routes("kafka") && !has_routes("pulsar"));

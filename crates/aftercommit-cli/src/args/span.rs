@@ -24,6 +24,13 @@ pub(crate) fn said(span: Duration) -> String {
     format!("{}{name}", all / unit)
 }
 
+/// In one unit, rounded down.
+pub(crate) fn roughly(age: Duration) -> String {
+    let seconds = age.as_secs();
+    let unit = [86_400, 3600, 60].into_iter().find(|unit| seconds >= 2 * unit).unwrap_or(1);
+    said(Duration::from_secs(seconds - seconds % unit))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

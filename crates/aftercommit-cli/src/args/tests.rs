@@ -49,7 +49,7 @@ fn urls_do_not_show() {
 #[test]
 fn the_commands_of_the_book_are_understood() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let pages = ["README.md", "docs/lab.md", "docs/operating.md", "docs/outbox.md"];
+    let pages = ["README.md", "docs/lab.md", "docs/operating.md", "docs/outbox.md", "docs/retention.md"];
     let pages = pages.map(|page| std::fs::read_to_string(root.join(page)).unwrap());
     // Built by the reader, or already there. The dependency line of a manifest is no command.
     let ours = |line: &&str| {

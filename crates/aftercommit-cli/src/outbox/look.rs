@@ -1,7 +1,5 @@
 //! `outbox list`, `outbox show` and `outbox stats`.
 
-use std::time::Duration;
-
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Filter, Group, Status};
 use aftercommit_lab::LabError;
@@ -10,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{MISSING, failed, line, unless_stopped};
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
-use crate::args::said;
+use crate::args::roughly;
 use crate::table::aligned;
 use crate::{exit, message, say, shell};
 
@@ -114,13 +112,6 @@ pub(super) async fn stats(
         say::err(format!("{list} says why they failed"));
     }
     Ok(exit::OK)
-}
-
-/// In one unit, without the rest.
-fn roughly(age: Duration) -> String {
-    let seconds = age.as_secs();
-    let unit = [86_400, 3600, 60].into_iter().find(|unit| seconds >= 2 * unit).unwrap_or(1);
-    said(Duration::from_secs(seconds - seconds % unit))
 }
 
 fn object(group: &Group) -> Value {

@@ -24,10 +24,12 @@ mod errors;
 mod frozen;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod hints;
+mod inbox;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod interrupted;
 #[cfg(all(feature = "kafka", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod kafka;
+mod lease_takeover;
 #[cfg(any(feature = "sqlqueue", feature = "rabbitmq"))]
 mod letters;
 mod migrate;

@@ -61,6 +61,23 @@ macro_rules! ledger {
                 consumer.start(broker, subscription).await
             }
 
+            async fn start_holder(
+                &self,
+                broker: std::sync::Arc<dyn aftercommit::Broker>,
+                subscription: aftercommit::Subscription,
+                holder: crate::role::Holder,
+            ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
+                holder.consumer(self.store.clone()).start(broker, subscription).await
+            }
+
+            fn inbox(&self) -> &dyn aftercommit::inbox::InboxAdmin {
+                &self.store
+            }
+
+            async fn is_writable(&self) -> bool {
+                sqlx::query("DELETE FROM effects WHERE false").execute(self.store.pool()).await.is_ok()
+            }
+
             async fn write_effect(&self, message: &Message) -> Result<(), LabError> {
                 let conn = self.store.pool().acquire().await;
                 let mut conn = conn.map_err(LabError::doing("taking a connection"))?;
@@ -104,6 +121,27 @@ macro_rules! ledger {
                 self.0.handling(message);
                 effect(db, message).await?;
                 self.0.handled(message);
+                Ok(Handled::Applied)
+            }
+        }
+
+        #[async_trait::async_trait]
+        impl aftercommit::LeaseHandler<$store> for crate::role::Holder {
+            type Output = bool;
+
+            async fn handle(&self, lease: &aftercommit::Lease) -> Result<bool, Failure> {
+                self.call(lease).await
+            }
+
+            async fn complete(
+                &self,
+                db: &mut $connection,
+                writes: &bool,
+                message: &Message,
+            ) -> Result<Handled, Failure> {
+                if *writes {
+                    effect(db, message).await?;
+                }
                 Ok(Handled::Applied)
             }
         }

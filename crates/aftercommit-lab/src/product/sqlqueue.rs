@@ -1,6 +1,7 @@
 //! A queue in an SQLite file, which is the run's own and goes with the run's folder.
 
 use aftercommit::sqlqueue::{Config, SqlQueue};
+use aftercommit::{Broker as _, Subscription};
 use async_trait::async_trait;
 
 use super::{Outside, Sight};
@@ -10,7 +11,7 @@ use crate::site::Site;
 
 pub(super) struct File {
     queue: SqlQueue,
-    name: String,
+    subscription: Subscription,
 }
 
 impl File {
@@ -18,7 +19,7 @@ impl File {
         let what = "opening the queue's file for the view from outside";
         let config = Config::new(&site.broker).map_err(LabError::doing(what))?;
         let queue = SqlQueue::connect(config).await.map_err(LabError::doing(what))?;
-        Ok(Self { queue, name: site.queue() })
+        Ok(Self { queue, subscription: site.subscription()? })
     }
 }
 
@@ -29,9 +30,13 @@ impl Outside for File {
     }
 
     async fn look(&self) -> Result<Sight, LabError> {
-        let what = format!("asking the queue's file how many messages are in {}", self.name);
-        let depth = self.queue.depth(&self.name).await.map_err(LabError::doing(what))?;
+        let what = format!("asking the queue's file how many messages are in {}", self.subscription.source);
+        let depth = self.queue.depth(&self.subscription.source).await.map_err(LabError::doing(what))?;
         Ok(Sight { ready: depth.ready, held: depth.waiting + depth.unsettled > 0 })
+    }
+
+    async fn is_writable(&self) -> bool {
+        self.queue.declare(&self.subscription).await.is_ok()
     }
 
     async fn remove(&self) -> Result<(), LabError> {

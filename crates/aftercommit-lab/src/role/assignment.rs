@@ -19,6 +19,8 @@ pub(crate) enum Part {
     Producer { sends: Vec<Order>, at_once: usize },
     /// Consumes until it is told to stop, or dies.
     Consumer(Consume),
+    /// Leases one message, and holds it until it is told to stop.
+    Holder { is_fenced: bool },
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use aftercommit::Message;
 use aftercommit::core::{Hint, Redelivered};
+use aftercommit::{Lease, Message};
 use time::OffsetDateTime;
 
 use crate::LogLine;
@@ -115,6 +115,14 @@ impl Journal {
 
     pub(crate) fn done(&self, receipt: &Receipt) {
         self.say(receipt, "info", "done");
+    }
+
+    /// An event of a lease handler. Its message id is the idempotency key.
+    pub(crate) fn leased(&self, lease: &Lease, level: &str, status: &str) {
+        let line = of_message(self.line("consumer", CONSUMER, Instant::now(), status), lease.message());
+        let line =
+            line.with("messageId", lease.idempotency_key()).with("attempt", lease.attempt().to_string());
+        write(&line.with("level", level).with("consumer", CONSUMER));
     }
 
     /// The last line of a process that dies.

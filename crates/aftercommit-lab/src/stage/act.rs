@@ -30,7 +30,10 @@ impl Stage<'_> {
 
     /// Runs a process to its end.
     async fn to_the_end(&self, part: Part, tally: &mut Tally) -> Result<i32, LabError> {
-        let mut process = self.start(part).await?;
+        self.wait_for(self.start(part).await?, tally).await
+    }
+
+    async fn wait_for(&self, mut process: Process, tally: &mut Tally) -> Result<i32, LabError> {
         while let Some(line) = process.line_in_time().await? {
             self.note(tally, line);
         }
@@ -67,6 +70,41 @@ impl Stage<'_> {
             ));
         }
         Err(LabError::failed(format!("the consumer that was to die {}", how(code))))
+    }
+
+    /// Starts a lease holder, and waits until its handler runs.
+    pub(crate) async fn start_holder(&self, part: Part, tally: &mut Tally) -> Result<Process, LabError> {
+        self.pulse.doing("waiting for a consumer to acquire the lease");
+        let mut process = self.start(part).await?;
+        let Some(line) = process.line_in_time().await? else {
+            return Err(LabError::failed(format!("the lease holder {}", how(process.exit_code().await?))));
+        };
+        self.note(tally, line);
+        Ok(process)
+    }
+
+    /// Freezes a process at a moment when it holds no SQLite write lock, which would block every other process.
+    pub(crate) async fn freeze(&self, process: &Process) -> Result<(), LabError> {
+        const TRIES: usize = 5;
+        for _ in 0..TRIES {
+            process.freeze().await;
+            if self.ledger()?.is_writable().await && self.outside()?.is_writable().await {
+                return Ok(());
+            }
+            process.resume();
+            sleep(LOOK).await;
+        }
+        Err(LabError::failed(format!(
+            "the database or the queue refused writes each of the {TRIES} times that the holder was frozen"
+        )))
+    }
+
+    /// Lets a holder's handler return, whether it is frozen or not; its exit code.
+    pub(crate) async fn stop_holder(&self, process: Process, tally: &mut Tally) -> Result<i32, LabError> {
+        self.pulse.doing("waiting for a lease holder to finish");
+        process.terminate();
+        process.resume();
+        self.wait_for(process, tally).await
     }
 
     /// Waits until nobody holds a message: the broker has heard of the consumer's end, and what it held is back.

@@ -1,0 +1,55 @@
+//! `inbox list`, `show`, `stats` and `prune`.
+
+mod entries;
+mod prune;
+mod stats;
+
+use aftercommit::core::StoreError;
+use aftercommit::core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_lab::LabError;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::inbox::RecordsCommand;
+use crate::database::{Database, Owner};
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::migrate::check;
+
+const TABLES: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
+const OWNER: Owner = Owner { name: "the consumer's database", remedy: TABLES };
+
+pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, LabError> {
+    stoppable("finishing the current batch", async |stop| {
+        let records = command.records();
+        let url = records.database(check)?;
+        let opened = Database::open(&url, records.schema.as_deref(), OWNER);
+        let database = unless_stopped(stop, "the database", opened).await?;
+        let inbox = database.inbox();
+        let done = match command {
+            RecordsCommand::List(args) => entries::list(args, inbox, stop).await,
+            RecordsCommand::Show(args) => entries::show(args, inbox, stop).await,
+            RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,
+            RecordsCommand::Prune(args) => prune::run(args, inbox, stop).await,
+        };
+        database.close().await;
+        done
+    })
+    .await
+}
+
+/// Runs a query that may read the whole inbox.
+async fn read<T>(
+    stop: &CancellationToken,
+    query: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, LabError> {
+    unless_stopped(stop, "the database to read the inbox", async { query.await.map_err(failed) }).await
+}
+
+fn failed(error: StoreError) -> LabError {
+    let remedy = if error.is_retryable() { "run the command again" } else { TABLES };
+    LabError::advised(error.to_string(), remedy)(error)
+}
+
+/// Stored text, without control characters that a terminal would obey.
+fn printable(text: &str) -> String {
+    readable(text, MAX_ERROR)
+}

@@ -1,0 +1,133 @@
+//! `inbox prune`.
+
+use std::time::{Duration, Instant};
+
+use aftercommit::core::ConsumerName;
+use aftercommit::inbox::InboxAdmin;
+use aftercommit::inbox::admin::Summary;
+use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned};
+use aftercommit_lab::LabError;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
+
+use super::{failed, printable, read};
+use crate::args::inbox::PruneArgs;
+use crate::args::said;
+use crate::table::{at, or_dash, to_the_second};
+use crate::{exit, say};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(super) async fn run(
+    args: &PruneArgs,
+    inbox: &dyn InboxAdmin,
+    stop: &CancellationToken,
+) -> Result<u8, LabError> {
+    let summaries = read(stop, inbox.stats(args.records.consumer())).await?;
+    if summaries.is_empty() {
+        say::err("no inbox records");
+    }
+    let (mut consumers, mut result) = (Vec::new(), Ok(()));
+    for summary in &summaries {
+        let requested = summary.now - args.older_than.min(MAX_AGE);
+        let cutoff = if args.force { Some(requested) } else { summary.cutoff(args.older_than) };
+        let mut job = Job { args, summary, cutoff, pruned: Pruned::default() };
+        result = job.run(inbox, stop).await;
+        consumers.push(job.report(requested));
+        if result.is_err() {
+            break;
+        }
+    }
+    // What was deleted before an error is reported with it.
+    let code = result.as_ref().map_or_else(|error| exit::say(error, &[]), |()| exit::OK);
+    if args.records.json {
+        let failure =
+            result.err().map(|error| exit::object(&exit::text(&error), error.remedy().as_deref(), code));
+        let mut object = failure.unwrap_or_else(|| json!({}));
+        (object["dryRun"], object["consumers"]) = (args.dry_run.into(), consumers.into());
+        say::out(object);
+    }
+    Ok(code)
+}
+
+/// The prune of one consumer.
+struct Job<'a> {
+    args: &'a PruneArgs,
+    summary: &'a Summary,
+    cutoff: Option<OffsetDateTime>,
+    pruned: Pruned,
+}
+
+impl Job<'_> {
+    async fn run(&mut self, inbox: &dyn InboxAdmin, stop: &CancellationToken) -> Result<(), LabError> {
+        let Some(cutoff) = self.cutoff else { return Ok(()) };
+        let mut prune = Prune::new(ConsumerName::new(&self.summary.consumer)?, cutoff);
+        (prune.archive, prune.dry_run) = (self.archives(), self.args.dry_run);
+        let mut last_progress = Instant::now();
+        let progress = |pruned| {
+            self.pruned = pruned;
+            if last_progress.elapsed() >= PROGRESS_INTERVAL {
+                last_progress = Instant::now();
+                say::err(format!("{} so far, of {}", self.counted(), self.summary.done));
+            }
+        };
+        self.pruned = prune.run(inbox, stop, progress).await.map_err(failed)?;
+        if stop.is_cancelled() { Err(LabError::Interrupted) } else { Ok(()) }
+    }
+
+    const fn archives(&self) -> bool {
+        self.args.archive || self.summary.archives
+    }
+
+    fn counted(&self) -> String {
+        let verb = match (self.args.dry_run, self.archives()) {
+            (true, true) => "would archive",
+            (true, false) => "would delete",
+            (false, true) => "archived",
+            (false, false) => "deleted",
+        };
+        format!("{}: {verb} {} records", printable(&self.summary.consumer), self.pruned.records)
+    }
+
+    /// Prints the result unless JSON was asked for, and returns it as JSON.
+    fn report(&self, requested: OffsetDateTime) -> Value {
+        let held_back = self.held_back(requested);
+        if !self.args.records.json {
+            let (counted, attempts) = (self.counted(), self.pruned.attempts);
+            let cutoff = or_dash(to_the_second(self.cutoff));
+            say::out(format!("{counted}; cutoff: {cutoff}; stale attempt counters: {attempts}"));
+        }
+        if let Some(reason) = &held_back {
+            let consumer = printable(&self.summary.consumer);
+            say::err(format!(
+                "{consumer}: kept records that could be redelivered, because {reason}; --force deletes them"
+            ));
+        }
+        json!({
+            "consumer": self.summary.consumer,
+            "cutoff": at(self.cutoff),
+            "records": self.pruned.records,
+            "attempts": self.pruned.attempts,
+            "archived": self.archives(),
+            "heldBack": held_back,
+        })
+    }
+
+    /// Why the cutoff is earlier than requested. A running consumer's differs by seconds, which is not worth a note.
+    fn held_back(&self, requested: OffsetDateTime) -> Option<String> {
+        let Summary { oldest, newest, retention, caught_up_at, .. } = *self.summary;
+        let is_close = self.cutoff.is_some_and(|cutoff| requested - cutoff <= self.args.older_than / 100);
+        if is_close || oldest.is_none_or(|oldest| oldest >= requested) {
+            return None;
+        }
+        Some(match (retention, to_the_second(caught_up_at)) {
+            (Some(retention), _) if retention > self.args.older_than => {
+                format!("its retention is {}", said(retention))
+            }
+            (Some(_), Some(time)) => format!("it last caught up with its broker at {time}"),
+            (Some(_), None) => "it has not caught up with its broker yet".to_owned(),
+            (None, _) => format!("it has handled nothing since {}", or_dash(to_the_second(newest))),
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! `inbox stats`.
+
+use aftercommit::inbox::InboxAdmin;
+use aftercommit::inbox::admin::Summary;
+use aftercommit_lab::LabError;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
+
+use super::{printable, read};
+use crate::args::inbox::RecordsArgs;
+use crate::args::{roughly, said};
+use crate::table::{aligned, at, or_dash, to_the_second};
+use crate::{exit, say};
+
+const HEAD: [&str; 9] = [
+    "CONSUMER",
+    "DONE",
+    "PROCESSING",
+    "UNFINISHED",
+    "ARCHIVED",
+    "OLDEST",
+    "RETENTION",
+    "CAUGHT UP",
+    "PRUNED THROUGH",
+];
+
+pub(super) async fn run(
+    args: &RecordsArgs,
+    inbox: &dyn InboxAdmin,
+    stop: &CancellationToken,
+) -> Result<u8, LabError> {
+    let summaries = read(stop, inbox.stats(args.consumer())).await?;
+    if args.json {
+        say::out(json!({ "consumers": Value::from_iter(summaries.iter().map(object)) }));
+    } else if summaries.is_empty() {
+        say::err("no inbox records");
+    } else {
+        aligned(HEAD, summaries.iter().map(row)).iter().for_each(say::out);
+    }
+    Ok(exit::OK)
+}
+
+fn row(summary: &Summary) -> [String; HEAD.len()] {
+    let ago = |time: Option<OffsetDateTime>| {
+        or_dash(
+            time.map(|time| format!("{} ago", roughly((summary.now - time).try_into().unwrap_or_default()))),
+        )
+    };
+    [
+        printable(&summary.consumer),
+        summary.done.to_string(),
+        summary.processing.to_string(),
+        summary.unfinished.to_string(),
+        summary.archived.to_string(),
+        ago(summary.oldest),
+        or_dash(summary.retention.map(said)),
+        ago(summary.caught_up_at),
+        or_dash(to_the_second(summary.pruned_through)),
+    ]
+}
+
+fn object(summary: &Summary) -> Value {
+    json!({
+        "consumer": summary.consumer,
+        "done": summary.done,
+        "processing": summary.processing,
+        "unfinished": summary.unfinished,
+        "archived": summary.archived,
+        "oldestAt": at(summary.oldest),
+        "newestAt": at(summary.newest),
+        "retentionSeconds": summary.retention.map(|retention| retention.as_secs()),
+        "archives": summary.archives,
+        "caughtUpAt": at(summary.caught_up_at),
+        "prunedThrough": at(summary.pruned_through),
+    })
+}

@@ -1,0 +1,63 @@
+//! `lab BROKER lease-takeover`, with a holder that is stopped by SIGSTOP.
+#![cfg(feature = "sqlite")]
+
+use crate::run::Home;
+
+/// Runs the experiment, and returns the names of the figures that failed.
+fn failed(broker: &str, more: &[&str], code: i32) -> serde_json::Value {
+    let home = Home::new();
+    let card = home.run(&[&["lab", broker, "lease-takeover", "--json"], more].concat()).expect(code).json();
+    assert_eq!(card.at("/assertions").as_array().unwrap().len(), 12);
+    home.is_clean();
+    card.at("/failed").clone()
+}
+
+/// A module with the experiment and its counter-experiment. `$place` returns its options and what must outlive it.
+macro_rules! on {
+    ($broker:ident, $place:expr) => {
+        mod $broker {
+            use serde_json::json;
+
+            #[test]
+            fn a_stale_holder_changes_nothing() {
+                let (options, _guard) = $place;
+                let options: Vec<_> = options.iter().map(String::as_str).collect();
+                assert_eq!(super::failed(stringify!($broker), &options, 0), json!([]));
+            }
+
+            #[test]
+            fn without_fencing_it_does() {
+                let (options, _guard) = $place;
+                let options: Vec<_> =
+                    options.iter().map(String::as_str).chain(["--counter", "no-fencing"]).collect();
+                let failed = super::failed(stringify!($broker), &options, 1);
+                assert_eq!(failed, json!(["staleHolderChanges", "rowsAtCompletion", "business_rows"]));
+            }
+        }
+    };
+}
+
+#[cfg(feature = "postgres")]
+fn with_postgres(broker: xtask::Result<String>) -> ([String; 4], crate::database::Database) {
+    let database = crate::database::Database::new();
+    (["--broker".to_owned(), broker.unwrap(), "--database".to_owned(), database.url()], database)
+}
+
+#[cfg(feature = "sqlqueue")]
+on!(sqlqueue, (Vec::<String>::new(), ()));
+#[cfg(all(feature = "rabbitmq", feature = "postgres"))]
+on!(rabbitmq, super::with_postgres(xtask::services::rabbitmq::url()));
+#[cfg(all(feature = "kafka", feature = "postgres"))]
+on!(kafka, super::with_postgres(xtask::services::kafka::url()));
+#[cfg(all(feature = "pulsar", feature = "postgres"))]
+on!(pulsar, super::with_postgres(xtask::services::pulsar::url()));
+
+#[cfg(feature = "sqlqueue")]
+#[test]
+fn a_counter_experiment_belongs_to_one_experiment() {
+    let home = Home::new();
+    for (experiment, counter) in [("lease-takeover", "no-inbox"), ("consumer-crash", "no-fencing")] {
+        let ended = home.run(&["lab", "sqlqueue", experiment, "--counter", counter]).expect(2);
+        assert!(ended.err.contains(&format!("not of {experiment}")), "{}", ended.all());
+    }
+}

@@ -1,0 +1,128 @@
+//! What all experiments share: their settings, their stage and their report.
+
+use std::time::Instant;
+
+use crate::card::{Card, Components, ExitCodes};
+use crate::product;
+use crate::program::Component;
+use crate::role::{now, snapshot};
+use crate::stage::{Places, Stage};
+use crate::tally::Tally;
+use crate::{Assertion, Counter, LabError, LogLine, Program, Watch, urls};
+
+/// What an experiment is run on.
+#[derive(Clone)]
+pub struct Experiment {
+    /// The program that plays producer and consumers.
+    pub program: Program,
+    /// URL of the broker.
+    pub broker: String,
+    /// URL of the database; `sqlite:` for a file of the run's own.
+    pub database: String,
+    /// Another consumer in the place of the real one.
+    pub counter: Option<Counter>,
+}
+
+impl std::fmt::Debug for Experiment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // Not the URLs: they may have passwords in them.
+        f.debug_struct("Experiment").field("counter", &self.counter).finish_non_exhaustive()
+    }
+}
+
+/// What a run showed.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// Every line, in order.
+    pub lines: Vec<LogLine>,
+    /// The evidence card, with the figures.
+    pub card: Card,
+}
+
+/// What the steps of an experiment found.
+pub(crate) struct Findings {
+    pub(crate) tally: Tally,
+    pub(crate) exit_codes: ExitCodes,
+    /// Name, expected value and actual value.
+    pub(crate) figures: Vec<(&'static str, i64, i64)>,
+}
+
+impl Experiment {
+    /// The name of [`consumer_crash`](Self::consumer_crash).
+    pub const CONSUMER_CRASH: &str = "consumer-crash";
+    /// The name of [`lease_takeover`](Self::lease_takeover).
+    pub const LEASE_TAKEOVER: &str = "lease-takeover";
+
+    pub(crate) async fn run(
+        &self,
+        (name, destination): (&'static str, &'static str),
+        steps: impl AsyncFnOnce(&Stage<'_>) -> Result<Findings, LabError>,
+        watch: &dyn Watch,
+        interrupted: impl AsyncFnMut(),
+    ) -> Result<Report, LabError> {
+        Counter::check(self.counter, name)?;
+        let start = Instant::now();
+        let places = Places {
+            lab: name,
+            destination,
+            // One, so that there is one order.
+            partitions: 1,
+            broker: self.broker.clone(),
+            database: self.database.clone(),
+        };
+        let stage = Stage::new(places, self.program.clone(), watch)?;
+        let product = stage.site.product.clone();
+        let act = async |stage: &Stage<'_>| Ok((self.components(stage).await?, steps(stage).await?));
+        let (components, Findings { tally, exit_codes, figures }) = stage.run(act, interrupted).await?;
+        let card = Card {
+            experiment: name,
+            product,
+            database: urls::kind(&self.database)?,
+            counter: self.counter.map(Counter::as_str),
+            components,
+            captured_at: now(),
+            duration_ms: number(start.elapsed().as_millis()).unsigned_abs(),
+            exit_codes,
+            assertions: figures
+                .into_iter()
+                .map(|(name, expected, actual)| Assertion { name, expected, actual })
+                .collect(),
+        };
+        Ok(Report { lines: tally.lines, card })
+    }
+
+    async fn components(&self, stage: &Stage<'_>) -> Result<Components, LabError> {
+        let program = Component {
+            version: concat!("aftercommit ", env!("CARGO_PKG_VERSION")).to_owned(),
+            sha256: Some(self.program.digest()?),
+        };
+        let broker = Component::server(&stage.site.product, &stage.outside()?.version().await);
+        let name = urls::kind(&self.database)?;
+        Ok(Components {
+            program,
+            broker_client: product::client(&stage.site.product),
+            broker,
+            database_client: product::client(name),
+            database: Component::server(name, &stage.ledger()?.version().await?),
+        })
+    }
+}
+
+/// Reads the effects, and logs a line for each.
+pub(crate) async fn take_snapshot(
+    stage: &Stage<'_>,
+    tally: &mut Tally,
+) -> Result<Vec<(String, String)>, LabError> {
+    let since = Instant::now();
+    let rows = stage.ledger()?.effects().await?;
+    for (message_id, order) in &rows {
+        let line = snapshot(&stage.site, message_id, order, since);
+        stage.watch.line(&line);
+        tally.add(line);
+    }
+    Ok(rows)
+}
+
+pub(crate) fn number(figure: impl TryInto<i64>) -> i64 {
+    figure.try_into().unwrap_or(i64::MAX)
+}

@@ -1,0 +1,103 @@
+//! `lease-takeover`: a lease holder is frozen past its lease, another instance takes over, and the first wakes up.
+
+use std::collections::BTreeSet;
+
+use aftercommit::inbox::admin::{Entry, Filter};
+
+use crate::card::ExitCodes;
+use crate::experiment::{Findings, number, take_snapshot};
+use crate::order::Order;
+use crate::role::{Consume, Method, Part};
+use crate::stage::Stage;
+use crate::tally::Tally;
+use crate::{Experiment, LabError, Report, Watch};
+
+impl Experiment {
+    /// Runs `lease-takeover` with one order. The stale holder wakes while its successor is still running, so only the fencing
+    /// token can stop its completion. Everything that the run created is removed.
+    ///
+    /// # Errors
+    /// As [`consumer_crash`](Self::consumer_crash).
+    ///
+    /// # Cancel safety
+    /// As [`consumer_crash`](Self::consumer_crash).
+    pub async fn lease_takeover(
+        &self,
+        watch: &dyn Watch,
+        interrupted: impl AsyncFnMut(),
+    ) -> Result<Report, LabError> {
+        let holder = Part::Holder { is_fenced: self.counter.is_none() };
+        self.run(
+            (Self::LEASE_TAKEOVER, "orders.lease"),
+            async |stage| steps(stage, holder).await,
+            watch,
+            interrupted,
+        )
+        .await
+    }
+}
+
+async fn steps(stage: &Stage<'_>, holder: Part) -> Result<Findings, LabError> {
+    let mut tally = Tally::default();
+    let publish = |copies| Part::Producer { sends: vec![Order(1); copies], at_once: 1 };
+    stage.publish(publish(1), &mut tally).await?;
+    let stale = stage.start_holder(holder.clone(), &mut tally).await?;
+    stage.freeze(&stale).await?;
+    let frozen = entry(stage).await?;
+
+    // Some brokers need a minute to notice a frozen client, so the successor gets a copy, as from a producer that resends.
+    let producer = stage.publish(publish(COPIES), &mut tally).await?;
+    let successor = stage.start_holder(holder, &mut tally).await?;
+    let taken_over = entry(stage).await?;
+
+    let crashed = stage.stop_holder(stale, &mut tally).await?;
+    let was_told = tally.lines.iter().any(|line| line.get("status") == "lease_lost");
+    let after_waking = entry(stage).await?;
+    let stale_changes = number(take_snapshot(stage, &mut tally).await?.len())
+        + number(stage.ledger()?.processed().await?)
+        + i64::from((&after_waking.holder, after_waking.failures) != (&taken_over.holder, 0));
+
+    let completed = stage.stop_holder(successor, &mut tally).await?;
+    let rows_at_completion = stage.ledger()?.effects().await?.len();
+    // A transactional consumer acknowledges the remaining copies, which shows that both modes share the inbox record.
+    stage.at_rest().await?;
+    let drain = Consume { method: Method::Inbox, prefetch: 1, crash: None, spared: Vec::new() };
+    let drained = stage.drain(drain, &mut tally).await?.max(completed);
+    let depth = stage.at_rest().await?.ready;
+    let rows = take_snapshot(stage, &mut tally).await?.len();
+
+    let is_call = |status| matches!(status, "effect_started" | "effect_repeated");
+    let calls: Vec<_> = tally.lines.iter().filter(|line| is_call(line.get("status"))).collect();
+    let keys: BTreeSet<_> = calls.iter().map(|line| line.get("messageId")).collect();
+    let figures = vec![
+        ("handlerCalls", 2, number(calls.len())),
+        ("idempotencyKeys", 1, number(keys.len())),
+        ("takeoverAttempt", 2, taken_over.leases.map_or(0, i64::from)),
+        ("takeoverBeforeExpiry", 0, i64::from(taken_over.at < frozen.lease_expires_at)),
+        (
+            "toldOfEarlierAttempt",
+            1,
+            number(calls.iter().filter(|line| line.get("status") == "effect_repeated").count()),
+        ),
+        ("staleHolderToldOfLoss", 1, i64::from(was_told)),
+        ("staleHolderChanges", 0, stale_changes),
+        ("rowsAtCompletion", 1, number(rows_at_completion)),
+        ("business_rows", 1, number(rows)),
+        ("processed_rows", 1, number(stage.ledger()?.processed().await?)),
+        ("queueDepthAfter", 0, number(depth)),
+        ("consumerExitCode", 0, i64::from(drained)),
+    ];
+    Ok(Findings { tally, exit_codes: ExitCodes { producer, crashed, drained }, figures })
+}
+
+/// The frozen client may have room for one more message.
+const COPIES: usize = 2;
+
+/// The inbox's entry for the order.
+async fn entry(stage: &Stage<'_>) -> Result<Entry, LabError> {
+    let entries = stage.ledger()?.inbox().list(&Filter::default(), 1).await;
+    entries
+        .map_err(LabError::doing("reading the lease"))?
+        .pop()
+        .ok_or_else(|| LabError::failed("the order has no lease"))
+}
