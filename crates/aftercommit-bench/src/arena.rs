@@ -18,6 +18,8 @@ const WINDOW: u32 = 1_000;
 pub(crate) struct Arena {
     pub(crate) place: Place,
     pub(crate) name: String,
+    /// Added to the number of each message, for runs that share an inbox.
+    pub(crate) first_number: u32,
     queue: Box<dyn Queue>,
     database: PgConnection,
     wal: i64,
@@ -45,7 +47,7 @@ impl Arena {
         .execute(&mut database)
         .await?;
         let queue = queue::open(place, &name).await?;
-        Ok(Self { place: place.clone(), name, queue, database, wal: 0 })
+        Ok(Self { place: place.clone(), name, first_number: 0, queue, database, wal: 0 })
     }
 
     /// The database with this run's schema first.
@@ -68,7 +70,7 @@ impl Arena {
     }
 
     pub(crate) async fn publish(&self, number: u32) -> Result<()> {
-        self.queue.publish(number).await
+        self.queue.publish(self.first_number + number).await
     }
 
     /// The last thing before a run: what the filling left to do must not fall into it.

@@ -1,7 +1,9 @@
 //! The cells of the table.
 
 mod contended;
+mod large;
 mod latency;
+mod lease;
 mod memory;
 mod recovery;
 mod relay;
@@ -43,6 +45,8 @@ pub async fn run(place: &Place, options: &Options) -> Result<Report> {
             Cell::Published => rows.push(relay::published(place, options).await?),
             Cell::Held => rows.push(relay::held(place, options).await?),
             Cell::Stuck => rows.push(relay::stuck(place, options).await?),
+            Cell::Handlers => rows.push(lease::slow_handlers(place, options).await?),
+            Cell::Large => rows.extend(large::large_inbox(place, options).await?),
         }
     }
     let date = time::OffsetDateTime::now_utc().date().to_string();

@@ -47,7 +47,7 @@ pub struct Options {
     pub prefetch: Option<u16>,
     /// Pending events at the start of a relay's run.
     pub events: u32,
-    /// Published events beside them, in the cell about those.
+    /// Published events beside them, or inbox records, in the cells about those.
     pub rows: u32,
     /// Claims of a relay side by side.
     pub lanes: usize,
@@ -75,7 +75,7 @@ impl Options {
             messages: 6_000,
             memory_messages: 200_000,
             // Events without an aggregate have none.
-            keys: if subject == Subject::Inbox { 1_000 } else { 0 },
+            keys: if subject == Subject::Relay { 0 } else { 1_000 },
             prefetch: None,
             events: 100_000,
             rows: 10_000_000,
@@ -126,12 +126,14 @@ impl Options {
             (_, "--json") => self.json = true,
             (_, "--write") => self.write = Some(value()?.into()),
             (_, "--no-bar") => self.bar = false,
-            (Subject::Inbox, "--messages") => self.messages = number(name, &value()?, 100)?,
+            (Subject::Inbox | Subject::Lease | Subject::Retention, "--messages") => {
+                self.messages = number(name, &value()?, 100)?
+            }
             (Subject::Inbox, "--memory-messages") => self.memory_messages = number(name, &value()?, 1_000)?,
             (Subject::Inbox, "--keys") => self.keys = number(name, &value()?, 0)?,
             (Subject::Inbox, "--prefetch") => self.prefetch = Some(number(name, &value()?, 1)?),
             (Subject::Relay, "--events") => self.events = number(name, &value()?, 100)?,
-            (Subject::Relay, "--rows") => self.rows = number(name, &value()?, 0)?,
+            (Subject::Relay | Subject::Retention, "--rows") => self.rows = number(name, &value()?, 0)?,
             (Subject::Relay, "--lanes") => self.lanes = number(name, &value()?, 1)?,
             (Subject::Relay, "--batch") => self.batch = number(name, &value()?, 1)?,
             (Subject::Relay, "--in-flight") => self.in_flight = number(name, &value()?, 1)?,

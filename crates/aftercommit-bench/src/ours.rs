@@ -112,8 +112,19 @@ impl Ours {
 
 /// A migrated store in this schema, with a pool of its own.
 pub(crate) async fn store(place: &Place, schema: &str, lanes: usize) -> Result<PgInbox> {
+    store_for(place, schema, schema, lanes).await
+}
+
+/// The same with the handler's tables in another schema.
+pub(crate) async fn store_for(
+    place: &Place,
+    schema: &str,
+    handler_schema: &str,
+    lanes: usize,
+) -> Result<PgInbox> {
     let lanes = u32::try_from(lanes)?;
-    let pool = PgPoolOptions::new().max_connections(lanes + 2).connect_with(place.within(schema)).await?;
+    let pool =
+        PgPoolOptions::new().max_connections(lanes + 2).connect_with(place.within(handler_schema)).await?;
     // Connected before the clock runs, as the baseline's are.
     drop(try_join_all((0..lanes).map(|_| pool.acquire())).await?);
     let store = PgInbox::with_options(pool, PgInboxOptions::default().schema(schema)?);
@@ -121,7 +132,7 @@ pub(crate) async fn store(place: &Place, schema: &str, lanes: usize) -> Result<P
     Ok(store)
 }
 
-async fn apply(db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
+pub(crate) async fn apply(db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
     sqlx::query("INSERT INTO effects (message_id, body) VALUES ($1, $2)")
         .bind(text(message))
         .bind(bytes(message))

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_inbox::Consumer;
+use aftercommit_sql::PgInbox;
 use tokio::time::timeout;
 
 use crate::arena::{Arena, Counted};
@@ -73,14 +75,8 @@ impl Side {
     }
 
     pub(crate) async fn fill_and_drain(&self, arena: &mut Arena) -> Result<(Run, Option<String>)> {
-        arena.fill(self.messages).await?;
-        arena.settle().await?;
-        wait_until_idle().await?;
-        let meter = Arc::new(Meter::new(self.messages as usize));
-        let started = self.start(arena, &meter).await?;
-        let more = started.finish(arena, &meter).await?;
-        let counted = arena.verify(self.messages, self.shape.prefetch).await?;
-        Ok((Run::of(&meter, self.messages, counted)?, more))
+        let start = async |arena: &Arena, meter: &Arc<Meter>| self.start(arena, meter).await;
+        fill_and_drain(arena, self.messages, self.shape.prefetch, start).await
     }
 
     /// Fresh queue and schema, fill, drain, count.
@@ -91,6 +87,22 @@ impl Side {
         arena.close(more).await?;
         Ok(run)
     }
+}
+
+/// Fills the queue, and measures how fast the consumer that `start` starts drains it.
+pub(crate) async fn fill_and_drain(
+    arena: &mut Arena,
+    messages: u32,
+    prefetch: u16,
+    start: impl AsyncFnOnce(&Arena, &Arc<Meter>) -> Result<Started>,
+) -> Result<(Run, Option<String>)> {
+    arena.fill(messages).await?;
+    arena.settle().await?;
+    wait_until_idle().await?;
+    let meter = Arc::new(Meter::new(messages as usize));
+    let more = start(arena, &meter).await?.finish(arena, &meter).await?;
+    let counted = arena.verify(messages, prefetch).await?;
+    Ok((Run::of(&meter, messages, counted)?, more))
 }
 
 impl Started {
@@ -112,6 +124,22 @@ impl Started {
             }
         }
     }
+}
+
+/// One run of a consumer that `build` makes, on a fresh queue.
+pub(crate) async fn run_consumer(
+    mut arena: Arena,
+    messages: u32,
+    prefetch: u16,
+    build: impl AsyncFnOnce(&Arena) -> Result<Consumer<PgInbox>>,
+) -> Result<Run> {
+    ours::declare(&arena).await?;
+    let start = async |arena: &Arena, meter: &Arc<Meter>| {
+        Ok(Started::Ours(Box::new(ours::start_metered(arena, build(arena).await?, prefetch, meter).await?)))
+    };
+    let (run, dead_letters) = fill_and_drain(&mut arena, messages, prefetch, start).await?;
+    arena.close(dead_letters).await?;
+    Ok(run)
 }
 
 /// Runs both sides once. The order is reversed in even rounds, so that a drift of the machine affects both.

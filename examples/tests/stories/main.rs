@@ -27,11 +27,21 @@ fn memory_with_sqlite_needs_no_server() {
     assert_eq!((figure(&told, "reservations"), figure(&told, "rejections")), (190, 10), "{told}");
 }
 
+#[test]
+fn each_order_is_charged_once_although_responses_are_lost() {
+    let told = tell("payments", &["--orders", "50"]);
+    assert_eq!(
+        ["requests", "charges", "database rows"].map(|name| figure(&told, name)),
+        [55, 50, 50],
+        "{told}"
+    );
+}
+
 #[cfg(feature = "sqlqueue")]
 #[test]
 fn the_same_on_a_queue_file_with_sqlite() {
     let file = program::queue_file();
-    for example in ["inventory", "router", "batch", "shop"] {
+    for example in ["inventory", "router", "batch", "shop", "payments"] {
         tell(example, &["--orders", "200", "--broker", &file]);
     }
 }

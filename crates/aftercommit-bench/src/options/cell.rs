@@ -9,6 +9,10 @@ pub enum Subject {
     Inbox,
     /// The way out.
     Relay,
+    /// Lease mode.
+    Lease,
+    /// A large inbox, and pruning it.
+    Retention,
 }
 
 /// A cell of the table.
@@ -48,11 +52,15 @@ pub enum Cell {
     Held,
     /// Many events that wait behind others of their aggregates.
     Stuck,
+    /// Slow handlers in lease mode.
+    Handlers,
+    /// Many inbox records, also while some are pruned.
+    Large,
 }
 
 impl Subject {
     /// All there are.
-    pub const ALL: [Self; 2] = [Self::Inbox, Self::Relay];
+    pub const ALL: [Self; 4] = [Self::Inbox, Self::Relay, Self::Lease, Self::Retention];
 
     /// As it is written on a command line.
     #[must_use]
@@ -60,6 +68,8 @@ impl Subject {
         match self {
             Self::Inbox => "inbox",
             Self::Relay => "relay",
+            Self::Lease => "lease",
+            Self::Retention => "retention",
         }
     }
 
@@ -67,6 +77,7 @@ impl Subject {
         match self {
             Self::Inbox => usage::INBOX,
             Self::Relay => usage::RELAY,
+            Self::Lease | Self::Retention => usage::LEASE_AND_RETENTION,
         }
     }
 
@@ -93,6 +104,8 @@ impl Subject {
                 ("held", Cell::Held),
                 ("stuck", Cell::Stuck),
             ],
+            Self::Lease => &[("handlers", Cell::Handlers)],
+            Self::Retention => &[("large", Cell::Large)],
         }
     }
 

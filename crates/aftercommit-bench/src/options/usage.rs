@@ -1,8 +1,10 @@
 pub(super) const BOTH: &str = "\
 aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, aftercommit ÷ hand-written loops
 aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, aftercommit ÷ loops that only publish
+aftercommit-bench lease [OPTIONS]      200 handlers of 100 ms on a pool of 10 ÷ the ideal 2000/s
+aftercommit-bench retention [OPTIONS]  a large inbox ÷ an empty one, also while it is pruned
 
---help after either shows its options.";
+--help after any of them shows its options.";
 
 pub(super) const INBOX: &str = "\
 aftercommit-bench inbox [OPTIONS]      the inbox on PostgreSQL, aftercommit ÷ hand-written loops
@@ -55,3 +57,15 @@ aftercommit-bench relay [OPTIONS]      the relay on PostgreSQL, aftercommit ÷ l
 
 Servers: AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL, AFTERCOMMIT_PULSAR_URL; `cargo xtask bench relay`
 starts and sets them.";
+
+pub(super) const LEASE_AND_RETENTION: &str = "\
+aftercommit-bench lease [OPTIONS]      200 handlers of 100 ms on a pool of 10 ÷ the ideal 2000/s
+aftercommit-bench retention [OPTIONS]  a large inbox ÷ an empty one, also while it is pruned
+
+  --broker A,B        rabbitmq, kafka, pulsar, one after the other (all)
+  --rounds N          rounds (5)
+  --messages N        a third of the messages per run (6000)
+  --rows N            retention: records in the large inbox; a tenth as many expired ones are added (10000000: 2 GB)
+  --json              the report as JSON
+  --write FILE        puts the report between the markers of a Markdown file, too
+  --no-bar            exit code 0 even when a cell misses its threshold";

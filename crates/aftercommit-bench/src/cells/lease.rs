@@ -1,0 +1,47 @@
+//! Slow handlers in lease mode, against the rate at which they would run without any overhead.
+
+use std::time::Duration;
+
+use aftercommit_inbox::{Consumer, lease_fn};
+
+use crate::arena::Arena;
+use crate::error::Result;
+use crate::options::Options;
+use crate::ours;
+use crate::place::Place;
+use crate::report::{Figure, Row};
+use crate::rounds::run_consumer;
+
+const TITLE: &str = "200 handlers of 100 ms, pool of 10 ÷ ideal";
+const HANDLERS: u16 = 200;
+const HANDLER_TIME: Duration = Duration::from_millis(100);
+/// The store adds two.
+const CONNECTIONS: usize = 8;
+/// The consumer's default.
+const PREFETCH: u16 = 5 * HANDLERS;
+
+pub(super) async fn slow_handlers(place: &Place, options: &Options) -> Result<Row> {
+    let ideal = f64::from(HANDLERS) / HANDLER_TIME.as_secs_f64();
+    let build = async |arena: &Arena| {
+        let call = lease_fn(async |_, _| {
+            tokio::time::sleep(HANDLER_TIME).await;
+            Ok(())
+        });
+        let handler = call.commit_with(|db, (), message| Box::pin(ours::apply(db, message)));
+        Ok(Consumer::leased(ours::store(place, &arena.name, CONNECTIONS).await?, handler)
+            .lanes(HANDLERS.into()))
+    };
+    let mut runs = Vec::with_capacity(options.rounds);
+    for round in 1..=options.rounds {
+        let run = run_consumer(Arena::open(place).await?, options.messages * 3, PREFETCH, build).await?;
+        eprintln!(
+            "{TITLE}: round {round} of {}: {:.0}/s; processor {:.0} µs a message",
+            options.rounds, run.rate, run.cpu
+        );
+        runs.push(run);
+    }
+    let rates: Vec<_> = runs.iter().map(|run| [run.rate, ideal]).collect();
+    let cpu = Figure::of(runs.iter().map(|run| run.cpu)).median;
+    let note = format!("each completion inserts one row; {cpu:.0} µs of client CPU per message");
+    Ok(Row { note, ..Row::of_rates(TITLE, &rates, Some(0.7), None) })
+}
