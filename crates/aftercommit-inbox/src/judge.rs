@@ -270,7 +270,7 @@ impl<S: InboxStore> Lane<S> {
         after_a_moment(&self.stop, *conflicts).await
     }
 
-    async fn try_count<A: Sync + ?Sized, T: Send>(
+    pub(crate) async fn try_count<A: Sync + ?Sized, T: Send>(
         &mut self,
         arguments: &A,
         call: Count<S, A, T>,

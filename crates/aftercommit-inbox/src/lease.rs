@@ -8,6 +8,7 @@
 //! modes. Start at [`Consumer::leased`](crate::Consumer::leased).
 
 mod completion;
+mod group;
 mod handler;
 mod heartbeat;
 mod lane;

@@ -15,6 +15,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// One lane's access to the shared sessions.
 pub(crate) struct Sessions<T> {
     permits: Arc<Semaphore>,
+    /// Lanes queue here, so that only one waits for a permit and an urgent lane can pass the others.
+    queue: Arc<tokio::sync::Mutex<()>>,
     /// The most recently used last, so that surplus sessions time out.
     idle: Arc<Mutex<Vec<(Instant, T)>>>,
     permit: Option<OwnedSemaphorePermit>,
@@ -33,15 +35,25 @@ impl<T: Session + 'static> Sessions<T> {
             }
         });
         let permits = Arc::new(Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS)));
-        Self { permits, idle, permit: None, is_reused: false }
+        Self { permits, queue: Arc::default(), idle, permit: None, is_reused: false }
     }
 
     pub(crate) fn for_lane(&self) -> Self {
         Self {
             permits: Arc::clone(&self.permits),
+            queue: Arc::clone(&self.queue),
             idle: Arc::clone(&self.idle),
             permit: None,
             is_reused: false,
+        }
+    }
+
+    /// Reserves a session for [`take`](Self::take), ahead of the lanes that are waiting.
+    ///
+    /// Cancel safe.
+    pub(crate) async fn reserve_first(&mut self) {
+        if self.permit.is_none() {
+            self.permit = Arc::clone(&self.permits).acquire_owned().await.ok();
         }
     }
 
@@ -50,7 +62,8 @@ impl<T: Session + 'static> Sessions<T> {
     /// Cancel safe.
     pub(crate) async fn take(&mut self) -> Option<T> {
         if self.permit.is_none() {
-            self.permit = Arc::clone(&self.permits).acquire_owned().await.ok();
+            let _first = Arc::clone(&self.queue).lock_owned().await;
+            self.reserve_first().await;
         }
         let session = lock(&self.idle).pop().map(|(_, session)| session);
         let session =

@@ -1,8 +1,9 @@
 //! The SQL of lease mode. `$1` is the consumer, `$2` the message id, `$3` the token and `$4` a duration in seconds.
+//! `acquire` and `status` take rows of position, consumer, message id and token instead.
 
 use std::time::Duration;
 
-use aftercommit_inbox::lease::{Acquisition, NotHeld};
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 
 use crate::clock::Clock;
 
@@ -10,7 +11,7 @@ const MESSAGE: &str = "consumer_name = $1 AND message_id = $2";
 
 pub(crate) struct Statements {
     pub(crate) acquire: String,
-    /// Returns a [`Status`].
+    /// Returns a [`Status`] per row, ordered by position.
     pub(crate) status: String,
     pub(crate) renew: String,
     pub(crate) release: String,
@@ -22,22 +23,32 @@ pub(crate) struct Statements {
 
 impl Statements {
     /// The texts still have the tables' placeholders. A statement that changes a lease returns a row if it did.
-    pub(crate) fn new(clock: &Clock) -> Self {
+    pub(crate) fn new(clock: &Clock, rows: &str) -> Self {
         let (now, end) = (clock.now, (clock.plus_seconds)("$4"));
-        let done = format!("EXISTS (SELECT 1 FROM {{messages}} WHERE {MESSAGE})");
+        let wanted = format!("WITH w (n, consumer, id, own) AS (VALUES {rows})");
+        // A scalar subquery is always one index lookup per row. A join could read all rows of the consumer.
+        let find = |column: &str, table: &str| {
+            format!(
+                "(SELECT {column} FROM {{{table}}} WHERE consumer_name = w.consumer AND message_id = w.id)"
+            )
+        };
+        let (record, lease) = (find("1", "messages"), |column: &str| find(column, "leases"));
         let update =
             |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3 RETURNING 1");
         Self {
             // The second condition spares the callers that poll a live lease from locking its row.
             acquire: format!(
-                "INSERT INTO {{leases}} AS l (consumer_name, message_id, token, expires_at) SELECT $1, $2, $3, {end} \
-                 WHERE NOT {done} AND NOT EXISTS (SELECT 1 FROM {{leases}} WHERE {MESSAGE} AND expires_at > {now}) \
+                "{wanted} INSERT INTO {{leases}} AS l (consumer_name, message_id, token, expires_at) \
+                 SELECT consumer, id, own, {end} FROM w WHERE {record} IS NULL AND coalesce({} <= {now}, true) \
                  ON CONFLICT (consumer_name, message_id) DO UPDATE SET attempts = l.attempts + 1, taken_from = l.token, \
-                 token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}"
+                 token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}",
+                lease("expires_at")
             ),
             status: format!(
-                "SELECT {done}, token, attempts, taken_from, {} FROM (SELECT 1) AS one LEFT JOIN {{leases}} ON {MESSAGE}",
-                (clock.seconds_until)("expires_at")
+                "{wanted} SELECT {record} IS NOT NULL, {} FROM w ORDER BY n",
+                ["token", "attempts", "taken_from", &(clock.seconds_until)("expires_at")]
+                    .map(lease)
+                    .join(", ")
             ),
             renew: update(&format!("expires_at = {end}")),
             release: update(&format!("token = NULL, expires_at = {end}")),
@@ -54,11 +65,15 @@ impl Statements {
 /// It has no timestamp, because sqlx decodes PostgreSQL's text format correctly only in a session whose time zone is UTC.
 pub(crate) type Status = (bool, Option<String>, Option<i32>, Option<String>, Option<f64>);
 
-/// The result of `acquire`, from the status after it.
+/// The results of `acquire`, from the status after it.
 ///
 /// The status must be a statement of its own. On PostgreSQL, `acquire` may wait for a completion and then insert a lease, because
 /// its snapshot does not have the new inbox record.
-pub(crate) fn acquisition(status: Status, own_token: &str) -> Acquisition {
+pub(crate) fn acquisitions(statuses: Vec<Status>, keys: &[&LeaseKey]) -> Vec<Acquisition> {
+    statuses.into_iter().zip(keys).map(|(status, key)| acquisition(status, &key.token)).collect()
+}
+
+fn acquisition(status: Status, own_token: &str) -> Acquisition {
     match status {
         (true, ..) => Acquisition::Done,
         (_, Some(token), Some(attempts), taken_from, _) if token == own_token => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
 
+use super::group::Groups;
 use super::{Lease, LeaseHandler, LeaseKey, LeaseStore};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
@@ -16,12 +17,13 @@ pub(super) type AnyLeaseStore<S> =
 /// A store and a handler, for code that knows the store only as an [`InboxStore`].
 pub(crate) struct Leasing<S: InboxStore> {
     pub(crate) store: Arc<AnyLeaseStore<S>>,
+    pub(super) groups: Groups,
     handler: Arc<dyn AnyLeaseHandler<S>>,
 }
 
 impl<S: LeaseStore> Leasing<S> {
     pub(crate) fn new(store: Arc<S>, handler: impl LeaseHandler<S>) -> Self {
-        Self { store, handler: Arc::new(handler) }
+        Self { store, groups: Groups::default(), handler: Arc::new(handler) }
     }
 }
 

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::FailureClass;
+use aftercommit_core::{FailureClass, StoreError, chain};
 use tokio::time::Instant;
 
+use super::group::{Group, Reply};
 use super::heartbeat::Grant;
 use super::{Acquisition, Held, LeaseKey, Leasing};
 use crate::job::{Failed, Job, Verdict};
@@ -39,14 +40,7 @@ impl<S: InboxStore> Lane<S> {
     async fn acquire(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<Held, Verdict> {
         let key = Arc::new(LeaseKey::new(self.consumer.clone(), job.id.clone()));
         let (store, duration) = (Arc::clone(&leasing.store), self.settings.lease);
-        let acquired = self
-            .persist(&(&store, &key, duration), |session, _, (store, key, duration)| {
-                Box::pin(
-                    async move { Ok((Instant::now(), store.acquire_lease(session, key, *duration).await?)) },
-                )
-            })
-            .await;
-        let (requested_at, acquisition) = acquired.ok_or(Verdict::Stopped)?;
+        let (requested_at, acquisition) = self.request(leasing, &key).await.ok_or(Verdict::Stopped)?;
         match acquisition {
             Acquisition::Done => Err(Verdict::Duplicate),
             Acquisition::InFlight { remaining } => Err(in_flight(remaining)),
@@ -62,6 +56,45 @@ impl<S: InboxStore> Lane<S> {
                 }))
             }
         }
+    }
+
+    /// Requests a lease in a group, and alone if that fails. `None`: the consumer stops.
+    async fn request(&mut self, leasing: &Leasing<S>, key: &Arc<LeaseKey>) -> Option<Reply> {
+        let (started_at, (group, reply)) = (Instant::now(), leasing.groups.join(Arc::clone(key)));
+        if let Some(group) = group
+            && let Err(error) = self.lead(leasing, group).await
+        {
+            tracing::debug!(consumer = %self.consumer, error = %chain(&error), "failed to acquire leases; retrying each alone");
+        }
+        if let Ok(reply) = reply.await {
+            return Some(reply);
+        }
+        let arguments = (&leasing.store, key, self.settings.lease);
+        let acquired = self
+            .persist(&arguments, |session, _, (store, key, duration)| {
+                store.acquire_lease(session, key, *duration)
+            })
+            .await;
+        // A request that failed may have been committed, so the lease may have begun with the first.
+        Some((started_at, acquired?))
+    }
+
+    async fn lead(&mut self, leasing: &Leasing<S>, mut group: Group) -> Result<(), StoreError> {
+        let _turn = leasing.groups.turn().await;
+        if let Some(sessions) = &mut self.sessions {
+            // Behind the completions, all lanes would start and finish together, and the database would idle in between.
+            sessions.reserve_first().await;
+        }
+        self.seated().await?;
+        let (requested_at, arguments) =
+            (Instant::now(), (&leasing.store, group.close(), self.settings.lease));
+        let results = self
+            .try_count(&arguments, |session, _, (store, keys, duration)| {
+                store.acquire_leases(session, keys, *duration)
+            })
+            .await?;
+        group.reply(requested_at, results);
+        Ok(())
     }
 
     /// Calls the handler without a connection, and commits the completion.

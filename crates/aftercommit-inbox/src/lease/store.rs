@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::readable;
-use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_core::{ConsumerName, Fault, MessageId};
 use async_trait::async_trait;
 use uuid::Uuid;
 
@@ -24,25 +24,43 @@ pub trait LeaseStore: InboxStore {
     /// Checks the lease table and the privileges on it.
     ///
     /// # Errors
-    /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
+    /// [`Fault::Schema`], naming the migration or the grant that is missing.
     ///
     /// # Cancel safety
     /// Cancel safe: nothing is changed.
     async fn check_leases(&self) -> Result<(), StoreError>;
 
-    /// Tries to lease a message, in a commit of its own.
+    /// Tries to lease distinct messages, in one commit. Returns a result for each, in their order.
     ///
     /// # Errors
-    /// [`StoreError`]: the lease may have been granted, and then expires.
+    /// [`StoreError`]: the leases may have been granted. Repeating the call with the same keys finds out.
     ///
     /// # Cancel safety
     /// Not cancel safe, see [`Session`](crate::Session).
+    async fn acquire_leases(
+        &self,
+        session: &mut Self::Session,
+        keys: &[&LeaseKey],
+        duration: Duration,
+    ) -> Result<Vec<Acquisition>, StoreError>;
+
+    /// [`acquire_leases`](Self::acquire_leases) for one message.
+    ///
+    /// # Errors
+    /// As there.
+    ///
+    /// # Cancel safety
+    /// As there.
     async fn acquire_lease(
         &self,
         session: &mut Self::Session,
         key: &LeaseKey,
         duration: Duration,
-    ) -> Result<Acquisition, StoreError>;
+    ) -> Result<Acquisition, StoreError> {
+        let result = self.acquire_leases(session, &[key], duration).await?.pop();
+        result
+            .ok_or_else(|| StoreError::new(Fault::Schema, "acquiring a lease: the store returned no result"))
+    }
 
     /// Makes the lease last for `duration` from now. Returns `false` if the token no longer holds it.
     ///

@@ -15,6 +15,8 @@ use crate::stage;
 
 on_both!(
     six_at_once_get_one_lease,
+    a_group_has_a_result_for_each_message,
+    groups_in_opposite_order_lease_each_message_once,
     a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete,
     h01_keys_compare_byte_by_byte_and_are_never_sql,
 );
@@ -35,6 +37,36 @@ async fn six_at_once_get_one_lease<S: Store>(db: &Database<S>) {
         assert_eq!(waiting.len(), 5);
         db.pass(HOUR).await;
     }
+}
+
+async fn a_group_has_a_result_for_each_message<S: Store>(db: &Database<S>) {
+    let ([expired, done, live], mut session) =
+        (["expired", "done", "live"].map(key), db.store.open().await.unwrap());
+    db.acquire(&expired).await;
+    db.pass(HOUR).await;
+    db.acquire(&done).await;
+    db.complete(&mut session, &done).await.unwrap().unwrap();
+    db.acquire(&live).await;
+    let keys = ["new '$4", "live", "done", "expired"].map(key);
+    // The second call repeats one whose result was lost.
+    for _ in 0..2 {
+        let mut results = db.store.acquire_leases(&mut session, &keys.each_ref(), HOUR).await.unwrap();
+        assert!(matches!(results.remove(1), Acquisition::InFlight { .. }));
+        assert_eq!(results, [granted(1, None), Acquisition::Done, granted(2, Some(&expired))]);
+    }
+    assert_eq!(db.store.acquire_leases(&mut session, &[], HOUR).await.unwrap(), []);
+}
+
+async fn groups_in_opposite_order_lease_each_message_once<S: Store>(db: &Database<S>) {
+    let acquire = async |ids: Vec<u32>| {
+        let keys = Vec::from_iter(ids.iter().map(|id| key(&id.to_string())));
+        let mut session = db.store.open().await.unwrap();
+        db.store.acquire_leases(&mut session, &Vec::from_iter(&keys), HOUR).await.unwrap()
+    };
+    let (up, down) = tokio::join!(acquire((0..500).collect()), acquire((0..500).rev().collect()));
+    let is_granted = |result: &Acquisition| matches!(result, Acquisition::Granted { .. });
+    let once = up.iter().zip(down.iter().rev()).filter(|(a, b)| is_granted(a) != is_granted(b));
+    assert_eq!(once.count(), 500);
 }
 
 async fn a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete<S: Store>(db: &Database<S>) {

@@ -17,14 +17,14 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         self.inner.check_leases().await
     }
 
-    async fn acquire_lease(
+    async fn acquire_leases(
         &self,
         session: &mut Self::Session,
-        key: &LeaseKey,
+        keys: &[&LeaseKey],
         duration: Duration,
-    ) -> Result<Acquisition, StoreError> {
+    ) -> Result<Vec<Acquisition>, StoreError> {
         self.outage.check()?;
-        self.inner.acquire_lease(&mut session.inner, key, duration).await
+        self.inner.acquire_leases(&mut session.inner, keys, duration).await
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {

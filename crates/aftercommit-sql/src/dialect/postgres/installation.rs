@@ -46,7 +46,7 @@ impl Installation {
             schema: schema.to_owned(),
             sql: Statements::new(options, &tables),
             sequences: sequences::Statements::new(&tables),
-            leases: lease::Statements::new(&Clock::POSTGRES),
+            leases: lease::Statements::new(&Clock::POSTGRES, "$1"),
             outbox: outbox::Statements::new(options, &tables),
             protocol: OnceLock::new(),
             tables,

@@ -17,11 +17,27 @@ use super::prepared::{Literal, inline};
 use super::session::PgSession;
 use super::store::PgInbox;
 use super::{fault, short};
-use crate::lease::{acquisition, not_held};
+use crate::lease::{acquisitions, not_held};
+
+fn literals(key: &LeaseKey) -> [Literal; 3] {
+    [key.consumer.as_str(), key.id.as_str(), &key.token].map(Literal::text)
+}
 
 fn sql(installed: &Installation, template: &str, key: &LeaseKey, duration: Duration) -> String {
-    let [consumer, id, token] = [key.consumer.as_str(), key.id.as_str(), &key.token].map(Literal::text);
+    let [consumer, id, token] = literals(key);
     inline(template, &installed.tables, &[consumer, id, token, Literal::seconds(duration)])
+}
+
+/// For a statement whose `$1` is rows. They are sorted, so that concurrent acquisitions cannot deadlock.
+fn sql_for_all(installed: &Installation, template: &str, keys: &[&LeaseKey], duration: Duration) -> String {
+    let mut sorted: Vec<_> = keys.iter().enumerate().collect();
+    sorted.sort_unstable_by_key(|(_, key)| (key.consumer.as_str(), key.id.as_str()));
+    let rows = Literal::rows(sorted.into_iter().map(|(position, key)| (position, literals(key))));
+    inline(
+        template,
+        &installed.tables,
+        &[rows, Literal::text(""), Literal::text(""), Literal::seconds(duration)],
+    )
 }
 
 #[async_trait]
@@ -30,17 +46,25 @@ impl LeaseStore for PgInbox {
         self.look(Part::Leases).await
     }
 
-    async fn acquire_lease(
+    async fn acquire_leases(
         &self,
         session: &mut PgSession,
-        key: &LeaseKey,
+        keys: &[&LeaseKey],
         duration: Duration,
-    ) -> Result<Acquisition, StoreError> {
-        const CALL: &str = "acquiring a lease";
+    ) -> Result<Vec<Acquisition>, StoreError> {
+        const CALL: &str = "acquiring leases";
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
         let leases = &session.installed.leases;
-        let sql = sql(&session.installed, &format!("{}; {}", leases.acquire, leases.status), key, duration);
+        let sql = sql_for_all(
+            &session.installed,
+            &format!("{}; {}", leases.acquire, leases.status),
+            keys,
+            duration,
+        );
         let rows = short::script(session, CALL, &sql).await?;
-        Ok(acquisition(short::decode_one(CALL, &rows)?, &key.token))
+        Ok(acquisitions(short::decode(CALL, &rows)?, keys))
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
@@ -71,7 +95,8 @@ impl LeaseStore for PgInbox {
                 return Ok(Ok(()));
             }
         }
-        let rows = fetch(db, sql(&installed.leases.status)).await?;
+        let rows =
+            fetch(db, sql_for_all(&installed, &installed.leases.status, &[key], Duration::ZERO)).await?;
         Ok(Err(not_held(short::decode_one(COMPLETING, &rows)?)))
     }
 }

@@ -55,6 +55,12 @@ impl Literal {
         Self(format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"))
     }
 
+    /// The rows of a VALUES list, each with a number in front.
+    pub(super) fn rows<const N: usize>(rows: impl Iterator<Item = (usize, [Self; N])>) -> Self {
+        let rows = rows.map(|(number, row)| format!("({number}, {})", row.map(|value| value.0).join(", ")));
+        Self(rows.collect::<Vec<_>>().join(", "))
+    }
+
     pub(super) fn seconds(duration: std::time::Duration) -> Self {
         Self(format!("{:.6}", duration.as_secs_f64()))
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
 use async_trait::async_trait;
-use sqlx::sqlite::{SqliteConnection, SqliteRow};
+use sqlx::sqlite::SqliteConnection;
 
 use super::session::SqliteSession;
 use super::short;
 use super::store::{SqliteInbox, SqliteQuery};
-use crate::lease::{Status, acquisition, not_held};
+use crate::lease::{acquisitions, not_held};
 
 impl SqliteInbox {
     fn lease_query(&self, sql: &str, key: &LeaseKey, duration: Duration) -> SqliteQuery {
@@ -20,10 +20,6 @@ impl SqliteInbox {
             .bind(&key.token)
             .bind(duration.as_secs_f64())
     }
-
-    fn status(&self, call: &'static str, rows: &[SqliteRow]) -> Result<Status, StoreError> {
-        self.decode(call, rows)?.pop().ok_or_else(|| self.error(call, sqlx::Error::RowNotFound))
-    }
 }
 
 #[async_trait]
@@ -32,17 +28,17 @@ impl LeaseStore for SqliteInbox {
         self.check_additions().await
     }
 
-    async fn acquire_lease(
+    async fn acquire_leases(
         &self,
         session: &mut SqliteSession,
-        key: &LeaseKey,
+        keys: &[&LeaseKey],
         duration: Duration,
-    ) -> Result<Acquisition, StoreError> {
-        const CALL: &str = "acquiring a lease";
-        let queries =
-            [&self.leases().acquire, &self.leases().status].map(|sql| self.lease_query(sql, key, duration));
-        let rows = short::run_all(session, CALL, queries.into()).await?;
-        Ok(acquisition(self.status(CALL, &rows)?, &key.token))
+    ) -> Result<Vec<Acquisition>, StoreError> {
+        const CALL: &str = "acquiring leases";
+        let statements = [&self.leases().acquire, &self.leases().status];
+        let queries = keys.iter().flat_map(|key| statements.map(|sql| self.lease_query(sql, key, duration)));
+        let rows = short::run_all(session, CALL, queries.collect()).await?;
+        Ok(acquisitions(self.decode(CALL, &rows)?, keys))
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
@@ -74,6 +70,6 @@ impl LeaseStore for SqliteInbox {
             }
         }
         let rows = query(&self.leases().status).fetch_all(db).await.map_err(failed)?;
-        Ok(Err(not_held(self.status(CALL, &rows)?)))
+        Ok(Err(not_held(self.decode(CALL, &rows)?.pop().unwrap_or_default())))
     }
 }

@@ -21,7 +21,7 @@ pub(super) async fn run(
     run_all(session, call, vec![query]).await
 }
 
-/// Runs statements in one transaction, and returns the rows of the last.
+/// Runs statements in one transaction, and returns all their rows.
 pub(super) async fn run_all(
     session: &mut SqliteSession,
     call: &'static str,
@@ -51,7 +51,7 @@ async fn committed(
     SqliteTransactionManager::begin(conn, Some(BEGIN.into_sql_str())).await?;
     let mut rows = Vec::new();
     for query in queries {
-        rows = query.fetch_all(&mut *conn).await?;
+        rows.extend(query.fetch_all(&mut *conn).await?);
     }
     hooks.arm();
     SqliteTransactionManager::commit(conn).await?;

@@ -85,7 +85,7 @@ impl SqliteInbox {
     #[must_use]
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
         let (sql, sequences) = (Statements::new(&options), sequences::Statements::new(&options));
-        let (leases, tables) = (lease::Statements::new(&Clock::SQLITE), options.tables());
+        let (leases, tables) = (lease::Statements::new(&Clock::SQLITE, "(0, $1, $2, $3)"), options.tables());
         Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, place: OnceLock::new() }))
     }
 

@@ -1,0 +1,126 @@
+//! Group commit of acquisitions.
+//!
+//! The first lane that needs a lease leads a group, and others join while the previous group commits. So groups grow with the load,
+//! and an idle consumer waits for nothing.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::mpsc::{self, error::SendError};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Acquisition, LeaseKey};
+
+/// The longest wait for the previous group, which may itself wait for a row lock.
+const MAX_WAIT: Duration = Duration::from_millis(50);
+
+/// How much longer a group stays open under load. Planning and committing cost far more than another member.
+const LINGER: Duration = Duration::from_millis(2);
+
+/// When the lease was requested, and the result.
+pub(super) type Reply = (Instant, Acquisition);
+
+type Request = (Arc<LeaseKey>, oneshot::Sender<Reply>);
+
+#[derive(Default)]
+pub(super) struct Groups {
+    /// The group that lanes can join.
+    open: Mutex<Option<mpsc::UnboundedSender<Request>>>,
+    committing: tokio::sync::Mutex<()>,
+}
+
+/// A leader's group. Dropping it fails the replies of all members.
+pub(super) struct Group {
+    requests: Vec<Request>,
+    joined: mpsc::UnboundedReceiver<Request>,
+}
+
+impl Groups {
+    /// Joins the open group, or returns a new one that the caller must lead.
+    pub(super) fn join(&self, key: Arc<LeaseKey>) -> (Option<Group>, oneshot::Receiver<Reply>) {
+        let (sender, reply) = oneshot::channel();
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let sent = match &*open {
+            Some(group) => group.send((key, sender)),
+            None => Err(SendError((key, sender))),
+        };
+        let group = sent.err().map(|SendError(request)| {
+            let (group, joined) = mpsc::unbounded_channel();
+            *open = Some(group);
+            Group { requests: vec![request], joined }
+        });
+        (group, reply)
+    }
+
+    /// Waits for the previous group. The next one waits until the result is dropped.
+    pub(super) async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        if let Ok(turn) = self.committing.try_lock() {
+            return Some(turn);
+        }
+        let turn = tokio::time::timeout(MAX_WAIT, self.committing.lock()).await.ok();
+        tokio::time::sleep(LINGER).await;
+        turn
+    }
+}
+
+impl Group {
+    /// Admits no more members, and returns their keys.
+    pub(super) fn close(&mut self) -> Vec<&LeaseKey> {
+        self.joined.close();
+        while let Ok(request) = self.joined.try_recv() {
+            self.requests.push(request);
+        }
+        self.requests.iter().map(|(key, _)| &**key).collect()
+    }
+
+    pub(super) fn reply(self, requested_at: Instant, results: Vec<Acquisition>) {
+        for ((_, member), result) in self.requests.into_iter().zip(results) {
+            // The lease of a lane that has ended expires.
+            let _ = member.send((requested_at, result));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aftercommit_core::{ConsumerName, MessageId};
+
+    use super::*;
+
+    fn key(id: &str) -> Arc<LeaseKey> {
+        Arc::new(LeaseKey::new(ConsumerName::new("sms").unwrap(), MessageId::new(id).unwrap()))
+    }
+
+    #[tokio::test]
+    async fn members_join_until_the_group_closes_and_get_their_own_results() {
+        let groups = Groups::default();
+        let ((first, a), (second, b)) = (groups.join(key("a")), groups.join(key("b")));
+        let mut group = first.unwrap();
+        assert!(second.is_none());
+        assert_eq!(Vec::from_iter(group.close().iter().map(|key| key.id.as_str())), ["a", "b"]);
+        assert!(groups.join(key("c")).0.is_some());
+
+        let granted = Acquisition::Granted { attempt: 1, taken_from: None };
+        group.reply(Instant::now(), vec![Acquisition::Done, granted.clone()]);
+        assert_eq!([a.await.unwrap().1, b.await.unwrap().1], [Acquisition::Done, granted]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_busy_consumer_waits_and_a_blocked_group_does_not_stop_the_next() {
+        let (groups, start) = (Groups::default(), Instant::now());
+        let blocked = groups.turn().await;
+        assert!(blocked.is_some() && start.elapsed().is_zero());
+        assert!(groups.turn().await.is_none());
+        assert_eq!(start.elapsed(), MAX_WAIT + LINGER);
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_fails_leaves_no_member_waiting() {
+        let groups = Groups::default();
+        let ((group, a), (_, b)) = (groups.join(key("a")), groups.join(key("b")));
+        drop(group);
+        assert!(a.await.is_err() && b.await.is_err());
+        assert!(groups.join(key("c")).0.is_some());
+    }
+}
