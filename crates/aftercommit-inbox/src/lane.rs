@@ -100,8 +100,8 @@ impl<S: InboxStore> Lane<S> {
             if let Mode::Leased(leasing) = self.mode.clone() {
                 for job in sorted.jobs {
                     self.process_leased(&leasing, job).await;
+                    self.return_session(true);
                 }
-                self.return_session(true);
             } else {
                 self.process_jobs(sorted.jobs).await;
             }
