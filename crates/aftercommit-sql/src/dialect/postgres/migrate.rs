@@ -62,9 +62,13 @@ pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Resul
 /// An application may call `migrate()` at every start with a role that cannot create tables. It must still start after an
 /// upgrade, as long as it uses no feature that needs them.
 async fn add_tables(conn: &mut PgConnection, target: &Installation) -> Result<(), sqlx::Error> {
+    let pending = pending(conn, &target.tables).await?;
+    if pending.is_empty() {
+        return Ok(());
+    }
     let may_create = sqlx::query_scalar("SELECT has_schema_privilege($1, 'CREATE')").bind(&target.schema);
     let may_create: bool = may_create.persistent(false).fetch_one(&mut *conn).await?;
-    for addition in pending(conn, &target.tables).await? {
+    for addition in pending {
         if may_create {
             sqlx::raw_sql(AssertSqlSafe(target.tables.fill(addition.sql))).execute(&mut *conn).await?;
         } else {
@@ -131,9 +135,12 @@ pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str
     let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
     let found = version(conn, tables).await.map_err(failed)?;
     current(MIGRATIONS, found.ok_or_else(|| absent(&tables.versions))?)?;
-    let mut needed =
-        [&[&*tables.messages, &tables.attempts, &tables.events, &tables.sequences], used].concat();
-    needed.dedup();
+    let mut needed = vec![&*tables.messages, &tables.attempts, &tables.events, &tables.sequences];
+    for table in used {
+        if !needed.contains(table) {
+            needed.push(table);
+        }
+    }
     for table in needed {
         if !exists(conn, table).await.map_err(failed)? {
             return Err(absent(table));
