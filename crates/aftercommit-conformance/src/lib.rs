@@ -3,6 +3,7 @@
 //! A product calls its suite once, from a test target without the standard harness:
 //!
 //! ```no_run
+//! # #[cfg(feature = "suites")] {
 //! use std::process::ExitCode;
 //! use std::sync::Arc;
 //! use aftercommit_conformance::{broker, trial};
@@ -11,6 +12,7 @@
 //! fn run(fixture: Arc<dyn broker::BrokerFixture>) -> ExitCode {
 //!     broker::main(&fixture, trial::runtime)
 //! }
+//! # }
 //! ```
 //!
 //! | module | what it holds |
@@ -25,12 +27,20 @@
 //! | [`relay`] | the trials that the relay must pass on a product with a database |
 //! | [`store`] | the trials that an [`InboxStore`](aftercommit_inbox::InboxStore) must pass |
 
+#[cfg(feature = "suites")]
 pub mod broker;
 pub mod faults;
+#[cfg(feature = "suites")]
 pub mod inbox;
+#[cfg(feature = "suites")]
 pub mod outbox;
+#[cfg(feature = "suites")]
 pub mod poll;
+#[cfg(feature = "suites")]
 pub mod proxy;
+#[cfg(feature = "suites")]
 pub mod relay;
+#[cfg(feature = "suites")]
 pub mod store;
+#[cfg(feature = "suites")]
 pub mod trial;
