@@ -6,7 +6,7 @@
 //! listed as absent; it never passes silently.
 
 mod fixture;
-mod scene;
+mod context;
 mod stage;
 mod text;
 mod trials;

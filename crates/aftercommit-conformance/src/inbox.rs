@@ -12,16 +12,16 @@
 //! ```
 
 mod books;
-mod cast;
+mod consumer;
 mod lease_probe;
 mod probe;
-mod scene;
-mod tally;
+mod context;
+mod recorder;
 mod trials;
 
 pub use books::{Books, Effect, Ledger};
-pub(crate) use scene::{ensure, id, tick, until};
-pub(crate) use tally::Tally;
+pub(crate) use context::{ensure, id, tick, until};
+pub(crate) use recorder::Tally;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ fn bind<B: Books>(case: &trials::Case<B::Store>, broker: Arc<dyn BrokerFixture>,
         Box::pin(async move {
             let stage = broker.stage(name, needs).await?;
             let ledger = books.open(name).await?;
-            let scene = scene::Scene::open(Arc::clone(&stage), Arc::clone(&ledger)).await?;
+            let scene = context::Scene::open(Arc::clone(&stage), Arc::clone(&ledger)).await?;
             run(scene).await?;
             // After a failure things are left as they were found, and consumers still run on them.
             stage.strike().await?;

@@ -4,7 +4,7 @@
 //! let time pass for what is stored. The trials are the promises on [`OutboxStore`], one each.
 
 mod broken;
-mod scene;
+mod context;
 mod stage;
 mod trials;
 
@@ -53,7 +53,7 @@ fn bind<S: OutboxStore>(case: &trials::Case<S>, fixture: Arc<dyn OutboxFixture<S
         let fixture = Arc::clone(&fixture);
         Box::pin(async move {
             let stage = fixture.stage(name).await?;
-            let result = match scene::Scene::open(Arc::clone(&stage)).await {
+            let result = match context::Scene::open(Arc::clone(&stage)).await {
                 Ok(scene) => run(scene).await,
                 Err(error) => Err(error),
             };

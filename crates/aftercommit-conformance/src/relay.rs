@@ -3,7 +3,7 @@
 //! A caller gives a [`BrokerFixture`] and an [`OutboxFixture`]. The trials start real relays, do to them what happens in the
 //! field, and compare what the outbox says with what is in the queue.
 
-mod scene;
+mod context;
 mod trials;
 
 use std::process::ExitCode;
@@ -61,7 +61,7 @@ fn bind<S: OutboxStore>(
         Box::pin(async move {
             let stage = broker.stage(name, needs).await?;
             let database = outbox.stage(name).await?;
-            let scene = scene::Scene::open(Arc::clone(&stage), Arc::clone(&database)).await?;
+            let scene = context::Scene::open(Arc::clone(&stage), Arc::clone(&database)).await?;
             run(scene).await?;
             // After a failure things are left as they were found, and relays still run on them.
             stage.strike().await?;

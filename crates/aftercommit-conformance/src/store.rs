@@ -9,7 +9,7 @@
 
 mod broken;
 mod fixture;
-mod scene;
+mod context;
 mod sequences;
 mod stage;
 mod trials;

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 
 use super::books::{Effect, Ledger};
 use super::probe::name_of;
-use super::scene::{CONSUMER, Cast, Scene};
+use super::context::{CONSUMER, Cast, Scene};
 use super::trials::FullStore;
 use crate::faults::{FaultyStore, Script};
 

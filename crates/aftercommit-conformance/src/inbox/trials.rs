@@ -20,7 +20,7 @@ use futures_util::future::BoxFuture;
 use aftercommit_core::{BoxError, HeaderValue, Message};
 use aftercommit_inbox::{InboxAdmin, InboxStore, LeaseStore};
 
-use super::scene::{Scene, TOPIC, id, message};
+use super::context::{Scene, TOPIC, id, message};
 use crate::broker::Ability;
 
 /// One trial before it is bound to a product and a database.

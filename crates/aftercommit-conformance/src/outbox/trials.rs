@@ -10,7 +10,7 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxStore;
 use futures_util::future::BoxFuture;
 
-use super::scene::Scene;
+use super::context::Scene;
 
 /// One trial before it is bound to a fixture.
 pub(crate) struct Case<S: OutboxStore> {

@@ -9,7 +9,7 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxStore;
 use futures_util::future::BoxFuture;
 
-use super::scene::Scene;
+use super::context::Scene;
 use crate::broker::Ability;
 
 /// One trial before it is bound to a product and a database.

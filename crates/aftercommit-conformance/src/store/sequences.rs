@@ -1,7 +1,7 @@
 //! The trials that a [`SequenceStore`] must pass, through the handler that uses it.
 
 mod order;
-mod scene;
+mod context;
 mod shuffled;
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 
 use super::fixture::StoreFixture;
 use crate::trial::Trial;
-use scene::Scene;
+use context::Scene;
 
 /// One trial before it is bound to a fixture.
 struct Case<S: SequenceStore> {

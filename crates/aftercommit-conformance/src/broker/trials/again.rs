@@ -8,7 +8,7 @@ use aftercommit_core::{BoxError, Message, RetryPolicy, Source, Subscription};
 use super::cases;
 use super::message::{every_type, same};
 use super::settle::due;
-use crate::broker::scene::{Scene, ack, ensure};
+use crate::broker::context::{Scene, ack, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "again":

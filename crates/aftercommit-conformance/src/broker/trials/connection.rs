@@ -10,7 +10,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Message, Outgoing, Redelivery, SettleError, Settled, Settlement};
 
 use super::cases;
-use crate::broker::scene::{Scene, ack, body, ensure, numbers, pause};
+use crate::broker::context::{Scene, ack, body, ensure, numbers, pause};
 use crate::broker::stage::{Part, Stage};
 
 cases! { "connection":

@@ -7,7 +7,7 @@ use aftercommit_core::{Backlog, BoxError, Diagnostics, FailureClass, Message, Ou
 
 use super::cases;
 use super::message::{every_type, same};
-use crate::broker::scene::{Scene, ack, body, ensure};
+use crate::broker::context::{Scene, ack, body, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "dead_letter":

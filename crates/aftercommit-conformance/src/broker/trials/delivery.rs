@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Delay, Message, Order, Redelivery};
 
 use super::cases;
-use crate::broker::scene::{Scene, ack, body, ensure, numbers};
+use crate::broker::context::{Scene, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "delivery":

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::broker::scene::{Scene, ack, ensure};
+use crate::broker::context::{Scene, ack, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "message":

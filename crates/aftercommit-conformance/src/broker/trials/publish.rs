@@ -6,7 +6,7 @@ use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, R
 use futures_util::future::{join, join_all};
 
 use super::cases;
-use crate::broker::scene::{Scene, ensure, numbers, pause};
+use crate::broker::context::{Scene, ensure, numbers, pause};
 use crate::broker::stage::Stage;
 
 cases! { "publish":

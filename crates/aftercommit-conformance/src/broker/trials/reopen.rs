@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Message, Order, Outgoing};
 
 use super::cases;
-use crate::broker::scene::{Scene, ack, body, ensure, numbers};
+use crate::broker::context::{Scene, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "reopen":

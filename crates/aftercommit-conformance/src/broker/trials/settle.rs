@@ -9,7 +9,7 @@ use aftercommit_core::{
 };
 
 use super::cases;
-use crate::broker::scene::{Scene, ack, body, ensure, numbers};
+use crate::broker::context::{Scene, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "settle":

@@ -8,7 +8,7 @@ use aftercommit_core::{
 };
 
 use super::cases;
-use crate::broker::scene::{Scene, ensure};
+use crate::broker::context::{Scene, ensure};
 use crate::broker::stage::{Part, Stage};
 
 cases! { "topology":

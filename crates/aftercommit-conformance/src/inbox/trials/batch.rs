@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::text;
 use crate::inbox::probe::{Step, name_of};
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, until};
 
 super::cases! { "batch":
     a_handler_that_ends_the_transaction_harms_no_other_message,

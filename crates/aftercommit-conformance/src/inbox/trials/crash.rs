@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::text;
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, quickly, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, quickly, until};
 use crate::poll::Pacer;
 
 super::cases! { "crash":

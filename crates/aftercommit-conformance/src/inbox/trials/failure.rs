@@ -14,7 +14,7 @@ use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 use super::text;
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::probe::{Single, Step};
-use crate::inbox::scene::{CONSUMER, Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{CONSUMER, Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "failure":
     attempts_used_up_are_parked_with_diagnostics,

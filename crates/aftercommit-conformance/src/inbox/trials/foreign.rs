@@ -14,7 +14,7 @@ use super::text;
 use crate::faults::Script;
 use crate::inbox::books::Effect;
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{CONSUMER, Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{CONSUMER, Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "foreign":
     h19_odd_attempt_headers_never_stretch_the_budget,

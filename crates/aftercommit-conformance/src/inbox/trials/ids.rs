@@ -9,7 +9,7 @@ use aftercommit_inbox::{InboxStore, Outcome};
 
 use super::text;
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message};
 
 super::cases! { "ids":
     h01_ids_that_differ_by_case_or_accent_are_different,

@@ -10,7 +10,7 @@ use aftercommit_inbox::{InboxStore, Outcome};
 
 use crate::faults::{Fault, FaultyBroker, Script, Seam, Side};
 use crate::inbox::probe::{Call, Probe, Step};
-use crate::inbox::scene::{Cast, Done, Player, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Cast, Done, Player, Scene, ensure, id, ids, message, until};
 
 super::cases! { "keys":
     their_order_holds_over_failures [Order],

@@ -13,7 +13,7 @@ use super::FullStore;
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::lease_probe::{HOUR, acquire, entry, key, succeed};
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "lease" where FullStore:
     delivered_three_times_applied_once,

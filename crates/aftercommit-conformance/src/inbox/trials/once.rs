@@ -8,7 +8,7 @@ use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message};
 
 super::cases! { "once":
     applied_once_and_confirmed,

@@ -11,7 +11,7 @@ use aftercommit_inbox::{Consumer, InboxStore, Outcome, metric};
 use crate::broker::Part;
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::probe::{Single, Step};
-use crate::inbox::scene::{Done, Player, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Player, Scene, ensure, id, ids, message, until};
 
 super::cases! { "outage":
     connections_cut_in_the_middle_of_a_stream [Cut],

@@ -10,7 +10,7 @@ use aftercommit_inbox::{InboxStore, Outcome, metric};
 
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Player, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Player, Scene, ensure, id, ids, message, until};
 use crate::poll::Pacer;
 
 super::cases! { "parallel":

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::FullStore;
 use crate::inbox::lease_probe::{entry, succeed};
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "retention" where FullStore:
     a_pruned_message_is_applied_again,

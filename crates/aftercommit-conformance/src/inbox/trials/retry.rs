@@ -15,7 +15,7 @@ use aftercommit_inbox::{InboxStore, Outcome, Parked};
 use super::text;
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::probe::{Call, Step};
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "retry":
     it_comes_again_in_time_and_as_it_was_until_it_is_parked,

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::probe::Step;
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "shutdown":
     in_the_middle_of_a_stream_nothing_is_lost,

@@ -8,7 +8,7 @@ use aftercommit_inbox::{Lease, Outcome, metric};
 
 use super::FullStore;
 use crate::inbox::lease_probe::{acquire, entry, expire, key, succeed};
-use crate::inbox::scene::{Done, Scene, ensure, id, ids, message, until};
+use crate::inbox::context::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "takeover" where FullStore:
     a_live_lease_is_waited_for_and_then_taken_over,

@@ -6,7 +6,7 @@ use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
 use aftercommit_outbox::{OutboxStore, Verdict};
 
 use super::cases;
-use crate::outbox::scene::{Done, Held, LEASE, Scene, ensure, event, of};
+use crate::outbox::context::{Done, Held, LEASE, Scene, ensure, event, of};
 
 cases! { "admin":
     what_is_stuck_is_seen_with_its_reason,

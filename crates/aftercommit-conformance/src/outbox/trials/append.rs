@@ -5,7 +5,7 @@ use aftercommit_outbox::{Event, OutboxStore};
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::outbox::scene::{Done, Scene, ensure, event, of};
+use crate::outbox::context::{Done, Scene, ensure, event, of};
 
 cases! { "append":
     an_event_is_there_with_its_transaction,

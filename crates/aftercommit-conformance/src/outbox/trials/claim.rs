@@ -6,7 +6,7 @@ use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::{Destinations, Event, Orders, OutboxStore, Place, Token, Unsent, Verdict, Wanted};
 
 use super::cases;
-use crate::outbox::scene::{Done, LEASE, Scene, ensure, event, of};
+use crate::outbox::context::{Done, LEASE, Scene, ensure, event, of};
 
 cases! { "claim":
     each_event_has_one_holder,

@@ -3,7 +3,7 @@
 use aftercommit_outbox::{Order, Orders, OutboxStore, Unsent, Verdict};
 
 use super::cases;
-use crate::outbox::scene::{Done, LEASE, Scene, at, ensure, of};
+use crate::outbox::context::{Done, LEASE, Scene, at, ensure, of};
 
 cases! { "order":
     h14_an_aggregate_has_one_holder_who_has_its_first_events,

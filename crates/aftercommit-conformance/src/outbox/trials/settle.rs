@@ -7,7 +7,7 @@ use aftercommit_outbox::{Backlog, Event, OutboxStore, Verdict};
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::outbox::scene::{Done, LEASE, Scene, ensure, event};
+use crate::outbox::context::{Done, LEASE, Scene, ensure, event};
 
 cases! { "settle":
     h15_a_refusal_counts_and_silence_does_not,

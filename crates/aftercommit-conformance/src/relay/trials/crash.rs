@@ -7,7 +7,7 @@ use aftercommit_outbox::{OutboxStore, metric};
 
 use super::cases;
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
-use crate::relay::scene::{Done, LEASE, Player, Scene, ensure, quick};
+use crate::relay::context::{Done, LEASE, Player, Scene, ensure, quick};
 
 cases! { "crash":
     killed_at_any_step_another_relay_finishes,

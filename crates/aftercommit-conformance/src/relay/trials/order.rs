@@ -11,7 +11,7 @@ use aftercommit_outbox::{Event, Order, Orders, OutboxStore};
 use super::cases;
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::id;
-use crate::relay::scene::{Done, Scene, ensure, event, quick};
+use crate::relay::context::{Done, Scene, ensure, event, quick};
 
 cases! { "leaving":
     what_is_published_is_in_the_queue,

@@ -10,7 +10,7 @@ use super::order::{left_in_order, write};
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::{id, until};
 use crate::outbox::Row;
-use crate::relay::scene::{Done, Scene, ensure, event, quick};
+use crate::relay::context::{Done, Scene, ensure, event, quick};
 
 /// Of one publish.
 const DEADLINE: Duration = Duration::from_secs(3);

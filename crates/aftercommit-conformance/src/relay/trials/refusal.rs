@@ -9,7 +9,7 @@ use aftercommit_outbox::{Event, OutboxStore};
 
 use super::cases;
 use crate::broker::Part;
-use crate::relay::scene::{Done, Scene, ensure, event};
+use crate::relay::context::{Done, Scene, ensure, event};
 
 cases! { "refusal":
     h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves [RemovedRoute],

@@ -6,7 +6,7 @@ use aftercommit_core::{Broker, Message};
 use aftercommit_inbox::{Handled, SequenceStore};
 
 use super::cases;
-use super::scene::{Done, Expected, Scene, ensure, event, in_text};
+use super::context::{Done, Expected, Scene, ensure, event, in_text};
 
 cases! { "sequence":
     an_event_is_applied_when_it_is_the_next,

@@ -8,8 +8,8 @@ use aftercommit_core::{BoxError, Broker, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, SequenceStore, sequenced};
 
 use super::cases;
-use super::scene::{Calls, Done, Scene, Writer, ensure, event, in_text};
-use crate::store::scene::CONSUMER;
+use super::context::{Calls, Done, Scene, Writer, ensure, event, in_text};
+use crate::store::context::CONSUMER;
 
 cases! { "sequence":
     h14_shuffled_and_repeated_events_are_applied_once_in_their_order,

@@ -7,7 +7,7 @@ use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
 use super::cases;
-use crate::store::scene::{CONSUMER, Done, Handled, Ids, Scene, ensure, ids, numbers};
+use crate::store::context::{CONSUMER, Done, Handled, Ids, Scene, ensure, ids, numbers};
 use crate::store::stage::{Act, StoreStage};
 
 cases! { "claim":

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use super::cases;
-use crate::store::scene::{Done, Ids, Scene, ensure, expect_fault, ids};
+use crate::store::context::{Done, Ids, Scene, ensure, expect_fault, ids};
 use crate::store::stage::{Act, Lost, StoreStage};
 
 cases! { "commit":

@@ -6,7 +6,7 @@ use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
 use super::cases;
-use crate::store::scene::{CONSUMER, Done, Scene, ensure, id, ids};
+use crate::store::context::{CONSUMER, Done, Scene, ensure, id, ids};
 use crate::store::stage::{Attempts, StoreStage};
 
 cases! { "counter":

@@ -8,7 +8,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use super::cases;
-use crate::store::scene::{Done, Ids, Scene, ensure, fault, ids};
+use crate::store::context::{Done, Ids, Scene, ensure, fault, ids};
 use crate::store::stage::{Act, StoreStage};
 
 cases! { "fault":

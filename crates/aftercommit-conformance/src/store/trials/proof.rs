@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use super::cases;
-use crate::store::scene::{CONSUMER, Done, Ids, Scene, ensure, expect_fault, fault, ids, numbers};
+use crate::store::context::{CONSUMER, Done, Ids, Scene, ensure, expect_fault, fault, ids, numbers};
 use crate::store::stage::{Act, StoreStage};
 
 cases! { "proof":

@@ -6,7 +6,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore};
 
 use super::cases;
-use crate::store::scene::{Done, Scene, ensure, expect_fault, ids};
+use crate::store::context::{Done, Scene, ensure, expect_fault, ids};
 use crate::store::stage::StoreStage;
 
 cases! { "setup":

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use super::cases;
-use crate::store::scene::{Done, Scene, ensure, expect_fault, ids};
+use crate::store::context::{Done, Scene, ensure, expect_fault, ids};
 use crate::store::stage::{Act, StoreStage};
 
 cases! { "transaction":

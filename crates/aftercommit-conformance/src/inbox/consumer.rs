@@ -5,8 +5,8 @@ use std::time::Duration;
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{Consumer, Health, InboxStore, Outcome, Running};
 
-use super::scene::{Done, ensure};
-use super::tally::Tally;
+use super::context::{Done, ensure};
+use super::recorder::Tally;
 use crate::broker::Stage;
 use crate::faults::{FaultyStore, Outage, Script, Starts};
 

@@ -15,9 +15,9 @@ use aftercommit_core::{
 use aftercommit_inbox::{Consumer, Handler, InboxStore};
 
 use super::books::{Effect, Ledger};
-pub(crate) use super::cast::{Cast, Player, quickly};
+pub(crate) use super::consumer::{Cast, Player, quickly};
 use super::probe::{Call, Many, Probe, Single, Step, name_of};
-use super::tally::Tally;
+use super::recorder::Tally;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;

@@ -7,8 +7,8 @@ use aftercommit_core::{BoxError, ConsumerName, Failure, HeaderValue, Message};
 use aftercommit_inbox::{Fault, Handled, Handler, InboxStore, SequenceStore, Sequenced, Session, sequenced};
 use async_trait::async_trait;
 
-use crate::store::scene::{self, CONSUMER, ids};
-pub(super) use crate::store::scene::{Done, ensure};
+use crate::store::context::{self, CONSUMER, ids};
+pub(super) use crate::store::context::{Done, ensure};
 use crate::store::stage::{Act, StoreStage};
 
 /// A store over fresh tables, and what was written on them.
@@ -20,7 +20,7 @@ pub(super) struct Scene<S: SequenceStore> {
 
 impl<S: SequenceStore> Scene<S> {
     pub(super) async fn open(stage: Arc<dyn StoreStage<S>>) -> Result<Self, BoxError> {
-        let scene::Scene { stage, store, consumer } = scene::Scene::open(stage).await?;
+        let context::Scene { stage, store, consumer } = context::Scene::open(stage).await?;
         Ok(Self { stage, store, consumer })
     }
 
