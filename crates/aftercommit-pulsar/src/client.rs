@@ -1,6 +1,6 @@
 //! Clients of the pulsar crate: none of them retries by itself, and those of sources do not reconnect either.
 
-mod leash;
+mod reconnect_guard;
 mod tasks;
 mod token;
 
@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::error::{self, PRODUCT};
 use token::Token;
 
-pub(crate) use leash::Leash;
+pub(crate) use reconnect_guard::Leash;
 
 /// For clients whose connections are asked by us whether they are there: longer than any of them lives.
 pub(crate) const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);

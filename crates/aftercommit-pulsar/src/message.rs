@@ -1,15 +1,16 @@
 //! Messages ↔ Pulsar messages. The README says which field travels where.
 
-mod again;
+pub(crate) mod clock;
 mod envelope;
 mod incoming;
 mod outgoing;
 mod provenance;
+mod retry;
 
-pub(crate) use again::{again, latest};
 pub(crate) use incoming::{incoming, position, unreadable};
 pub(crate) use outgoing::{Prepared, prepare};
 pub(crate) use provenance::Provenance;
+pub(crate) use retry::{again, latest};
 
 /// Names of the properties that are ours between publisher and source. They are not shown to handlers.
 mod own {

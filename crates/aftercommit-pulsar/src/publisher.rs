@@ -3,10 +3,10 @@
 mod lane;
 mod outcome;
 mod partition;
-mod readers;
+mod resend_guard;
 mod routes;
 mod session;
-mod tripwire;
+mod subscribers;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,8 +22,8 @@ use crate::topology::Topic;
 use lane::Lane;
 use outcome::Failure;
 use partition::Chooser;
-pub(crate) use readers::Readers;
 use routes::Routes;
+pub(crate) use subscribers::Readers;
 
 /// What brokers and bookies add to a message. A bookie that takes frames of 5 MiB, its own default, refuses an entry that the
 /// broker let in, and the broker tries it again for ever: the topic takes nothing any more.

@@ -1,16 +1,17 @@
 //! A subscription that goes on by itself.
 
 mod barrier;
-mod condition;
-mod crew;
-mod frontier;
-mod line;
+mod buffer;
+pub(crate) mod entries;
+mod generation;
+mod health;
 mod nulls;
+mod partitions;
 mod permits;
 mod session;
-mod shelf;
 mod supervisor;
 mod unreadable;
+mod watermark;
 
 use std::sync::Arc;
 
@@ -25,11 +26,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::config::{Config, SubscriptionType};
 use crate::error::PRODUCT;
 use crate::topology::{self, Place};
-use condition::Condition;
-use crew::Crew;
+use health::Condition;
+use partitions::Crew;
 use session::Subscribed;
 
-pub(crate) use shelf::{Item, Shelf};
+pub(crate) use buffer::{Item, Shelf};
 
 /// How many deliveries are out unsettled if nobody says.
 const PREFETCH: u16 = 200;

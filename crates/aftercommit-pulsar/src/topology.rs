@@ -4,7 +4,7 @@ mod admin;
 mod check;
 mod declare;
 mod findings;
-mod look;
+mod inspect;
 mod settings;
 mod stored;
 mod topic;
@@ -15,7 +15,7 @@ use crate::config::Config;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
-pub(crate) use look::{Target, exists, is_read, knows_us, partitions, reached, target};
+pub(crate) use inspect::{Target, exists, is_read, knows_us, partitions, reached, target};
 pub(crate) use stored::{backlog, cursor, payload};
 pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 

@@ -6,9 +6,9 @@ use aftercommit_core::{
 };
 use async_trait::async_trait;
 
+use crate::client::Link;
 use crate::config::Config;
 use crate::error::PRODUCT;
-use crate::link::Link;
 use crate::publisher::RabbitPublisher;
 use crate::source::RabbitSource;
 use crate::topology;

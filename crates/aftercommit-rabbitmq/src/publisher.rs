@@ -1,9 +1,9 @@
 //! Publishing with a positive answer.
 
+mod exchange_probe;
 mod lane;
 mod outcome;
-mod owner;
-mod scout;
+mod supervisor;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::message::prepare;
-use owner::{Command, Owner};
+use supervisor::{Command, Owner};
 
 /// How many publishes wait for the owner before callers do.
 const WAITING: usize = 64;

@@ -1,11 +1,11 @@
 //! A subscription that goes on by itself.
 
+mod buffer;
 mod delivery_limit;
 mod depth;
 mod flush;
-mod liveness;
+mod health;
 mod session;
-mod shelf;
 mod supervisor;
 
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::error::PRODUCT;
 use session::Session;
 use supervisor::Supervisor;
 
+pub(crate) use buffer::{Item, Shelf};
 pub(crate) use session::Subscribed;
-pub(crate) use shelf::{Item, Shelf};
 
 /// How many deliveries are out unsettled if nobody says.
 pub(crate) const PREFETCH: u16 = 200;

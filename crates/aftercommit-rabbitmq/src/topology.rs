@@ -1,12 +1,12 @@
 //! Queues, exchanges and bindings: making what is ours, and looking at what is there.
 
+mod admin;
 mod check;
 mod declare;
-mod inspection;
-mod management;
+mod findings;
+mod inspect;
 mod pattern;
 mod permissions;
-mod queue;
 mod replicas;
 mod tier;
 
@@ -19,7 +19,7 @@ use crate::message::short;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
-pub(crate) use inspection::has_no_delivery_limit;
+pub(crate) use inspect::has_no_delivery_limit;
 pub(crate) use replicas::lost_majority;
 pub(crate) use tier::tier_queue;
 

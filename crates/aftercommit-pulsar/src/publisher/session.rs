@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::outcome::Failure;
-use super::tripwire::Tripwire;
+use super::resend_guard::Tripwire;
 use crate::client;
 use crate::config::{Compression, Config};
 use crate::topology::{self, Topic};

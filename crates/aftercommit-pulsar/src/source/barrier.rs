@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, timeout};
 
+use super::buffer::{Load, Shelf};
 use super::session::{Client, Session};
-use super::shelf::{Load, Shelf};
 use crate::error;
 
 /// How long the library's own task may take for what needs no broker, before it is taken to wait for us to read.

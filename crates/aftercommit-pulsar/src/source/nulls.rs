@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use aftercommit_core::BrokerError;
 
 use super::session::Subscribed;
-use crate::entries::{EntryId, Member};
+use crate::source::entries::{EntryId, Member};
 use crate::topology;
 
 /// Field numbers of `SingleMessageMetadata`.

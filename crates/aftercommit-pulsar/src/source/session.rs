@@ -13,18 +13,18 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::barrier::{Identity, Patience};
-use super::frontier::Frontier;
-use super::line::Line;
+use super::buffer::{Arrival, Shelf};
+use super::generation::Line;
 use super::nulls::Nulls;
 use super::permits::Permits;
-use super::shelf::{Arrival, Shelf};
 use super::unreadable::Unreadable;
+use super::watermark::Frontier;
 use crate::client::{self, Leash};
-use crate::clock;
 use crate::config::{Config, SubscriptionType};
-use crate::entries::{EntryId, Member};
 use crate::error::{self, PRODUCT};
+use crate::message::clock;
 use crate::message::{incoming, unreadable};
+use crate::source::entries::{EntryId, Member};
 use crate::topology::{self, Topic};
 
 /// How long a consumer that is closed may take to say so: the broker notices by itself.

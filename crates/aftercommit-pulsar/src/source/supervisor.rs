@@ -4,11 +4,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::condition::Condition;
-use super::frontier::Frontier;
+use super::buffer::Shelf;
+use super::health::Condition;
 use super::session::{End, Session, Subscribed};
-use super::shelf::Shelf;
 use super::unreadable::Unreadable;
+use super::watermark::Frontier;
 use crate::backoff::Backoff;
 
 /// Keeps the subscription to one partition alive: generation after generation, for ever.

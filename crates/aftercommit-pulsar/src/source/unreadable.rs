@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::condition::Condition;
+use super::health::Condition;
 use super::session::Subscribed;
 use crate::topology;
 

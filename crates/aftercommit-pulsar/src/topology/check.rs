@@ -3,7 +3,7 @@
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::admin::{Api, with_api};
-use super::look::{is_subscribed, partitions_of};
+use super::inspect::{is_subscribed, partitions_of};
 use super::settings::{Delays, Settings, subscription_place};
 use super::{Names, Place, findings, names};
 use crate::config::Config;

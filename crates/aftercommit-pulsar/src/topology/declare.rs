@@ -5,7 +5,7 @@ use aftercommit_core::{BrokerError, Subscription};
 use serde_json::Value;
 
 use super::admin::{Answer, Api, with_api};
-use super::look::{is_subscribed, partitions_of, strange};
+use super::inspect::{is_subscribed, partitions_of, strange};
 use super::names;
 use super::topic::{Topic, escaped};
 use crate::config::Config;

@@ -5,11 +5,11 @@ use serde_json::Value;
 use url::form_urlencoded::byte_serialize;
 
 use super::admin::{Answer, with_api};
-use super::look::{both_exist, missing, read_position, strange};
+use super::inspect::{both_exist, missing, read_position, strange};
 use super::settings::subscription_place;
 use super::topic::Topic;
 use crate::config::Config;
-use crate::entries::EntryId;
+use crate::source::entries::EntryId;
 
 /// The positions of a subscription in one partition. Each is the first entry after the range it describes.
 #[derive(Clone, Copy, Debug)]

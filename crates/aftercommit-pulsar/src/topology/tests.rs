@@ -5,11 +5,11 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::findings::{self, dead_letters, source};
-use super::look::read_position;
+use super::inspect::read_position;
 use super::settings::{Delays, Settings, deletes, evicts, in_use, kept};
 use super::*;
 use crate::config::SubscriptionType;
-use crate::entries::EntryId;
+use crate::source::entries::EntryId;
 
 fn config() -> Config {
     Config::new("pulsar://h/sales/eu").unwrap()

@@ -14,7 +14,7 @@ use lapin::types::{AMQPValue, FieldTable};
 
 use super::value::table_len;
 use super::{Prepared, own};
-use crate::wire::parse_headers;
+use crate::client::wire::parse_headers;
 
 /// Moves the headers that are not ours to the body, if this is a copy that cannot fit a frame with `room` bytes of payload
 /// otherwise.

@@ -14,12 +14,12 @@ use lapin::{Channel, Confirmation, Event};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+use super::exchange_probe::Scout;
 use super::outcome::{Confirm, Outcome};
-use super::owner::Command;
-use super::scout::Scout;
+use super::supervisor::Command;
+use crate::client::Link;
 use crate::config::Config;
 use crate::error::{self, PRODUCT, code, reply_code};
-use crate::link::Link;
 use crate::message::{Prepared, pack};
 
 /// How long the publishes that are open when the channel ends may take to say so.

@@ -3,8 +3,8 @@
 use aftercommit_core::{Destination, PublishError, Receipt};
 use tokio::sync::oneshot;
 
+use crate::client::wire::Seen;
 use crate::error::{code, reason, reply_code};
-use crate::wire::Seen;
 
 /// The broker's answer to a publish, before returned messages are looked at.
 pub(super) enum Confirm {

@@ -3,8 +3,8 @@
 use aftercommit_core::Backlog;
 
 use super::session::{Session, Subscribed};
+use crate::client::Link;
 use crate::error::{code, reply_code};
-use crate::link::Link;
 use crate::topology::declare_passive;
 
 pub(super) enum Depth {

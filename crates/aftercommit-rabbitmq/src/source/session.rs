@@ -15,13 +15,13 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use super::buffer::{Item, Line, Shelf};
 use super::delivery_limit::{Republisher, Rotation};
-use super::liveness::Probe;
-use super::shelf::{Item, Line, Shelf};
+use super::health::Probe;
 use super::{PREFETCH, depth, flush};
+use crate::client::Link;
 use crate::config::Config;
 use crate::error::{self, PRODUCT};
-use crate::link::Link;
 use crate::message::{CopyMark, incoming, own, unpack};
 use crate::topology::{dead_letter_queue, name};
 

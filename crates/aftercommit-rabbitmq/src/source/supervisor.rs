@@ -5,9 +5,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::liveness;
+use super::buffer::Shelf;
+use super::health;
 use super::session::{BacklogQueries, End, Session, Subscribed};
-use super::shelf::Shelf;
 use crate::backoff::Backoff;
 
 /// Keeps one subscription alive: generation after generation, for ever.
@@ -40,7 +40,7 @@ impl Supervisor {
         let end = tokio::select! {
             biased;
             end = session.serve(&self.shelf, queries, &self.stop) => end,
-            never = liveness::watch(&self.wanted, line, &self.signal) => match never {},
+            never = health::watch(&self.wanted, line, &self.signal) => match never {},
         };
         let reason = match &end {
             End::Stopped => "closed",

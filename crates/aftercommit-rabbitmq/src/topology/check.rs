@@ -8,10 +8,10 @@ use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
 use super::tier::tiers;
-use super::{check_settings, dead_letter_queue, declare_passive, inspection, name};
+use super::{check_settings, dead_letter_queue, declare_passive, inspect, name};
+use crate::client::Link;
 use crate::config::Config;
 use crate::error::{PRODUCT, code, reason, reply_code, touching};
-use crate::link::Link;
 
 pub(crate) async fn check(
     config: &Arc<Config>,
@@ -29,7 +29,7 @@ pub(crate) async fn check(
     }
     let looking = tokio::task::spawn_blocking({
         let (config, subscription) = (Arc::clone(config), subscription.clone());
-        move || inspection::inspect(&config, &subscription, major)
+        move || inspect::inspect(&config, &subscription, major)
     });
     match looking.await {
         Ok(Ok(seen)) => findings.extend(seen),

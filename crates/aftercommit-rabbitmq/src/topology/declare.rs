@@ -8,9 +8,9 @@ use lapin::{Channel, ExchangeKind};
 use super::replicas::{GROUP_SIZES, group_size};
 use super::tier::{Tier, tiers, way_back};
 use super::{check_settings, dead_letter_queue, name};
+use crate::client::Link;
 use crate::config::{Config, QueueType};
 use crate::error::{code, reply_code, touching};
-use crate::link::Link;
 
 /// Makes queue, tiers, dead-letter queue, missing exchanges and bindings.
 pub(crate) async fn declare(config: &Arc<Config>, subscription: &Subscription) -> Result<(), BrokerError> {

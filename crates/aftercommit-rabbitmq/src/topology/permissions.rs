@@ -4,8 +4,8 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 use regex_lite::Regex;
 use serde_json::Value;
 
+use super::admin::Api;
 use super::dead_letter_queue;
-use super::management::Api;
 use crate::config::Config;
 
 /// The default exchange's name in permissions.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::management::queue_json;
+use super::admin::queue_json;
 use crate::config::Config;
 
 /// The values of `x-quorum-initial-group-size` that our own queues are declared with. RabbitMQ's default of three needs none,

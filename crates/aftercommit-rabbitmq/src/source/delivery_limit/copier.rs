@@ -6,8 +6,8 @@ use aftercommit_core::{BrokerError, Destination, Message, Outgoing, PublishError
 
 use crate::error::PRODUCT;
 use crate::publisher::RabbitPublisher;
+use crate::source::buffer::Line;
 use crate::source::session::Subscribed;
-use crate::source::shelf::Line;
 use crate::topology::has_no_delivery_limit;
 
 /// How many copies are published at a time. Their acknowledgements stay below the number that the broker buffers and would

@@ -9,11 +9,11 @@ use tracing::{error, info, warn};
 
 use super::copier::{Copier, GROUP};
 use super::order::{MAX_REPUBLISHED, Order};
-use crate::link::Link;
+use crate::client::Link;
 use crate::message::{CopyMark, own};
+use crate::source::buffer::Item;
 use crate::source::depth::{Depth, depth};
 use crate::source::session::Subscribed;
-use crate::source::shelf::Item;
 
 /// The delivery count at which a message is republished, which is also the lowest limit that loses nothing. At 1, every
 /// restart would republish the backlog.

@@ -1,5 +1,7 @@
 //! One AMQP connection of ours.
 
+pub(crate) mod wire;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{Config, Sasl};
 use crate::error::{self, PRODUCT};
-use crate::wire::{self, Seen};
+use wire::Seen;
 
 /// How long a farewell may take before the socket is cut.
 const FAREWELL: Duration = Duration::from_secs(2);

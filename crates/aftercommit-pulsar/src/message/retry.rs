@@ -4,7 +4,7 @@ use aftercommit_core::{HeaderValue, Message};
 use rand::RngExt as _;
 
 use super::native;
-use crate::clock;
+use crate::message::clock;
 
 /// The message as it is sent to come again after this time, or up to a tenth later: messages that failed together do not come back
 /// together.

@@ -12,8 +12,8 @@ use lapin::options::ExchangeDeclareOptions;
 use lapin::types::{FieldTable, ShortString};
 use tokio::sync::Mutex;
 
+use crate::client::Link;
 use crate::config::Config;
-use crate::link::Link;
 
 pub(super) struct Scout {
     config: Arc<Config>,

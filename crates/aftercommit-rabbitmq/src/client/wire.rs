@@ -5,9 +5,9 @@
 //! were returned, and survive frames that lapin's parser dies of ([`filter`]).
 
 mod filter;
-mod kit;
+mod runtime;
 mod stream;
 
 pub(crate) use filter::{Seen, parse_headers};
-pub(crate) use kit::runtime;
+pub(crate) use runtime::runtime;
 pub(crate) use stream::{Wire, open};

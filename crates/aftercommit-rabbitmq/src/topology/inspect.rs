@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use serde_json::Value;
 
-use super::management::{Api, queue_json};
+use super::admin::{Api, queue_json};
+use super::findings::{Queue, Role, Target};
 use super::pattern::covers;
 use super::permissions;
-use super::queue::{Queue, Role, Target};
 use super::tier::tiers;
-use super::{dead_letter_queue, queue};
+use super::{dead_letter_queue, findings};
 use crate::config::Config;
 use crate::source::PREFETCH;
 
@@ -39,18 +39,18 @@ pub(super) fn inspect(
     let source_json = settled(&api, &subscription.source, until)?.unwrap_or_default();
     let source_queue = Queue::new(&subscription.source, &source_json);
     if !source_json.is_null() {
-        findings.extend(queue::findings(&source_queue, source, target(&api, &source_queue)?, major));
+        findings.extend(findings::findings(&source_queue, source, target(&api, &source_queue)?, major));
     }
     if let Some(json) = settled(&api, &dead, until)? {
         let queue = Queue::new(&dead, &json);
-        findings.extend(queue::findings(&queue, Role::DeadLetters, target(&api, &queue)?, major));
-        findings.extend(queue::fewer_replicas(&queue, &source_queue));
+        findings.extend(findings::findings(&queue, Role::DeadLetters, target(&api, &queue)?, major));
+        findings.extend(findings::fewer_replicas(&queue, &source_queue));
     }
     for tier in tiers(subscription)? {
         let Some(json) = settled(&api, &tier.queue, until)? else { continue };
         let queue = Queue::new(&tier.queue, &json);
-        findings.extend(queue::tier_findings(&queue, &tier, &subscription.source));
-        findings.extend(queue::fewer_replicas(&queue, &source_queue));
+        findings.extend(findings::tier_findings(&queue, &tier, &subscription.source));
+        findings.extend(findings::fewer_replicas(&queue, &source_queue));
     }
     if !source_json.is_null() {
         findings.extend(bindings(&api, subscription)?);

@@ -8,9 +8,9 @@ use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, Wait
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use super::line::Line;
+use super::generation::Line;
 use crate::acker::PulsarAcker;
-use crate::entries::{Entries, EntryId, Member, Settling};
+use crate::source::entries::{Entries, EntryId, Member, Settling};
 
 /// A message as it came.
 #[derive(Debug)]

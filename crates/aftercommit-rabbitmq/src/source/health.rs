@@ -10,10 +10,10 @@ use lapin::options::BasicGetOptions;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use super::buffer::Line;
 use super::session::{Subscribed, barrier};
-use super::shelf::Line;
+use crate::client::Link;
 use crate::error::{self, code, reply_code};
-use crate::link::Link;
 use crate::topology::{declare_passive, lost_majority};
 
 /// The time between two probes of an idle queue, and the timeout of each.

@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::condition::Condition;
-use super::frontier::Frontier;
+use super::buffer::Shelf;
+use super::health::Condition;
 use super::session::{Session, Subscribed};
-use super::shelf::Shelf;
 use super::supervisor::Supervisor;
+use super::watermark::Frontier;
 use crate::topology::{self, Topic};
 
 pub(super) struct Crew {

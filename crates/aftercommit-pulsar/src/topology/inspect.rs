@@ -5,7 +5,7 @@ use url::form_urlencoded::byte_serialize;
 use super::admin::{Answer, Api, with_api};
 use super::topic::Topic;
 use crate::config::Config;
-use crate::entries::EntryId;
+use crate::source::entries::EntryId;
 
 /// How many partitions a topic has, 0 for one without; `None`: there is no such topic. Makes nothing, which Pulsar's own
 /// protocol would.

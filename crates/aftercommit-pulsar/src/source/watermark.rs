@@ -2,8 +2,8 @@
 
 use aftercommit_core::Redelivered;
 
-use crate::clock;
-use crate::entries::EntryId;
+use crate::message::clock;
+use crate::source::entries::EntryId;
 
 /// How exactly a broker keeps to the time of a message, and clocks agree, in milliseconds.
 const ACCURACY: i64 = 2000;
