@@ -1,19 +1,24 @@
 //! A consumer: store, handler and settings, ready to be started on any product.
 
+pub(crate) mod running;
+pub(crate) mod settings;
+pub(crate) mod shutdown;
+mod start;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, IdPolicy, Subscription};
 
+use self::running::Running;
+use self::settings::Settings;
 use crate::error::ConsumerError;
+use crate::handler::call::{Mode, Work};
 use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
-use crate::parked::{OnParked, Parked};
 use crate::retention::{Retention, RetentionStore};
-use crate::running::Running;
-use crate::settings::Settings;
+use crate::settle::parked::{OnParked, Parked};
 use crate::store::InboxStore;
-use crate::work::{Mode, Work};
 
 /// The consumer core, ready to be started: what it writes to, what it calls, how it behaves.
 ///
@@ -206,7 +211,7 @@ impl<S: InboxStore> Consumer<S> {
         broker: Arc<dyn Broker>,
         subscription: Subscription,
     ) -> Result<Running, ConsumerError> {
-        crate::start::start(self, broker, subscription).await
+        start::start(self, broker, subscription).await
     }
 
     /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,

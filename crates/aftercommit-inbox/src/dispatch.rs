@@ -14,7 +14,7 @@ use aftercommit_core::{Delivery, MessageId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::job::Sorted;
+use crate::lane::job::Sorted;
 use blocked::{Blocked, Parking, Queue, Until};
 use in_flight::InFlight;
 use owners::Owners;

@@ -1,5 +1,10 @@
 //! What the application writes: one message or many, inside the inbox's transaction.
 
+pub(crate) mod call;
+pub(crate) mod router;
+pub(crate) mod sequence;
+pub(crate) mod typed;
+
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;

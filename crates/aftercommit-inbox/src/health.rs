@@ -1,5 +1,7 @@
 //! Readiness and liveness, as library calls.
 
+pub(crate) mod gate;
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use aftercommit_core::Signal;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::waiting::Waiting;
+use crate::settle::waiting::Waiting;
 
 /// What a running consumer says about itself. Clones speak for the same consumer; reading waits for
 /// nothing.

@@ -1,24 +1,34 @@
 //! A lane: one connection, one batch at a time.
 
+pub(crate) mod batch_size;
+mod crash_loop;
+mod disposition;
+mod execute;
+mod generated_id;
+pub(crate) mod job;
+mod order;
+mod origin;
+mod plan;
+pub(crate) mod transaction;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, backoff, chain};
 use tokio_util::sync::CancellationToken;
 
-use crate::batch_size::BatchSize;
+use self::batch_size::BatchSize;
+use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
+use crate::handler::call::Mode;
 use crate::health::Busy;
-use crate::job;
+use crate::health::gate::{Gate, Paused};
 use crate::lease::Held;
-use crate::measures::Measures;
-use crate::pause::{Gate, Paused};
-use crate::sessions::Sessions;
-use crate::settings::Settings;
+use crate::lease::sessions::Sessions;
+use crate::metrics::Measures;
 use crate::settle::Settler;
 use crate::store::{InboxStore, Session, StoreError};
-use crate::work::Mode;
 
 /// One connection and everything a batch needs on its way through it.
 pub(crate) struct Lane<S: InboxStore> {

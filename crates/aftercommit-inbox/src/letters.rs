@@ -5,10 +5,10 @@ mod end;
 mod error;
 mod filter;
 mod inbox;
-mod kept;
 mod letter;
 mod objection;
 mod reader;
+mod skipped;
 mod taking;
 
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Settling, and moving messages to a tier or to the dead letters, outside the lanes: no connection waits for a broker's answer.
 
+pub(crate) mod parked;
+pub(crate) mod waiting;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,13 +15,13 @@ use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::parked::OnParked;
+use self::waiting::Waiting;
 use crate::dispatch::blocked::Parking;
 use crate::evidence::{Evidence, settle};
-use crate::measures::Measures;
-use crate::outcome::Outcome;
-use crate::parked::{self, OnParked};
-use crate::pause::{Gate, Paused};
-use crate::waiting::Waiting;
+use crate::health::gate::{Gate, Paused};
+use crate::metrics::Measures;
+use crate::metrics::outcome::Outcome;
 
 /// How long [`Settler::submit_soon`] collects settlements.
 const LINGER: Duration = Duration::from_millis(8);

@@ -12,7 +12,7 @@ use aftercommit_core::{Delivery, Message};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::measures::{BlockedKey, Measures};
+use crate::metrics::{BlockedKey, Measures};
 
 /// How often a lane looks whether what it keeps in line is still ours. A partition that moves waits for what is out.
 const LOOK: Duration = Duration::from_secs(1);

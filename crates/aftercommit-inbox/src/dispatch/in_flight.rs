@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 
 use aftercommit_core::{Delivery, MessageId};
 
-use crate::job::Sorted;
+use crate::lane::job::Sorted;
 
 /// Which ids the lanes are working on, and what came of the same ids meanwhile.
 ///

@@ -60,7 +60,7 @@ mod tests {
     use crate::dispatch::Dispatch;
     use crate::dispatch::blocked::{Blocked, Until};
     use crate::dispatch::tests::{delivery, ids};
-    use crate::measures::Measures;
+    use crate::metrics::Measures;
 
     fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
         ids(&dispatch.take(lane, 1, Duration::ZERO).now_or_never()??).pop()

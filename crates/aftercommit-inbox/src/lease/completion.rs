@@ -7,9 +7,9 @@ use async_trait::async_trait;
 
 use super::group::Groups;
 use super::{Lease, LeaseHandler, LeaseKey, LeaseStore};
+use crate::handler::call::{Work, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
-use crate::work::{Work, store_failure};
 
 pub(super) type AnyLeaseStore<S> =
     dyn LeaseStore<Connection = <S as InboxStore>::Connection, Session = <S as InboxStore>::Session>;

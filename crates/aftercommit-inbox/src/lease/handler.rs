@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 
 use super::Lease;
 use crate::handler::Handled;
+use crate::handler::typed::json;
 use crate::store::InboxStore;
-use crate::typed::json;
 
 /// Handles one message under a [`Lease`]. [`leased`] and [`lease_fn`] make one from a function.
 #[async_trait]

@@ -12,10 +12,10 @@ use tokio::time::Instant;
 use super::group::{Group, Reply};
 use super::heartbeat::Grant;
 use super::{Acquisition, Held, LeaseKey, Leasing};
-use crate::job::{Failed, Job, Verdict};
+use crate::handler::call::{Broken, Mode, bounded};
 use crate::lane::Lane;
+use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::InboxStore;
-use crate::work::{Broken, Mode, bounded};
 
 /// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
 /// the lease expires.

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
+use crate::lane::transaction::is_known;
 use crate::store::{Fault, InboxStore, Session as _, StoreError};
-use crate::transaction::is_known;
 
 /// A store whose type nobody needs to know.
 #[async_trait]

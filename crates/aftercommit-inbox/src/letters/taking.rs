@@ -9,10 +9,10 @@ use aftercommit_core::{Delivery, Message, Outgoing, PublishError, Publisher, Rec
 use super::DeadLetters;
 use super::end::End;
 use super::error::LettersError;
-use super::kept::Kept;
 use super::letter::Letter;
 use super::objection::{Objection, is_forgotten};
 use super::reader::Reader;
+use super::skipped::Kept;
 use crate::evidence::{Evidence, settle};
 
 /// Dead letters that are taken in hand one after the other. Those with which nothing is done stay.

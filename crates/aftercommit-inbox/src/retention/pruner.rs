@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Prune, Report, Retention, RetentionStore};
 use crate::health::Health;
-use crate::measures::Measures;
+use crate::metrics::Measures;
 
 /// Samples per report.
 const SAMPLES: u32 = 20;

@@ -16,10 +16,10 @@ use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::job::{Failed, Job, Verdict, decode_caught};
 use crate::lane::Lane;
+use crate::lane::job::{Failed, Job, Verdict, decode_caught};
+use crate::lane::transaction::BATCH_BUDGET;
 use crate::store::{InboxStore, Session as _};
-use crate::transaction::BATCH_BUDGET;
 
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
 const MAX_LOOKAHEAD: usize = 32;

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 use crate::handler::{BatchHandler, Handled, Handler};
-use crate::job::panic_text;
+use crate::lane::job::panic_text;
 use crate::lease::Leasing;
 use crate::store::{Fault, InboxStore, StoreError};
 

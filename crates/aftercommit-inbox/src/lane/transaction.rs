@@ -1,5 +1,5 @@
 //! One transaction: claim, handle, prove, commit. What follows from its end is decided in
-//! [`rounds`](crate::rounds).
+//! [`rounds`](crate::lane::plan).
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::handler::Handled;
+use crate::handler::call::{Broken, Work};
 use crate::health::Busy;
-use crate::job::{Failed, Job, Verdict};
+use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError};
-use crate::work::{Broken, Work};
 
 /// After this long a batch starts no further handler and commits, so that it releases its locks.
 pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);

@@ -10,22 +10,22 @@ use aftercommit_core::{
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::batch_size::BatchSize;
 use crate::consumer::Consumer;
+use crate::consumer::running::{Died, Parts, Running};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::error::ConsumerError;
+use crate::handler::call::Mode;
+use crate::health::gate::Gate;
 use crate::health::{Busy, Health};
 use crate::lane::Lane;
-use crate::measures::Measures;
-use crate::pause::Gate;
+use crate::lane::batch_size::BatchSize;
+use crate::lease::sessions::Sessions;
+use crate::metrics::Measures;
 use crate::retention::Pruner;
-use crate::running::{Died, Parts, Running};
-use crate::sessions::Sessions;
+use crate::settle::waiting::Waiting;
 use crate::settle::{Forget, Settler, Tools};
 use crate::store::{InboxStore, Session as _};
-use crate::waiting::Waiting;
-use crate::work::Mode;
 
 pub(crate) async fn start<S: InboxStore>(
     consumer: Consumer<S>,

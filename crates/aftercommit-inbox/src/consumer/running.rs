@@ -13,10 +13,10 @@ use tokio_util::task::TaskTracker;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
 use crate::health::Health;
-use crate::measures::Measures;
-use crate::pause::Gate;
+use crate::health::gate::Gate;
+use crate::metrics::Measures;
+use crate::settle::waiting::Waiting;
 use crate::settle::{Action, Settler};
-use crate::waiting::Waiting;
 
 /// A running consumer. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]

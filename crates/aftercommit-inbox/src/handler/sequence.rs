@@ -4,9 +4,9 @@ use aftercommit_core::envelope::{self, header};
 use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
 use async_trait::async_trait;
 
+use crate::handler::call::store_failure;
 use crate::handler::{Handled, Handler};
 use crate::store::{InboxStore, StoreError};
-use crate::work::store_failure;
 
 /// The most bytes an aggregate's id may have.
 const MAX_AGGREGATE_ID: usize = 255;

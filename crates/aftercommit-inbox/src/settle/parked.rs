@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, Destination, Diagnostics, FailureClass};
 
-use crate::job::panic_text;
+use crate::lane::job::panic_text;
 
 /// A message that became a dead letter.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use aftercommit_core::chain;
 
-use crate::job::{Failed, Job, Verdict};
+use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::StoreError;
 
 /// How often one message alone is run again after a conflict over its claim before it is given back, so that a lane

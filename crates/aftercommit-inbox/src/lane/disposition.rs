@@ -6,14 +6,14 @@ use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, Next, 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::decide::after_a_moment;
 use crate::dispatch::blocked::Until;
-use crate::job::{Failed, Job, Verdict};
 use crate::lane::Lane;
-use crate::outcome::Outcome;
+use crate::lane::execute::after_a_moment;
+use crate::lane::job::{Failed, Job, Verdict};
+use crate::lane::transaction::is_known;
+use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
 use crate::store::{Failures, Fault, InboxStore, Session as _, StoreError};
-use crate::transaction::is_known;
 
 /// How long a message waits that conflicted too often.
 const BUSY_DELAY: Duration = Duration::from_secs(1);

@@ -6,12 +6,12 @@ use aftercommit_core::{backoff, chain};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::job::{Failed, Job};
+use crate::handler::call::{Mode, Work};
 use crate::lane::Lane;
-use crate::rounds::{Group, Rounds};
+use crate::lane::job::{Failed, Job};
+use crate::lane::plan::{Group, Rounds};
+use crate::lane::transaction::{Ended, Transaction};
 use crate::store::{Fault, InboxStore, StoreError};
-use crate::transaction::{Ended, Transaction};
-use crate::work::{Mode, Work};
 
 impl<S: InboxStore> Lane<S> {
     /// Handles decoded jobs and settles them.

@@ -9,8 +9,8 @@ use aftercommit_core::Delivery;
 use tokio::time::Instant;
 
 use crate::dispatch::blocked::{Parking, Until};
-use crate::job::Job;
 use crate::lane::Lane;
+use crate::lane::job::Job;
 use crate::store::InboxStore;
 
 impl<S: InboxStore> Lane<S> {

@@ -1,5 +1,7 @@
 //! What is counted. Labels come from closed sets and configuration, never from messages.
 
+pub(crate) mod outcome;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -7,8 +9,8 @@ use std::time::Duration;
 use aftercommit_core::{ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled};
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use crate::job::Sorted;
-use crate::outcome::Outcome;
+use self::outcome::Outcome;
+use crate::lane::job::Sorted;
 use crate::store::Fault;
 
 /// The names of the metrics, for dashboards and tests.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use aftercommit_core::identity::{IdError, Resolved};
 use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, IdPolicy, Message, MessageId};
 
-use crate::{made_up, origin};
+use super::{generated_id, origin};
 
 /// All deliveries of one id in a batch. The first is handled, the others share its fate.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Job {
     pub(crate) id: MessageId,
     pub(crate) message: Arc<Message>,
     pub(crate) deliveries: Vec<Delivery>,
-    /// For a message without an id: see [`made_up::counter_key`].
+    /// For a message without an id: see [`generated_id::counter_key`].
     pub(crate) made_up_key: Option<MessageId>,
     /// Whether its lease handler has succeeded, so that it must be committed even if its deliveries are lost.
     pub(crate) has_effect: bool,
@@ -123,9 +123,10 @@ pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy, consumer: &Cons
 fn identify(delivery: &Delivery, policy: &IdPolicy) -> Result<(MessageId, Option<MessageId>), IdError> {
     Ok(match policy.resolve(&delivery.message)? {
         Resolved::Own(id) => (id, None),
-        Resolved::MakeUp => {
-            (made_up::random_id()?, Some(made_up::counter_key(&delivery.message, delivery.redelivered)?))
-        }
+        Resolved::MakeUp => (
+            generated_id::random_id()?,
+            Some(generated_id::counter_key(&delivery.message, delivery.redelivered)?),
+        ),
     })
 }
 
