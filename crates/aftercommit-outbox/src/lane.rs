@@ -1,5 +1,12 @@
 //! One claim after the other, from the database to the broker and back.
 
+pub(crate) mod batch;
+mod claim;
+pub(crate) mod lease;
+pub(crate) mod record;
+pub(crate) mod scan;
+pub(crate) mod stalled;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,15 +14,14 @@ use aftercommit_core::{Signal, StoreError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::desk::Desk;
-use crate::failed::OnFailed;
-use crate::hold::Hold;
-use crate::line::Line;
-use crate::search::Search;
-use crate::settings::Settings;
-use crate::shipment::{Shipment, Shipments};
-use crate::store::{Claimed, OutboxStore, Token};
-use crate::wanted::{Destinations, Place, Wanted};
+use crate::lane::batch::{Shipment, Shipments};
+use crate::lane::lease::Hold;
+use crate::lane::record::OnFailed;
+use crate::lane::scan::Search;
+use crate::relay::retrying_store::Desk;
+use crate::relay::settings::Settings;
+use crate::sender::Line;
+use crate::store::{OutboxStore, Place, Token};
 
 /// The most claims of a lane that have events without an answer. Each keeps its events in memory.
 const UNDER_WAY: usize = 20;
@@ -120,58 +126,6 @@ impl<S: OutboxStore> Lane<S> {
         let answered = self.shipments.send(shipment, turn).await;
         self.adapt(begun.elapsed(), count, answered);
         Ok(count)
-    }
-
-    /// Where that has changed others are wanted than before, however long they have been due.
-    fn look_who_is_silent(&mut self) {
-        let silent = self.line.silent().all();
-        if silent != self.silent {
-            self.silent = silent;
-            self.search.begin_again();
-            if self.line.is_siding() {
-                self.line.silent().tell();
-            }
-        }
-    }
-
-    async fn claim(
-        &mut self,
-        token: &Token,
-        most: usize,
-        newer_than: Option<Duration>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        let begun = Instant::now();
-        let events = if self.line.is_siding() {
-            // Each has its turn, however much is due for another one.
-            let most = (most / self.silent.len().max(1)).max(1);
-            let mut events = Vec::new();
-            for place in self.silent.chunks(1) {
-                match self.ask(token, most, newer_than, Destinations::Only(place)).await {
-                    Ok(more) => events.extend(more),
-                    Err(error) if events.is_empty() => return Err(error),
-                    Err(_) => break,
-                }
-            }
-            events
-        } else {
-            self.ask(token, most, newer_than, Destinations::Except(&self.silent)).await?
-        };
-        if newer_than.is_none() {
-            self.search.learn(begun, !events.is_empty());
-        }
-        Ok(events)
-    }
-
-    async fn ask(
-        &self,
-        token: &Token,
-        most: usize,
-        newer_than: Option<Duration>,
-        destinations: Destinations<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        let mut wanted = Wanted::new(most, &self.settings.orders);
-        (wanted.newer_than, wanted.destinations, wanted.refused) = (newer_than, destinations, self.refused);
-        self.desk.note(self.desk.store.claim(token, self.settings.lease, &wanted).await)
     }
 
     /// Slow confirms shrink the next claim, so that little is held for long; quick ones let it grow again. Where nobody answers

@@ -14,38 +14,21 @@
 //! An event leaves at least once, with the same id each time. Whoever consumes it needs an inbox.
 
 pub mod admin;
-mod desk;
 mod error;
 mod event;
-mod failed;
-mod hold;
-mod judge;
-mod keeper;
 mod lane;
-mod line;
-mod measures;
-mod notices;
+mod metrics;
 mod order;
 mod relay;
-mod routes;
-mod run;
-mod running;
-mod said;
-mod search;
-mod settings;
-mod shipment;
-mod siding;
-mod silent;
+mod sender;
 pub mod store;
-mod wanted;
 
+pub use crate::metrics::name as metric;
 pub use admin::OutboxAdmin;
 pub use error::RelayError;
 pub use event::{Event, EventError};
-pub use failed::Failed;
-pub use measures::name as metric;
+pub use lane::record::Failed;
 pub use order::{Order, Orders};
 pub use relay::Relay;
-pub use running::Running;
-pub use store::{Backlog, Claimed, OutboxStore, Token, Unsent, Verdict};
-pub use wanted::{Destinations, Place, Wanted};
+pub use relay::running::Running;
+pub use store::{Backlog, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict, Wanted};

@@ -1,5 +1,11 @@
 //! A relay: store and settings, ready to be started on any product.
 
+mod maintenance;
+pub(crate) mod retrying_store;
+mod routes;
+pub(crate) mod running;
+pub(crate) mod settings;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,20 +15,20 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::desk::Desk;
 use crate::error::RelayError;
-use crate::failed::{Failed, OnFailed};
-use crate::keeper::Keeper;
 use crate::lane::Lane;
-use crate::line::Line;
-use crate::measures::Measures;
+use crate::lane::batch::Shipments;
+use crate::lane::record::{Failed, OnFailed};
+use crate::lane::scan::{Again, Search};
+use crate::lane::stalled::Siding;
+use crate::metrics::Measures;
 use crate::order::Orders;
-use crate::routes::Routes;
-use crate::running::Running;
-use crate::search::{Again, Search};
-use crate::settings::Settings;
-use crate::shipment::Shipments;
-use crate::siding::Siding;
+use crate::relay::maintenance::Keeper;
+use crate::relay::retrying_store::Desk;
+use crate::relay::routes::Routes;
+use crate::relay::running::Running;
+use crate::relay::settings::Settings;
+use crate::sender::Line;
 use crate::store::OutboxStore;
 
 /// Sends the events of an outbox to a broker.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::desk::Desk;
+use crate::relay::retrying_store::Desk;
 use crate::store::{OutboxStore, Token};
 
 /// A lease as this process knows it: by its own clock, from before the database was asked. It ends here first.

@@ -1,11 +1,11 @@
-//! The way for events whose destination is [silent](crate::silent).
+//! The way for events whose destination is [silent](crate::sender::stalled).
 
 use std::sync::Arc;
 
 use aftercommit_core::{Broker, Publisher, chain};
 
 use crate::lane::Lane;
-use crate::line::Line;
+use crate::sender::Line;
 use crate::store::OutboxStore;
 
 /// A lane over a publisher of its own, which is open while there is something for it.

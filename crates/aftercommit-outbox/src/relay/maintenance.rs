@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::StoreError;
 
-use crate::desk::Desk;
+use crate::relay::retrying_store::Desk;
 use crate::store::OutboxStore;
 
 /// Few enough that nobody notices their locks.

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::measures::Measures;
+use crate::metrics::Measures;
 use crate::store::OutboxStore;
 
 /// The pauses between tries while the database is away.

@@ -1,7 +1,7 @@
 //! Destinations that are silent while the broker is there, such as a queue that has lost the majority of its nodes.
 //!
 //! Each publish there takes its whole deadline, and a way to the broker full of those is closed for others. So the events for
-//! such a destination go on a [siding](crate::siding) until it answers.
+//! such a destination go on a [siding](crate::lane::stalled) until it answers.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,9 +11,11 @@ use aftercommit_core::Destination;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::said::Said;
-use crate::store::Claimed;
-use crate::wanted::Place;
+use crate::sender::outcome::Said;
+use crate::store::{Claimed, Place};
+
+/// The CLI filters on this target.
+const LOG_TARGET: &str = "aftercommit_outbox::silent";
 
 /// The most that are remembered.
 const MOST: usize = 100;
@@ -41,7 +43,7 @@ struct Silence {
 impl Silence {
     fn end(&self, place: &Place) {
         if self.is_told {
-            tracing::info!(destination = %place, "it answers again");
+            tracing::info!(target: LOG_TARGET, destination = %place, "it answers again");
         }
     }
 }
@@ -57,7 +59,7 @@ impl Silent {
     pub(crate) fn tell(&self) {
         for (place, silence) in self.places().iter_mut().filter(|(_, silence)| !silence.is_told) {
             silence.is_told = true;
-            tracing::info!(destination = %place, "it gives no answer; its events are sent apart from all others until it does");
+            tracing::info!(target: LOG_TARGET, destination = %place, "it gives no answer; its events are sent apart from all others until it does");
         }
     }
 

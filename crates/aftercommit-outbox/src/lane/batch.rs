@@ -13,16 +13,15 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::desk::Desk;
-use crate::failed::{OnFailed, tell};
-use crate::hold::{Hold, Renewal};
-use crate::judge::judge;
-use crate::line::{Line, Turn};
-use crate::run::runs;
-use crate::said::{Progress, Said};
-use crate::search::Again;
-use crate::settings::Settings;
-use crate::store::{Claimed, OutboxStore, Token, Unsent, Verdict};
+use crate::lane::lease::{Hold, Renewal};
+use crate::lane::record::OnFailed;
+use crate::lane::scan::Again;
+use crate::relay::retrying_store::Desk;
+use crate::relay::settings::Settings;
+use crate::sender::ordering::runs;
+use crate::sender::outcome::{Progress, Said};
+use crate::sender::{Line, Turn};
+use crate::store::{Claimed, OutboxStore, Token};
 
 /// How often it is written down what has an answer while others have none.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -111,55 +110,6 @@ impl<S: OutboxStore> Shipment<S> {
         let mut open: Vec<_> = self.events.iter().map(|event| Some(event.id.as_str())).collect();
         known.iter().for_each(|said| open[said.place] = None);
         open.into_iter().flatten().collect()
-    }
-
-    async fn write_down(&self, answers: &[Said], alone: bool) {
-        let mut published = Vec::with_capacity(answers.len());
-        let mut unsent = Vec::new();
-        for said in answers {
-            let event = &self.events[said.place];
-            match &said.answer {
-                Some(Ok(())) => published.push(event.id.as_str()),
-                Some(Err(error)) => unsent.push((event, judge(event, error, alone, &self.settings))),
-                None => unsent.push((event, Unsent::behind(&event.id))),
-            }
-        }
-        let (store, token) = (&self.desk.store, &self.token);
-        if !published.is_empty() {
-            self.desk.measures.published(published.len());
-            self.desk.insist(published.len(), || store.complete(token, &published)).await;
-        }
-        if !unsent.is_empty() {
-            let back: Vec<Unsent> = unsent.iter().map(|(_, unsent)| unsent.clone()).collect();
-            let written = self.desk.insist(back.len(), || store.put_back(token, &back)).await;
-            unsent.iter().for_each(|(event, unsent)| self.say(event, unsent, written));
-        }
-        if unsent.iter().any(|(_, unsent)| matches!(unsent.verdict, Verdict::Refused { .. })) {
-            self.refusals.notify_one();
-        }
-        let is_due_again = |unsent: &Unsent| unsent.verdict == Verdict::Unanswered { after: Duration::ZERO };
-        if unsent.iter().any(|(_, unsent)| is_due_again(unsent)) {
-            self.again.tell();
-        }
-    }
-
-    fn say(&self, event: &Claimed, unsent: &Unsent, written: bool) {
-        self.desk.measures.unsent(unsent.verdict);
-        let (id, destination) = (&event.id, &event.destination);
-        let error = unsent.error.as_deref().unwrap_or_default();
-        match unsent.verdict {
-            Verdict::Behind => {}
-            Verdict::Unanswered { .. } => {
-                tracing::debug!(id, %destination, error, "no answer; it is sent again")
-            }
-            Verdict::Refused { .. } => self.line.notices().refused(event, error),
-            Verdict::Failed => {
-                tracing::error!(id, %destination, error, "an event failed and stays in the outbox");
-                if let Some(on_failed) = self.on_failed.as_ref().filter(|_| written) {
-                    tell(on_failed, event, unsent);
-                }
-            }
-        }
     }
 }
 
