@@ -5,8 +5,8 @@
 //! What a product cannot do is stated by the fixture with its reason ([`BrokerFixture::absent`]) and
 //! listed as absent; it never passes silently.
 
-mod fixture;
 mod context;
+mod fixture;
 mod stage;
 mod text;
 mod trials;

@@ -13,15 +13,15 @@
 
 mod books;
 mod consumer;
+mod context;
 mod lease_probe;
 mod probe;
-mod context;
 mod recorder;
 mod trials;
 
 pub use books::{Books, Effect, Ledger};
 pub(crate) use context::{ensure, id, tick, until};
-pub(crate) use recorder::Tally;
+pub(crate) use recorder::TestRecorder;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -89,8 +89,8 @@ fn bind<B: Books>(case: &trials::Case<B::Store>, broker: Arc<dyn BrokerFixture>,
         Box::pin(async move {
             let stage = broker.stage(name, needs).await?;
             let ledger = books.open(name).await?;
-            let scene = context::Scene::open(Arc::clone(&stage), Arc::clone(&ledger)).await?;
-            run(scene).await?;
+            let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&ledger)).await?;
+            run(ctx).await?;
             // After a failure things are left as they were found, and consumers still run on them.
             stage.strike().await?;
             ledger.strike().await

@@ -53,8 +53,8 @@ fn bind<S: OutboxStore>(case: &trials::Case<S>, fixture: Arc<dyn OutboxFixture<S
         let fixture = Arc::clone(&fixture);
         Box::pin(async move {
             let stage = fixture.stage(name).await?;
-            let result = match context::Scene::open(Arc::clone(&stage)).await {
-                Ok(scene) => run(scene).await,
+            let result = match context::TestContext::open(Arc::clone(&stage)).await {
+                Ok(ctx) => run(ctx).await,
                 Err(error) => Err(error),
             };
             stage.strike().await?;

@@ -61,8 +61,8 @@ fn bind<S: OutboxStore>(
         Box::pin(async move {
             let stage = broker.stage(name, needs).await?;
             let database = outbox.stage(name).await?;
-            let scene = context::Scene::open(Arc::clone(&stage), Arc::clone(&database)).await?;
-            run(scene).await?;
+            let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&database)).await?;
+            run(ctx).await?;
             // After a failure things are left as they were found, and relays still run on them.
             stage.strike().await?;
             database.strike().await

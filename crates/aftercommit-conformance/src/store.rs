@@ -8,8 +8,8 @@
 //! [`Broken`] is the suite's own test: a store with one promise broken per switch.
 
 mod broken;
-mod fixture;
 mod context;
+mod fixture;
 mod sequences;
 mod stage;
 mod trials;

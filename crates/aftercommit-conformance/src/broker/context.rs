@@ -28,7 +28,7 @@ macro_rules! ensure {
 pub(crate) use ensure;
 
 /// One consumer with its source declared, and a publisher on the same connection.
-pub(crate) struct Scene {
+pub(crate) struct TestContext {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) publisher: Arc<dyn Publisher>,
@@ -36,7 +36,7 @@ pub(crate) struct Scene {
     pub(crate) to: Destination,
 }
 
-impl Scene {
+impl TestContext {
     pub(crate) async fn open(stage: Arc<dyn Stage>) -> Result<Self, BoxError> {
         Self::with_prefetch(stage, 20).await
     }
@@ -153,7 +153,7 @@ impl Scene {
     }
 
     /// Fails if anything comes within the quiet time.
-    pub(crate) async fn nothing_comes(&self, source: &mut Box<dyn Source>) -> Result<(), BoxError> {
+    pub(crate) async fn expect_no_delivery(&self, source: &mut Box<dyn Source>) -> Result<(), BoxError> {
         match tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
             Err(_) => Ok(()),
             Ok(Ok(batch)) => {
@@ -293,7 +293,7 @@ pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     delivery.into_acker().ack().await
 }
 
-/// The numbers `from..to` as the bodies that [`Scene::send_numbers`] sends.
+/// The numbers `from..to` as the bodies that [`TestContext::send_numbers`] sends.
 pub(crate) fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }

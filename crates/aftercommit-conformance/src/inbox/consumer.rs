@@ -5,45 +5,51 @@ use std::time::Duration;
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{Consumer, Health, InboxStore, Outcome, Running};
 
-use super::context::{Done, ensure};
-use super::recorder::Tally;
+use super::context::{TestResult, ensure};
+use super::recorder::TestRecorder;
 use crate::broker::Stage;
 use crate::faults::{FaultyStore, Outage, Script, Starts};
 
 /// A running consumer and what can be seen of it.
-pub(crate) struct Player {
+pub(crate) struct TestConsumer {
     pub(crate) running: Running,
     pub(crate) health: Health,
-    pub(crate) tally: Tally,
+    pub(crate) metrics: TestRecorder,
     pub(crate) outage: Outage,
     pub(crate) starts: Starts,
 }
 
-impl Player {
+impl TestConsumer {
     /// Fails unless the consumer counted exactly so many of an outcome.
-    pub(crate) fn counted(&self, outcome: Outcome, count: u64) -> Done {
-        let found = self.tally.outcome(outcome);
+    pub(crate) fn counted(&self, outcome: Outcome, count: u64) -> TestResult {
+        let found = self.metrics.outcome(outcome);
         ensure!(found == count, "{found} messages were {outcome}, and it should be {count}");
         Ok(())
     }
 
     /// Fails unless the consumer counted an outcome at least once for what was open and at most once more
     /// for each of `settled`, which come again only where a position is all that is remembered.
-    pub(crate) fn counted_again(&self, stage: &dyn Stage, outcome: Outcome, open: u64, settled: u64) -> Done {
-        let (found, right) = (self.tally.outcome(outcome), stage.left(open, settled));
+    pub(crate) fn counted_again(
+        &self,
+        stage: &dyn Stage,
+        outcome: Outcome,
+        open: u64,
+        settled: u64,
+    ) -> TestResult {
+        let (found, right) = (self.metrics.outcome(outcome), stage.left(open, settled));
         ensure!(right.contains(&found), "{found} messages were {outcome}, and it should be {right:?}");
         Ok(())
     }
 }
 
 /// A consumer before it is started, the switch of its database, and the starts that it counts there.
-pub(crate) struct Cast<S: InboxStore> {
+pub(crate) struct ConsumerSetup<S: InboxStore> {
     pub(crate) consumer: Consumer<FaultyStore<S>>,
     pub(crate) outage: Outage,
     pub(crate) starts: Starts,
 }
 
-impl<S: InboxStore> Cast<S> {
+impl<S: InboxStore> ConsumerSetup<S> {
     /// A consumer with short times, over a database with the faults of a script. Only for its end it has time:
     /// a busy broker may take long to say goodbye.
     pub(crate) fn new(
@@ -75,6 +81,6 @@ impl<S: InboxStore> Cast<S> {
 const DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(400)];
 
 #[expect(clippy::expect_used, reason = "no delay is zero")]
-pub(crate) fn quickly() -> RetryPolicy {
+pub(crate) fn short_retries() -> RetryPolicy {
     RetryPolicy::new(DELAYS).expect("no delay is zero")
 }

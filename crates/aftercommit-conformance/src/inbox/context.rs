@@ -15,9 +15,9 @@ use aftercommit_core::{
 use aftercommit_inbox::{Consumer, Handler, InboxStore};
 
 use super::books::{Effect, Ledger};
-pub(crate) use super::consumer::{Cast, Player, quickly};
+pub(crate) use super::consumer::{ConsumerSetup, TestConsumer, short_retries};
 use super::probe::{Call, Many, Probe, Single, Step, name_of};
-use super::recorder::Tally;
+use super::recorder::TestRecorder;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
@@ -32,14 +32,14 @@ macro_rules! ensure {
 }
 pub(crate) use ensure;
 
-pub(crate) type Done = Result<(), BoxError>;
+pub(crate) type TestResult = Result<(), BoxError>;
 
 /// The name of the consumer that most trials have.
 pub(crate) const CONSUMER: &str = "billing";
 pub(crate) const TOPIC: &str = "orders";
 
 /// One trial's surroundings: a product, a database, a declared subscription and a publisher.
-pub(crate) struct Scene<S: InboxStore> {
+pub(crate) struct TestContext<S: InboxStore> {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) ledger: Arc<dyn Ledger<S>>,
     pub(crate) broker: Arc<dyn Broker>,
@@ -49,10 +49,10 @@ pub(crate) struct Scene<S: InboxStore> {
     ticking: JoinHandle<()>,
 }
 
-impl<S: InboxStore> Scene<S> {
+impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn open(stage: Arc<dyn Stage>, ledger: Arc<dyn Ledger<S>>) -> Result<Self, BoxError> {
         let broker = stage.connect().await?;
-        let subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(quickly());
+        let subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(short_retries());
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);
         let to = stage.destination(TOPIC);
@@ -74,7 +74,7 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// A consumer over a store of its own, with short delays. It batches, which is the harder case.
-    pub(crate) async fn consumer(&self, probe: &Arc<Probe<S>>) -> Result<Cast<S>, BoxError> {
+    pub(crate) async fn consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
         self.consumer_of(Single(Arc::clone(probe)), &Script::record()).await
     }
 
@@ -83,50 +83,62 @@ impl<S: InboxStore> Scene<S> {
         &self,
         handler: impl Handler<FaultyStore<S>>,
         script: &Script,
-    ) -> Result<Cast<S>, BoxError> {
-        Ok(Cast::new(self.ledger.store().await?, script, |store| Consumer::new(store, handler).max_batch(50)))
+    ) -> Result<ConsumerSetup<S>, BoxError> {
+        Ok(ConsumerSetup::new(self.ledger.store().await?, script, |store| {
+            Consumer::new(store, handler).max_batch(50)
+        }))
     }
 
     /// The same with a batch handler.
-    pub(crate) async fn batch_consumer(&self, probe: &Arc<Probe<S>>) -> Result<Cast<S>, BoxError> {
+    pub(crate) async fn batch_consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
         let handler = Many(Arc::clone(probe));
-        Ok(Cast::new(self.ledger.store().await?, &Script::record(), |store| Consumer::batch(store, handler)))
+        Ok(ConsumerSetup::new(self.ledger.store().await?, &Script::record(), |store| {
+            Consumer::batch(store, handler)
+        }))
     }
 
     /// Starts a consumer on this scene's subscription, over a connection of its own.
-    pub(crate) async fn start(&self, cast: Cast<S>) -> Result<Player, BoxError> {
-        self.start_on(cast, self.stage.connect().await?, self.subscription.clone()).await
+    pub(crate) async fn start(&self, setup: ConsumerSetup<S>) -> Result<TestConsumer, BoxError> {
+        self.start_on(setup, self.stage.connect().await?, self.subscription.clone()).await
     }
 
     /// The same with another policy for failing messages.
-    pub(crate) async fn start_with(&self, cast: Cast<S>, policy: RetryPolicy) -> Result<Player, BoxError> {
+    pub(crate) async fn start_with(
+        &self,
+        setup: ConsumerSetup<S>,
+        policy: RetryPolicy,
+    ) -> Result<TestConsumer, BoxError> {
         let subscription = self.subscription.clone().with_retry(policy);
-        self.start_on(cast, self.stage.connect().await?, subscription).await
+        self.start_on(setup, self.stage.connect().await?, subscription).await
     }
 
     pub(crate) async fn start_on(
         &self,
-        cast: Cast<S>,
+        setup: ConsumerSetup<S>,
         broker: Arc<dyn Broker>,
         subscription: Subscription,
-    ) -> Result<Player, BoxError> {
-        let tally = Tally::default();
-        let running = tally.of(cast.consumer.start(broker, subscription)).await?;
+    ) -> Result<TestConsumer, BoxError> {
+        let metrics = TestRecorder::default();
+        let running = metrics.of(setup.consumer.start(broker, subscription)).await?;
         let health = running.health();
         self.within("the consumer is ready", until(|| health.is_ready())).await?;
-        Ok(Player { running, health, tally, outage: cast.outage, starts: cast.starts })
+        Ok(TestConsumer { running, health, metrics, outage: setup.outage, starts: setup.starts })
     }
 
     /// The same over a broker whose calls go through a script.
-    pub(crate) async fn start_scripted(&self, cast: Cast<S>, script: &Script) -> Result<Player, BoxError> {
+    pub(crate) async fn start_scripted(
+        &self,
+        setup: ConsumerSetup<S>,
+        script: &Script,
+    ) -> Result<TestConsumer, BoxError> {
         let broker = Arc::new(FaultyBroker::new(self.stage.connect().await?, script.clone()));
-        self.start_on(cast, broker, self.subscription.clone()).await
+        self.start_on(setup, broker, self.subscription.clone()).await
     }
 
     /// Shuts a consumer down and waits for its end.
-    pub(crate) async fn stop(&self, player: Player) -> Done {
-        player.running.shut_down();
-        Ok(self.within("the consumer ends", player.running.ended()).await??)
+    pub(crate) async fn stop(&self, consumer: TestConsumer) -> TestResult {
+        consumer.running.shut_down();
+        Ok(self.within("the consumer ends", consumer.running.ended()).await??)
     }
 
     /// Waits for something that must happen.
@@ -138,7 +150,7 @@ impl<S: InboxStore> Scene<S> {
         }
     }
 
-    pub(crate) async fn send(&self, message: Message) -> Done {
+    pub(crate) async fn send(&self, message: Message) -> TestResult {
         self.try_send(message).await?.map_err(Into::into)
     }
 
@@ -148,7 +160,7 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Publishes until there is a positive answer, as one does whose connection was cut.
-    pub(crate) async fn send_surely(&self, message: Message) -> Done {
+    pub(crate) async fn send_with_retry(&self, message: Message) -> TestResult {
         let sending = async {
             while let Err(error) = self.try_send(message.clone()).await? {
                 if !error.is_retryable() {
@@ -162,7 +174,7 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Publishes the ids of a range.
-    pub(crate) async fn send_ids(&self, range: Range<usize>) -> Done {
+    pub(crate) async fn send_ids(&self, range: Range<usize>) -> TestResult {
         for number in range {
             self.send(message(&id(number))).await?;
         }
@@ -174,11 +186,11 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Waits until the queue holds nothing, whatever was out included.
-    pub(crate) async fn until_empty(&self) -> Done {
+    pub(crate) async fn until_empty(&self) -> TestResult {
         self.until_total(0).await
     }
 
-    pub(crate) async fn until_total(&self, total: u64) -> Done {
+    pub(crate) async fn until_total(&self, total: u64) -> TestResult {
         self.until_within(total..=total).await.map(drop)
     }
 
@@ -207,13 +219,13 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Waits until the effects are so many or more.
-    pub(crate) async fn until_effects(&self, count: usize) -> Done {
+    pub(crate) async fn until_effects(&self, count: usize) -> TestResult {
         self.poll(&format!("{count} effects"), || async { Ok(self.ledger.effects().await?.len() >= count) })
             .await
     }
 
     /// Polls a server until a condition holds.
-    pub(crate) async fn poll<F>(&self, what: &str, holds: impl Fn() -> F) -> Done
+    pub(crate) async fn poll<F>(&self, what: &str, holds: impl Fn() -> F) -> TestResult
     where
         F: Future<Output = Result<bool, BoxError>>,
     {
@@ -228,7 +240,7 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Fails unless these ids and no others have one effect each, of this scene's consumer.
-    pub(crate) async fn each_once<I: AsRef<str>>(&self, ids: impl IntoIterator<Item = I>) -> Done {
+    pub(crate) async fn each_once<I: AsRef<str>>(&self, ids: impl IntoIterator<Item = I>) -> TestResult {
         self.each_once_of(CONSUMER, ids).await
     }
 
@@ -236,7 +248,7 @@ impl<S: InboxStore> Scene<S> {
         &self,
         consumer: &str,
         ids: impl IntoIterator<Item = I>,
-    ) -> Done {
+    ) -> TestResult {
         let mut count: BTreeMap<String, i64> = BTreeMap::new();
         for id in ids {
             *count.entry(id.as_ref().to_owned()).or_default() -= 1;
@@ -291,16 +303,16 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Waits until a part says that it is down.
-    pub(crate) async fn until_complaint(&self, player: &Player, part: &str) -> Done {
-        let complains = || player.health.not_ready().iter().any(|complaint| complaint.part == part);
+    pub(crate) async fn until_not_ready(&self, consumer: &TestConsumer, part: &str) -> TestResult {
+        let complains = || consumer.health.not_ready().iter().any(|complaint| complaint.part == part);
         self.within(&format!("a complaint of the {part}"), until(complains)).await
     }
 
-    pub(crate) async fn until_ready(&self, player: &Player) -> Done {
+    pub(crate) async fn until_ready(&self, consumer: &TestConsumer) -> TestResult {
         let mut last = Vec::new();
         let looking = async {
             loop {
-                last = player.health.not_ready();
+                last = consumer.health.not_ready();
                 if last.is_empty() {
                     return;
                 }
@@ -313,12 +325,12 @@ impl<S: InboxStore> Scene<S> {
         Ok(())
     }
 
-    pub(crate) async fn no_letters(&self) -> Done {
+    pub(crate) async fn expect_no_letters(&self) -> TestResult {
         self.letters(0).await.map(drop)
     }
 }
 
-impl<S: InboxStore> Drop for Scene<S> {
+impl<S: InboxStore> Drop for TestContext<S> {
     fn drop(&mut self) {
         self.ticking.abort();
     }
@@ -359,7 +371,7 @@ pub(crate) async fn pause() {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the suite takes the dead letters out")]
-pub(crate) async fn ack(delivery: aftercommit_core::Delivery) -> Done {
+pub(crate) async fn ack(delivery: aftercommit_core::Delivery) -> TestResult {
     delivery.into_acker().ack().await?;
     Ok(())
 }

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::books::{Effect, Ledger};
+use super::context::{CONSUMER, ConsumerSetup, TestContext};
 use super::probe::name_of;
-use super::context::{CONSUMER, Cast, Scene};
 use super::trials::FullStore;
 use crate::faults::{FaultyStore, Script};
 
@@ -73,12 +73,12 @@ pub(crate) async fn succeed(_: Lease) -> Result<(), Failure> {
     Ok(())
 }
 
-impl<S: FullStore> Scene<S> {
+impl<S: FullStore> TestContext<S> {
     /// A consumer in lease mode whose leases outlast the test.
     pub(crate) async fn leased<F>(
         &self,
         effect: impl Fn(Lease) -> F + Send + Sync + 'static,
-    ) -> Result<(Cast<S>, Calls), BoxError>
+    ) -> Result<(ConsumerSetup<S>, Calls), BoxError>
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
@@ -90,7 +90,7 @@ impl<S: FullStore> Scene<S> {
         store: S,
         script: &Script,
         effect: impl Fn(Lease) -> F + Send + Sync + 'static,
-    ) -> (Cast<S>, Calls)
+    ) -> (ConsumerSetup<S>, Calls)
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
@@ -101,7 +101,7 @@ impl<S: FullStore> Scene<S> {
             effect: Box::new(move |lease| Box::pin(effect(lease))),
         };
         let consumer = |store| Consumer::leased(store, handler).lease_duration(HOUR).deadline(None);
-        (Cast::new(store, script, consumer), calls)
+        (ConsumerSetup::new(store, script, consumer), calls)
     }
 
     /// The attempts whose completions were committed.

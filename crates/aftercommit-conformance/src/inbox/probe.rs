@@ -77,7 +77,7 @@ struct Seen {
     messages: Vec<Message>,
     times: HashMap<String, usize>,
     read: HashSet<String>,
-    most_busy: usize,
+    max_concurrent: usize,
     batches: Vec<usize>,
 }
 
@@ -113,8 +113,8 @@ impl<S: InboxStore> Probe<S> {
     }
 
     /// The most calls that ran at the same time.
-    pub(crate) fn most_busy(&self) -> usize {
-        self.seen().most_busy
+    pub(crate) fn max_concurrent(&self) -> usize {
+        self.seen().max_concurrent
     }
 
     /// The sizes of the batches, for a batch handler.
@@ -126,7 +126,7 @@ impl<S: InboxStore> Probe<S> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn enter(&self, message: &Message) -> (Call, Busy<'_>) {
+    fn enter(&self, message: &Message) -> (Call, ActiveCall<'_>) {
         let id = name_of(message);
         let at = self.stage.now();
         let busy = self.busy.fetch_add(1, Ordering::SeqCst) + 1;
@@ -138,8 +138,8 @@ impl<S: InboxStore> Probe<S> {
         let call = Call { id, nth, at, key };
         seen.calls.push(call.clone());
         seen.messages.push(message.clone());
-        seen.most_busy = seen.most_busy.max(busy);
-        (call, Busy(&self.busy))
+        seen.max_concurrent = seen.max_concurrent.max(busy);
+        (call, ActiveCall(&self.busy))
     }
 
     async fn work(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
@@ -204,9 +204,9 @@ pub(crate) fn name_of(message: &Message) -> String {
     String::from_utf8_lossy(id.or(message.body.as_deref()).unwrap_or_default()).into_owned()
 }
 
-struct Busy<'a>(&'a AtomicUsize);
+struct ActiveCall<'a>(&'a AtomicUsize);
 
-impl Drop for Busy<'_> {
+impl Drop for ActiveCall<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }

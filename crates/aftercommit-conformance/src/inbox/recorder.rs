@@ -12,9 +12,9 @@ use metrics::{
 
 /// Counters and gauges by name and labels.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tally(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
+pub(crate) struct TestRecorder(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
-impl Tally {
+impl TestRecorder {
     /// Runs a future whose new instruments report here.
     pub(crate) async fn of<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
@@ -43,7 +43,7 @@ impl Tally {
     }
 }
 
-impl Recorder for Tally {
+impl Recorder for TestRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}

@@ -20,7 +20,7 @@ use futures_util::future::BoxFuture;
 use aftercommit_core::{BoxError, HeaderValue, Message};
 use aftercommit_inbox::{InboxAdmin, InboxStore, LeaseStore};
 
-use super::context::{Scene, TOPIC, id, message};
+use super::context::{TOPIC, TestContext, id, message};
 use crate::broker::Ability;
 
 /// One trial before it is bound to a product and a database.
@@ -29,7 +29,7 @@ pub(crate) struct Case<S: InboxStore> {
     pub(crate) needs: &'static [Ability],
     /// Whether it needs transactions that run side by side.
     pub(crate) parallel: bool,
-    pub(crate) run: fn(Scene<S>) -> BoxFuture<'static, Result<(), BoxError>>,
+    pub(crate) run: fn(TestContext<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
 const fn given(words: &[&str]) -> bool {
@@ -45,7 +45,7 @@ macro_rules! cases {
                 name: concat!($topic, "::", stringify!($name)),
                 needs: &[$($(crate::broker::Ability::$need),+)?],
                 parallel: super::given(&[$(stringify!($parallel))?]),
-                run: |scene| Box::pin($name(scene)),
+                run: |ctx| Box::pin($name(ctx)),
             }),+]
         }
     };

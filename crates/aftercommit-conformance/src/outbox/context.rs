@@ -11,19 +11,19 @@ use super::stage::OutboxStage;
 
 pub(crate) use crate::inbox::ensure;
 
-pub(crate) type Done = Result<(), BoxError>;
+pub(crate) type TestResult = Result<(), BoxError>;
 
 /// The lease of every claim here.
 pub(crate) const LEASE: Duration = Duration::from_secs(300);
 
 /// One store over fresh tables.
-pub(crate) struct Scene<S: OutboxStore> {
+pub(crate) struct TestContext<S: OutboxStore> {
     pub(crate) stage: Arc<dyn OutboxStage<S>>,
     pub(crate) store: S,
     claims: AtomicU64,
 }
 
-impl<S: OutboxStore> Scene<S> {
+impl<S: OutboxStore> TestContext<S> {
     pub(crate) async fn open(stage: Arc<dyn OutboxStage<S>>) -> Result<Self, BoxError> {
         let store = stage.store().await?;
         store.check().await?;
@@ -31,7 +31,7 @@ impl<S: OutboxStore> Scene<S> {
     }
 
     /// Writes events in a transaction, and commits it or does not.
-    pub(crate) async fn write(&self, events: &[Event], commit: bool) -> Done {
+    pub(crate) async fn write(&self, events: &[Event], commit: bool) -> TestResult {
         let mut writer = self.stage.writer(true).await?;
         self.store.append(writer.connection(), events).await?;
         writer.end(commit).await
@@ -58,7 +58,7 @@ impl<S: OutboxStore> Scene<S> {
     }
 
     /// Marks some of a claim as published, all of which must still be its own.
-    pub(crate) async fn complete_some(&self, held: &Held, ids: &[&str]) -> Done {
+    pub(crate) async fn complete_some(&self, held: &Held, ids: &[&str]) -> TestResult {
         let completed = self.store.complete(&held.token, ids).await?;
         ensure!(completed == ids.len(), "{completed} of {ids:?} could be marked");
         Ok(())
@@ -82,7 +82,7 @@ impl Held {
         self.events.iter().map(|event| event.id.as_str()).collect()
     }
 
-    pub(crate) fn expect(&self, ids: &[&str]) -> Done {
+    pub(crate) fn expect(&self, ids: &[&str]) -> TestResult {
         let found = self.ids();
         ensure!(found == ids, "claimed were {found:?}, not {ids:?}");
         Ok(())

@@ -10,14 +10,14 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxStore;
 use futures_util::future::BoxFuture;
 
-use super::context::Scene;
+use super::context::TestContext;
 
 /// One trial before it is bound to a fixture.
 pub(crate) struct Case<S: OutboxStore> {
     pub(crate) name: &'static str,
     /// Whether it needs transactions that run side by side.
     pub(crate) parallel: bool,
-    pub(crate) run: fn(Scene<S>) -> BoxFuture<'static, Result<(), BoxError>>,
+    pub(crate) run: fn(TestContext<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
 /// Lists a topic's trials: `name`, or `name & parallel` for those that need transactions that run side by side.
@@ -27,7 +27,7 @@ macro_rules! cases {
             vec![$(super::Case {
                 name: concat!($topic, "::", stringify!($name)),
                 parallel: super::given(&[$(stringify!($parallel))?]),
-                run: |scene| Box::pin($name(scene)),
+                run: |ctx| Box::pin($name(ctx)),
             }),+]
         }
     };

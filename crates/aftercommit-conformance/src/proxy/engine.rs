@@ -74,7 +74,7 @@ impl Engine {
             tokio::select! {
                 biased;
                 order = orders.recv() => match order {
-                    Some(order) => self.obey(order).await,
+                    Some(order) => self.execute(order).await,
                     None => return,
                 },
                 Some(client) = self.listener.next() => self.serve(client),
@@ -83,7 +83,7 @@ impl Engine {
         }
     }
 
-    async fn obey(&mut self, order: Order) {
+    async fn execute(&mut self, order: Order) {
         let outcome = match order.command {
             Command::Cut => {
                 self.cut().await;

@@ -13,8 +13,8 @@ use super::shared::Shared;
 use super::trigger::{Armed, Hit, Reaction, Tracks};
 
 /// With the number of pieces under way, what latency can hold back: four megabytes.
-const PIECE: usize = 64 * 1024;
-const UNDER_WAY: usize = 64;
+const CHUNK_BYTES: usize = 64 * 1024;
+const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 
 /// How one direction of a connection, or all of it, came to its end.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) struct Pump<'a> {
     pub(super) faults: &'a Faults,
 }
 
-struct Piece {
+struct Chunk {
     due: Instant,
     /// Empty at the sender's end.
     bytes: io::Result<Vec<u8>>,
@@ -47,15 +47,15 @@ struct Piece {
 
 impl Pump<'_> {
     pub(super) async fn run(self, source: ReadHalf<'_>, sink: WriteHalf<'_>) -> End {
-        let (queue, pieces) = channel(UNDER_WAY);
+        let (queue, chunks) = channel(MAX_CHUNKS_IN_FLIGHT);
         tokio::select! {
             never = self.read(source, queue) => match never {},
-            end = self.write(pieces, sink) => end,
+            end = self.write(chunks, sink) => end,
         }
     }
 
-    async fn read(&self, mut source: ReadHalf<'_>, queue: Sender<Piece>) -> Infallible {
-        let mut buffer = vec![0; PIECE];
+    async fn read(&self, mut source: ReadHalf<'_>, queue: Sender<Chunk>) -> Infallible {
+        let mut buffer = vec![0; CHUNK_BYTES];
         let mut open = true;
         while open {
             let read = source.read(&mut buffer).await;
@@ -63,14 +63,14 @@ impl Pump<'_> {
             let bytes = read.map(|n| buffer[..n].to_vec());
             open = bytes.as_ref().is_ok_and(|bytes| !bytes.is_empty());
             // The receiver lives as long as this future.
-            let _ = queue.send(Piece { due, bytes }).await;
+            let _ = queue.send(Chunk { due, bytes }).await;
         }
         std::future::pending().await
     }
 
-    async fn write(&self, mut pieces: Receiver<Piece>, mut sink: WriteHalf<'_>) -> End {
+    async fn write(&self, mut chunks: Receiver<Chunk>, mut sink: WriteHalf<'_>) -> End {
         let mut tracks = Tracks::default();
-        while let Some(Piece { due, bytes }) = pieces.recv().await {
+        while let Some(Chunk { due, bytes }) = chunks.recv().await {
             if due > Instant::now() {
                 sleep_until(due).await;
             }

@@ -10,17 +10,17 @@ use tokio::task::JoinHandle;
 
 use crate::broker::Stage;
 pub(crate) use crate::inbox::ensure;
-use crate::inbox::{Tally, id, tick};
+use crate::inbox::{TestRecorder, id, tick};
 use crate::outbox::{OutboxStage, Row};
 use crate::poll::Pacer;
 
-pub(crate) type Done = Result<(), BoxError>;
+pub(crate) type TestResult = Result<(), BoxError>;
 
 /// How long events are held here.
 pub(crate) const LEASE: Duration = Duration::from_secs(40);
 
 /// One trial's surroundings: a product with a declared queue, and a database with an outbox.
-pub(crate) struct Scene<S: OutboxStore> {
+pub(crate) struct TestContext<S: OutboxStore> {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) database: Arc<dyn OutboxStage<S>>,
     pub(crate) broker: Arc<dyn Broker>,
@@ -29,7 +29,7 @@ pub(crate) struct Scene<S: OutboxStore> {
     ticking: JoinHandle<()>,
 }
 
-impl<S: OutboxStore> Scene<S> {
+impl<S: OutboxStore> TestContext<S> {
     pub(crate) async fn open(
         stage: Arc<dyn Stage>,
         database: Arc<dyn OutboxStage<S>>,
@@ -43,25 +43,25 @@ impl<S: OutboxStore> Scene<S> {
     }
 
     /// Commits events.
-    pub(crate) async fn write(&self, events: &[Event]) -> Done {
+    pub(crate) async fn write(&self, events: &[Event]) -> TestResult {
         let store = self.database.store().await?;
         let mut writer = self.database.writer(true).await?;
         store.append(writer.connection(), events).await?;
         writer.end(true).await
     }
 
-    pub(crate) async fn write_ids(&self, range: Range<usize>) -> Done {
+    pub(crate) async fn write_ids(&self, range: Range<usize>) -> TestResult {
         let events: Result<Vec<_>, _> = range.map(|number| event(&self.to, &id(number))).collect();
         self.write(&events?).await
     }
 
     /// A relay over an outbox of its own, with short delays.
     pub(crate) async fn relay(&self) -> Result<Relay<S>, BoxError> {
-        Ok(quick(self.database.store().await?))
+        Ok(fast_relay(self.database.store().await?))
     }
 
     /// Starts a relay over a connection of its own.
-    pub(crate) async fn start<O: OutboxStore>(&self, relay: Relay<O>) -> Result<Player, BoxError> {
+    pub(crate) async fn start<O: OutboxStore>(&self, relay: Relay<O>) -> Result<TestRelay, BoxError> {
         self.start_on(relay, self.stage.connect().await?).await
     }
 
@@ -69,16 +69,16 @@ impl<S: OutboxStore> Scene<S> {
         &self,
         relay: Relay<O>,
         broker: Arc<dyn Broker>,
-    ) -> Result<Player, BoxError> {
-        let tally = Tally::default();
-        let running = tally.of(relay.start(broker)).await?;
-        Ok(Player { running, tally })
+    ) -> Result<TestRelay, BoxError> {
+        let metrics = TestRecorder::default();
+        let running = metrics.of(relay.start(broker)).await?;
+        Ok(TestRelay { running, metrics })
     }
 
     /// Shuts a relay down and waits for its end.
-    pub(crate) async fn stop(&self, player: Player) -> Done {
-        player.running.shut_down();
-        Ok(self.within("the relay ends", player.running.ended()).await??)
+    pub(crate) async fn stop(&self, relay: TestRelay) -> TestResult {
+        relay.running.shut_down();
+        Ok(self.within("the relay ends", relay.running.ended()).await??)
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
@@ -90,7 +90,7 @@ impl<S: OutboxStore> Scene<S> {
     }
 
     /// Waits until the outbox says this of all its events.
-    pub(crate) async fn until_all(&self, what: &str, holds: impl Fn(&Row) -> bool + Send) -> Done {
+    pub(crate) async fn until_all(&self, what: &str, holds: impl Fn(&Row) -> bool + Send) -> TestResult {
         let mut other = None;
         let looking = async {
             let mut pacer = Pacer::start();
@@ -105,7 +105,7 @@ impl<S: OutboxStore> Scene<S> {
         self.within(what, looking).await.map_err(|error| format!("{error}; there is {other:?}"))?
     }
 
-    pub(crate) async fn until_published(&self) -> Done {
+    pub(crate) async fn until_published(&self) -> TestResult {
         self.until_all("every event is published", |row| row.status == "published").await
     }
 
@@ -140,20 +140,20 @@ impl<S: OutboxStore> Scene<S> {
     }
 }
 
-impl<S: OutboxStore> Drop for Scene<S> {
+impl<S: OutboxStore> Drop for TestContext<S> {
     fn drop(&mut self) {
         self.ticking.abort();
     }
 }
 
 /// A running relay and what it counted.
-pub(crate) struct Player {
+pub(crate) struct TestRelay {
     pub(crate) running: Running,
-    pub(crate) tally: Tally,
+    pub(crate) metrics: TestRecorder,
 }
 
 /// A relay with short delays.
-pub(crate) fn quick<O: OutboxStore>(store: O) -> Relay<O> {
+pub(crate) fn fast_relay<O: OutboxStore>(store: O) -> Relay<O> {
     Relay::new(store)
         .batch(20)
         .lease(LEASE)

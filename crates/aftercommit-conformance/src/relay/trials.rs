@@ -9,7 +9,7 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxStore;
 use futures_util::future::BoxFuture;
 
-use super::context::Scene;
+use super::context::TestContext;
 use crate::broker::Ability;
 
 /// One trial before it is bound to a product and a database.
@@ -18,7 +18,7 @@ pub(crate) struct Case<S: OutboxStore> {
     pub(crate) needs: &'static [Ability],
     /// Whether it needs transactions that run side by side.
     pub(crate) parallel: bool,
-    pub(crate) run: fn(Scene<S>) -> BoxFuture<'static, Result<(), BoxError>>,
+    pub(crate) run: fn(TestContext<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
 /// Lists a topic's trials: `name` or `name [Ability, …]`; `& parallel` after those that need transactions that run side by
@@ -30,7 +30,7 @@ macro_rules! cases {
                 name: concat!($topic, "::", stringify!($name)),
                 needs: &[$($(crate::broker::Ability::$need),+)?],
                 parallel: super::given(&[$(stringify!($parallel))?]),
-                run: |scene| Box::pin($name(scene)),
+                run: |ctx| Box::pin($name(ctx)),
             }),+]
         }
     };

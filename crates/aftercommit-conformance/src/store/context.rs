@@ -20,18 +20,18 @@ macro_rules! ensure {
 }
 pub(crate) use ensure;
 
-pub(crate) type Done = Result<(), BoxError>;
+pub(crate) type TestResult = Result<(), BoxError>;
 
 pub(crate) const CONSUMER: &str = "billing";
 
 /// One store over fresh tables.
-pub(crate) struct Scene<S: InboxStore> {
+pub(crate) struct TestContext<S: InboxStore> {
     pub(crate) stage: Arc<dyn StoreStage<S>>,
     pub(crate) store: S,
     pub(crate) consumer: ConsumerName,
 }
 
-impl<S: InboxStore> Scene<S> {
+impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn open(stage: Arc<dyn StoreStage<S>>) -> Result<Self, BoxError> {
         Self::with_connections(stage, 6).await
     }
@@ -60,12 +60,12 @@ impl<S: InboxStore> Scene<S> {
         Ok(session)
     }
 
-    pub(crate) async fn act(&self, session: &mut S::Session, act: Act<'_>) -> Done {
+    pub(crate) async fn act(&self, session: &mut S::Session, act: Act<'_>) -> TestResult {
         self.stage.act(session.connection(), act).await
     }
 
     /// Proves and commits.
-    pub(crate) async fn finish(&self, session: &mut S::Session, ids: &Ids) -> Done {
+    pub(crate) async fn finish(&self, session: &mut S::Session, ids: &Ids) -> TestResult {
         session.prove(&self.consumer, &ids.refs()).await?;
         Ok(session.commit().await?)
     }
@@ -110,7 +110,7 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// Waits until the database has no transaction of ours any more.
-    pub(crate) async fn until_none_is_open(&self) -> Done {
+    pub(crate) async fn until_none_is_open(&self) -> TestResult {
         let none_open = async {
             while self.stage.open_transactions().await? > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -120,13 +120,13 @@ impl<S: InboxStore> Scene<S> {
         self.within("no transaction is open", none_open).await?
     }
 
-    pub(crate) async fn expect_effects(&self, expected: &[&str]) -> Done {
+    pub(crate) async fn expect_effects(&self, expected: &[&str]) -> TestResult {
         let found = self.stage.effects().await?;
         ensure!(found == expected, "effects are {found:?}, not {expected:?}");
         Ok(())
     }
 
-    pub(crate) async fn expect_claims(&self, expected: &Ids) -> Done {
+    pub(crate) async fn expect_claims(&self, expected: &Ids) -> TestResult {
         let found = self.stage.claims().await?;
         let expected: BTreeSet<_> =
             expected.0.iter().map(|id| (CONSUMER.to_owned(), id.as_str().to_owned())).collect();
@@ -138,7 +138,7 @@ impl<S: InboxStore> Scene<S> {
     }
 
     /// The session and the store go on after whatever happened.
-    pub(crate) async fn goes_on(&self, session: &mut S::Session) -> Done {
+    pub(crate) async fn expect_usable(&self, session: &mut S::Session) -> TestResult {
         let ids = ids(&["afterwards"])?;
         let handled = self.within("a message after it", self.handle(session, &ids)).await??;
         ensure!(handled.new == 1, "a new message after it was taken for a duplicate");
@@ -188,7 +188,7 @@ pub(crate) fn fault<T>(result: Result<T, StoreError>) -> Result<Fault, BoxError>
     }
 }
 
-pub(crate) fn expect_fault<T>(what: &str, result: Result<T, StoreError>, expected: Fault) -> Done {
+pub(crate) fn expect_fault<T>(what: &str, result: Result<T, StoreError>, expected: Fault) -> TestResult {
     match result {
         Ok(_) => Err(format!("{what} succeeded instead of failing as {expected:?}").into()),
         Err(error) if error.fault() == expected => Ok(()),

@@ -1,7 +1,7 @@
 //! The trials that a [`SequenceStore`] must pass, through the handler that uses it.
 
-mod order;
 mod context;
+mod order;
 mod shuffled;
 
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use futures_util::future::BoxFuture;
 
 use super::fixture::StoreFixture;
 use crate::trial::Trial;
-use context::Scene;
+use context::TestContext;
 
 /// One trial before it is bound to a fixture.
 struct Case<S: SequenceStore> {
     name: &'static str,
-    run: fn(Scene<S>, Arc<dyn Broker>) -> BoxFuture<'static, Result<(), BoxError>>,
+    run: fn(TestContext<S>, Arc<dyn Broker>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
 /// Lists a topic's trials.
@@ -26,7 +26,7 @@ macro_rules! cases {
         pub(super) fn cases<S: aftercommit_inbox::SequenceStore>() -> Vec<super::Case<S>> {
             vec![$(super::Case {
                 name: concat!($topic, "::", stringify!($name)),
-                run: |scene, broker| Box::pin($name(scene, broker)),
+                run: |ctx, broker| Box::pin($name(ctx, broker)),
             }),+]
         }
     };
@@ -53,8 +53,8 @@ fn bind<S: SequenceStore>(
         let fixture = Arc::clone(&fixture);
         Box::pin(async move {
             let stage = fixture.stage(name).await?;
-            let result = match Scene::open(Arc::clone(&stage)).await {
-                Ok(scene) => run(scene, broker()).await,
+            let result = match TestContext::open(Arc::clone(&stage)).await {
+                Ok(ctx) => run(ctx, broker()).await,
                 Err(error) => Err(error),
             };
             stage.strike().await?;

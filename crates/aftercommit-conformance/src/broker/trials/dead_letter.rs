@@ -7,7 +7,7 @@ use aftercommit_core::{Backlog, BoxError, Diagnostics, FailureClass, Message, Ou
 
 use super::cases;
 use super::message::{every_type, same};
-use crate::broker::context::{Scene, ack, body, ensure};
+use crate::broker::context::{TestContext, ack, body, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "dead_letter":
@@ -18,30 +18,30 @@ cases! { "dead_letter":
     two_consumers_have_their_own [Copies],
 }
 
-type Done = Result<(), BoxError>;
+type TestResult = Result<(), BoxError>;
 
-fn letter(scene: &Scene, message: &Message) -> Outgoing {
-    let diagnostics = Diagnostics::new(scene.subscription.consumer.clone(), FailureClass::Poison, "broken");
-    diagnostics.park(message, scene.broker.dead_letter(&scene.subscription))
+fn letter(ctx: &TestContext, message: &Message) -> Outgoing {
+    let diagnostics = Diagnostics::new(ctx.subscription.consumer.clone(), FailureClass::Poison, "broken");
+    diagnostics.park(message, ctx.broker.dead_letter(&ctx.subscription))
 }
 
-async fn park(scene: &Scene, message: &Message) -> Done {
-    let sent = scene.publisher.publish(letter(scene, message));
-    scene.within("the answer to a parking", sent).await??;
+async fn park(ctx: &TestContext, message: &Message) -> TestResult {
+    let sent = ctx.publisher.publish(letter(ctx, message));
+    ctx.within("the answer to a parking", sent).await??;
     Ok(())
 }
 
 /// Also H19: headers of every type.
-async fn a_parked_message_is_read_back_exactly(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn a_parked_message_is_read_back_exactly(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message = Message::new(&b"\x00\xff{broken"[..]).with_id("evt-1").with_type("order.created");
     message.headers = every_type();
-    let parked = letter(&scene, &message).message;
-    park(&scene, &message).await?;
-    let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
-    let delivery = scene.take_one(&mut letters).await?;
+    let parked = letter(&ctx, &message).message;
+    park(&ctx, &message).await?;
+    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+    let delivery = ctx.take_one(&mut letters).await?;
     let mut came = Message::clone(&delivery.message);
-    let expected = scene.stage.expected(&parked);
+    let expected = ctx.stage.expected(&parked);
     for name in [header::CONSUMER, header::CLASS, header::ERROR, header::ATTEMPTS, header::EVENT_TYPE] {
         let (wanted, found) = (expected.headers.get(name), came.headers.get(name));
         ensure!(wanted == found, "{name} should be {wanted:?} and is {found:?}");
@@ -55,66 +55,66 @@ async fn a_parked_message_is_read_back_exactly(stage: Arc<dyn Stage>) -> Done {
     Ok(())
 }
 
-async fn looking_at_a_dead_letter_keeps_it(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    park(&scene, &Message::new("look")).await?;
+async fn looking_at_a_dead_letter_keeps_it(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    park(&ctx, &Message::new("look")).await?;
     for _ in 0..3 {
-        let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
-        let delivery = scene.take_one(&mut letters).await?;
+        let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+        let delivery = ctx.take_one(&mut letters).await?;
         delivery.give_back(Redelivery::Now).await?;
-        let delivery = scene.take_one(&mut letters).await?;
+        let delivery = ctx.take_one(&mut letters).await?;
         ensure!(body(&delivery) == "look", "{} came", body(&delivery));
-        scene.close(letters).await?;
+        ctx.close(letters).await?;
     }
     Ok(())
 }
 
-async fn taking_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    park(&scene, &Message::new("first")).await?;
-    park(&scene, &Message::new("second")).await?;
-    let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
-    for delivery in scene.take(&mut letters, 2).await? {
+async fn taking_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    park(&ctx, &Message::new("first")).await?;
+    park(&ctx, &Message::new("second")).await?;
+    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+    for delivery in ctx.take(&mut letters, 2).await? {
         if body(&delivery) == "first" {
             ack(delivery).await?;
         } else {
             delivery.give_back(Redelivery::Now).await?;
         }
     }
-    scene.close(letters).await?;
-    let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
-    let left = scene.take_one(&mut letters).await?;
+    ctx.close(letters).await?;
+    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+    let left = ctx.take_one(&mut letters).await?;
     ensure!(body(&left) == "second", "first was taken, {} is left", body(&left));
-    scene.nothing_comes(&mut letters).await
+    ctx.expect_no_delivery(&mut letters).await
 }
 
 /// A source may always answer `Unknown`; one that knows must be right, also about letters in its client's buffer.
-async fn the_backlog_is_drained_only_after_the_last_dead_letter(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    park(&scene, &Message::new("first")).await?;
-    park(&scene, &Message::new("second")).await?;
-    let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
+async fn the_backlog_is_drained_only_after_the_last_dead_letter(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    park(&ctx, &Message::new("first")).await?;
+    park(&ctx, &Message::new("second")).await?;
+    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
     let (mut unsettled, mut before) = (Vec::new(), Backlog::Unknown);
     for left in [2, 1] {
-        before = scene.within("the backlog", letters.backlog()).await??;
+        before = ctx.within("the backlog", letters.backlog()).await??;
         ensure!(before != Backlog::Drained, "the backlog is drained with {left} dead letters left");
-        unsettled.push(scene.within("a dead letter", letters.recv(1)).await??);
+        unsettled.push(ctx.within("a dead letter", letters.recv(1)).await??);
     }
-    let after = scene.within("the backlog", letters.backlog()).await??;
+    let after = ctx.within("the backlog", letters.backlog()).await??;
     let expected = if before == Backlog::Unknown { Backlog::Unknown } else { Backlog::Drained };
     ensure!(after == expected, "after the last dead letter the backlog is {after:?}, not {expected:?}");
-    scene.close(letters).await
+    ctx.close(letters).await
 }
 
-async fn two_consumers_have_their_own(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let other = scene.stage.subscription("second", "topic")?.with_prefetch(20)?;
-    scene.broker.declare(&other).await?;
-    park(&scene, &Message::new("of the first")).await?;
-    let mut others = scene.broker.dead_letters(&other).await?;
-    scene.nothing_comes(&mut others).await?;
-    let mut own = scene.broker.dead_letters(&scene.subscription).await?;
-    let delivery = scene.take_one(&mut own).await?;
+async fn two_consumers_have_their_own(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let other = ctx.stage.subscription("second", "topic")?.with_prefetch(20)?;
+    ctx.broker.declare(&other).await?;
+    park(&ctx, &Message::new("of the first")).await?;
+    let mut others = ctx.broker.dead_letters(&other).await?;
+    ctx.expect_no_delivery(&mut others).await?;
+    let mut own = ctx.broker.dead_letters(&ctx.subscription).await?;
+    let delivery = ctx.take_one(&mut own).await?;
     ensure!(body(&delivery) == "of the first", "{} came", body(&delivery));
     Ok(())
 }

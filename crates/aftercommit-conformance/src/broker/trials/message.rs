@@ -8,7 +8,7 @@ use bytes::Bytes;
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::broker::context::{Scene, ack, ensure};
+use crate::broker::context::{TestContext, ack, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "message":
@@ -24,27 +24,27 @@ cases! { "message":
     the_origin_is_true,
 }
 
-type Done = Result<(), BoxError>;
+type TestResult = Result<(), BoxError>;
 
 /// Sends a message and answers it as it came in.
-async fn round_trip(scene: &Scene, message: Message) -> Result<Arc<Message>, BoxError> {
-    let mut source = scene.source().await?;
-    scene.send(message).await?;
-    let delivery = scene.take_one(&mut source).await?;
+async fn round_trip(ctx: &TestContext, message: Message) -> Result<Arc<Message>, BoxError> {
+    let mut source = ctx.source().await?;
+    ctx.send(message).await?;
+    let delivery = ctx.take_one(&mut source).await?;
     let came = Arc::clone(&delivery.message);
     ack(delivery).await?;
-    scene.close(source).await?;
+    ctx.close(source).await?;
     Ok(came)
 }
 
 /// Sends a message and compares what comes with what the product's page promises.
-async fn comes_back(scene: &Scene, message: Message) -> Done {
-    let expected = scene.stage.expected(&message);
-    let came = round_trip(scene, message).await?;
+async fn comes_back(ctx: &TestContext, message: Message) -> TestResult {
+    let expected = ctx.stage.expected(&message);
+    let came = round_trip(ctx, message).await?;
     same(&expected, &came)
 }
 
-pub(super) fn same(expected: &Message, came: &Message) -> Done {
+pub(super) fn same(expected: &Message, came: &Message) -> TestResult {
     macro_rules! compare {
         ($($field:ident),+) => {$(
             ensure!(
@@ -92,26 +92,26 @@ fn in_order(headers: &Headers) -> Vec<(String, HeaderValue)> {
     all
 }
 
-async fn bodies_are_byte_exact(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn bodies_are_byte_exact(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let every_byte: Vec<u8> = (0..=255).collect();
     let large: Vec<u8> = (0..1_000_003_u32).map(|at| at.to_le_bytes()[at as usize % 3]).collect();
     for body in [Vec::new(), every_byte, vec![0xff, 0xfe, 0], "größer → ∞".into(), large] {
-        comes_back(&scene, Message::new(body)).await?;
+        comes_back(&ctx, Message::new(body)).await?;
     }
     Ok(())
 }
 
-async fn an_absent_body_stays_absent(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn an_absent_body_stays_absent(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("").with_id("tombstone");
     message.body = None;
-    comes_back(&scene, message).await
+    comes_back(&ctx, message).await
 }
 
 /// Also H19, as far as the way from producer to consumer goes.
-async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("with headers");
     message.headers = every_type();
     let nested = HeaderValue::Table(message.headers.clone());
@@ -121,7 +121,7 @@ async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> Done {
     message.headers.append("list", HeaderValue::List(vec![HeaderValue::U8(1), HeaderValue::text("two")]));
     message.headers.append("empty list", HeaderValue::List(Vec::new()));
     message.headers.append("table", deep);
-    comes_back(&scene, message).await
+    comes_back(&ctx, message).await
 }
 
 /// Every plain form of a header's value.
@@ -151,17 +151,17 @@ pub(super) fn every_type() -> Headers {
     .collect()
 }
 
-async fn repeated_headers_keep_their_order(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn repeated_headers_keep_their_order(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("repeated");
     for value in ["1", "2", "1"] {
         message.headers.append("again", value);
     }
-    comes_back(&scene, message).await
+    comes_back(&ctx, message).await
 }
 
-async fn the_envelope_comes_back(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn the_envelope_comes_back(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message =
         Message::new("all fields").with_id(" Evt-4qD329Bz é ").with_type("order.created").with_key("k");
     message.schema_version = Some("3".into());
@@ -169,52 +169,48 @@ async fn the_envelope_comes_back(stage: Arc<dyn Stage>) -> Done {
     message.trace_id = Some("4bf92f3577b34da6a3ce929d0e0e4736".into());
     message.correlation_id = Some("conversation-5".into());
     message.occurred_at = Some(OffsetDateTime::from_unix_timestamp(1_700_000_000)?);
-    comes_back(&scene, message).await
+    comes_back(&ctx, message).await
 }
 
-async fn keys_are_byte_exact(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn keys_are_byte_exact(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     for key in [&b"order-1"[..], "schlüssel".as_bytes(), b"\x00\xff\xfe"] {
-        comes_back(&scene, Message::new("keyed").with_key(Bytes::from_static(key))).await?;
+        comes_back(&ctx, Message::new("keyed").with_key(Bytes::from_static(key))).await?;
     }
     Ok(())
 }
 
-async fn nothing_is_invented(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    comes_back(&scene, Message::new("bare")).await
+async fn nothing_is_invented(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    comes_back(&ctx, Message::new("bare")).await
 }
 
-async fn native_properties_come_back(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn native_properties_come_back(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("native");
-    message.native = scene.stage.native();
+    message.native = ctx.stage.native();
     ensure!(!message.native.is_empty(), "the stage names no native property: declare the ability absent");
-    comes_back(&scene, message).await
+    comes_back(&ctx, message).await
 }
 
-async fn commands_are_not_sent(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn commands_are_not_sent(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("commanding");
     message.commands.append("x-death", "orders");
     message.commands.append("expiration", "1");
     message.origin = Origin { destination: "forged".into(), ..Origin::default() };
-    let came = round_trip(&scene, message).await?;
+    let came = round_trip(&ctx, message).await?;
     ensure!(came.commands.is_empty(), "commands were sent: {:?}", came.commands);
     let headers = foreign(&came.headers);
     ensure!(headers.is_empty(), "commands were sent as headers: {headers:?}");
     Ok(())
 }
 
-async fn the_origin_is_true(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let origin = round_trip(&scene, Message::new("from where")).await?.origin.clone();
-    ensure!(origin.destination == scene.to.name, "published to {}, the origin says {origin:?}", scene.to);
+async fn the_origin_is_true(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let origin = round_trip(&ctx, Message::new("from where")).await?.origin.clone();
+    ensure!(origin.destination == ctx.to.name, "published to {}, the origin says {origin:?}", ctx.to);
     let key = origin.routing_key.unwrap_or_default();
-    ensure!(
-        key == scene.to.routing_key,
-        "published with key {}, the origin says {key}",
-        scene.to.routing_key
-    );
+    ensure!(key == ctx.to.routing_key, "published with key {}, the origin says {key}", ctx.to.routing_key);
     Ok(())
 }

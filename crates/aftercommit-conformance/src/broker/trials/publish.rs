@@ -6,7 +6,7 @@ use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, R
 use futures_util::future::{join, join_all};
 
 use super::cases;
-use crate::broker::context::{Scene, ensure, numbers, pause};
+use crate::broker::context::{TestContext, ensure, numbers, pause};
 use crate::broker::stage::Stage;
 
 cases! { "publish":
@@ -24,103 +24,107 @@ cases! { "publish":
     what_is_confirmed_survives_a_restart [Restart],
 }
 
-type Done = Result<(), BoxError>;
+type TestResult = Result<(), BoxError>;
 type Answer = Result<Receipt, PublishError>;
 
-async fn publish(scene: &Scene, to: &Destination, body: impl Into<bytes::Bytes>) -> Result<Answer, BoxError> {
-    let sent = scene.publisher.publish(Outgoing::new(to.clone(), Message::new(body)));
-    scene.within("the answer to a publish", sent).await
+async fn publish(
+    ctx: &TestContext,
+    to: &Destination,
+    body: impl Into<bytes::Bytes>,
+) -> Result<Answer, BoxError> {
+    let sent = ctx.publisher.publish(Outgoing::new(to.clone(), Message::new(body)));
+    ctx.within("the answer to a publish", sent).await
 }
 
-async fn ok_means_kept(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn ok_means_kept(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     for sent in 1..=5 {
-        let receipt = scene.send(Message::new("kept")).await?;
+        let receipt = ctx.send(Message::new("kept")).await?;
         ensure!(
-            receipt.destination == scene.to,
+            receipt.destination == ctx.to,
             "sent to {}, the receipt says {}",
-            scene.to,
+            ctx.to,
             receipt.destination
         );
-        let total = scene.depth().await?.total();
+        let total = ctx.depth().await?.total();
         ensure!(total >= sent, "{sent} messages are confirmed, {total} are there");
     }
     Ok(())
 }
 
-async fn one_publish_is_one_copy(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    scene.send_numbers(0..50).await?;
-    scene.until_total(50).await
+async fn one_publish_is_one_copy(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    ctx.send_numbers(0..50).await?;
+    ctx.until_total(50).await
 }
 
-async fn h17_unroutable_is_named(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let nowhere = scene.stage.unroutable().await?;
-    let answer = publish(&scene, &nowhere, "lost").await?;
+async fn h17_unroutable_is_named(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let nowhere = ctx.stage.unroutable().await?;
+    let answer = publish(&ctx, &nowhere, "lost").await?;
     ensure!(
         matches!(&answer, Err(PublishError::Unroutable { destination }) if *destination == nowhere),
         "no queue is bound, and the answer was {answer:?}"
     );
-    scene.send(Message::new("next")).await?;
+    ctx.send(Message::new("next")).await?;
     Ok(())
 }
 
-async fn refused_for_now(scene: &Scene, to: &Destination) -> Done {
-    let answer = publish(scene, to, "refused").await?;
+async fn refused_for_now(ctx: &TestContext, to: &Destination) -> TestResult {
+    let answer = publish(ctx, to, "refused").await?;
     ensure!(
         matches!(&answer, Err(PublishError::Refused { later: true, destination, .. }) if destination == to),
         "it cannot be taken now but may be later, and the answer was {answer:?}"
     );
-    scene.send(Message::new("next")).await?;
-    scene.until_total(1).await
+    ctx.send(Message::new("next")).await?;
+    ctx.until_total(1).await
 }
 
-async fn a_missing_destination_refuses_for_now(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    refused_for_now(&scene, &scene.stage.missing()).await
+async fn a_missing_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    refused_for_now(&ctx, &ctx.stage.missing()).await
 }
 
-async fn a_full_destination_refuses_for_now(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let full = scene.stage.full().await?;
-    refused_for_now(&scene, &full).await
+async fn a_full_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let full = ctx.stage.full().await?;
+    refused_for_now(&ctx, &full).await
 }
 
-async fn too_large_is_named(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let answer = publish(&scene, &scene.to, vec![0; scene.stage.too_large()]).await?;
+async fn too_large_is_named(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let answer = publish(&ctx, &ctx.to, vec![0; ctx.stage.too_large()]).await?;
     ensure!(matches!(answer, Err(PublishError::TooLarge { .. })), "the body is too large: {answer:?}");
-    scene.send(Message::new("next")).await?;
-    scene.until_total(1).await
+    ctx.send(Message::new("next")).await?;
+    ctx.until_total(1).await
 }
 
 /// A hundred at once, no ids, all bodies alike: nothing but the publish itself tells them apart.
-async fn h17_each_publish_gets_its_own_answer(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let nowhere = scene.stage.unroutable().await?;
+async fn h17_each_publish_gets_its_own_answer(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let nowhere = ctx.stage.unroutable().await?;
     let destinations: Vec<_> =
-        (0..100).map(|number| if number % 3 == 1 { &nowhere } else { &scene.to }).collect();
-    let answers = join_all(destinations.iter().map(|to| publish(&scene, to, "alike"))).await;
+        (0..100).map(|number| if number % 3 == 1 { &nowhere } else { &ctx.to }).collect();
+    let answers = join_all(destinations.iter().map(|to| publish(&ctx, to, "alike"))).await;
     for (to, answer) in destinations.into_iter().zip(answers) {
         let answer = answer?;
         let right = match &answer {
-            Ok(receipt) => *to == scene.to && receipt.destination == *to,
+            Ok(receipt) => *to == ctx.to && receipt.destination == *to,
             Err(PublishError::Unroutable { destination }) => *to == nowhere && destination == to,
             Err(_) => false,
         };
         ensure!(right, "the publish to {to} was answered {answer:?}");
     }
-    scene.until_total(67).await
+    ctx.until_total(67).await
 }
 
 /// Where one bad message closes the channel, the others may end as unknown, but never as refused,
 /// and what was confirmed is there.
-async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let missing = scene.stage.missing();
-    let to = |number: u32| if number == 7 { &missing } else { &scene.to };
-    let answers = join_all((0..20).map(|number| publish(&scene, to(number), number.to_string()))).await;
+async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let missing = ctx.stage.missing();
+    let to = |number: u32| if number == 7 { &missing } else { &ctx.to };
+    let answers = join_all((0..20).map(|number| publish(&ctx, to(number), number.to_string()))).await;
     let (mut kept, mut open) = (0, 0);
     for (number, answer) in (0..20).zip(answers) {
         match answer? {
@@ -132,66 +136,66 @@ async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> Done {
     }
     let next = async {
         loop {
-            match publish(&scene, &scene.to, "next").await? {
+            match publish(&ctx, &ctx.to, "next").await? {
                 Ok(_) => return Ok::<_, BoxError>(()),
                 Err(PublishError::Unknown { .. }) => pause().await,
                 Err(error) => return Err(error.into()),
             }
         }
     };
-    scene.within("the publisher to serve the next call", next).await??;
-    let total = scene.depth().await?.total();
+    ctx.within("the publisher to serve the next call", next).await??;
+    let total = ctx.depth().await?.total();
     ensure!(total > kept, "{kept} and one more were confirmed, {total} are there");
     ensure!(open > 0 || total == kept + 1, "{kept} and one more were confirmed, {total} are there");
     Ok(())
 }
 
-async fn a_publish_ends_by_its_deadline(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    scene.stage.stall().await?;
-    let waiting = publish(&scene, &scene.to, "unanswered");
+async fn a_publish_ends_by_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    ctx.stage.stall().await?;
+    let waiting = publish(&ctx, &ctx.to, "unanswered");
     let passing = async {
         pause().await;
-        scene.stage.pass(scene.stage.publish_deadline()).await;
+        ctx.stage.pass(ctx.stage.publish_deadline()).await;
     };
     let (answer, ()) = join(waiting, passing).await;
-    scene.stage.go_on().await?;
+    ctx.stage.go_on().await?;
     let answer = answer?;
     ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "there was no answer, but {answer:?}");
-    serves_again(&scene, 1).await
+    serves_again(&ctx, 1).await
 }
 
-async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    scene.stage.stall().await?;
-    let waiting = publish(&scene, &scene.to, "unanswered");
+async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    ctx.stage.stall().await?;
+    let waiting = publish(&ctx, &ctx.to, "unanswered");
     let cutting = async {
         pause().await;
-        scene.stage.cut().await
+        ctx.stage.cut().await
     };
     let (answer, cut) = join(waiting, cutting).await;
     cut?;
-    scene.stage.go_on().await?;
+    ctx.stage.go_on().await?;
     let answer = answer?;
     ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "the answer was lost, but {answer:?}");
-    serves_again(&scene, 1).await
+    serves_again(&ctx, 1).await
 }
 
 /// The publisher takes the next message, and of those without an answer there is one copy at most.
-async fn serves_again(scene: &Scene, unanswered: u64) -> Done {
+async fn serves_again(ctx: &TestContext, unanswered: u64) -> TestResult {
     let next = async {
         let mut tries = 0;
         loop {
             tries += 1;
-            match publish(scene, &scene.to, "next").await? {
+            match publish(ctx, &ctx.to, "next").await? {
                 Ok(_) => return Ok::<u64, BoxError>(tries),
                 Err(PublishError::Unknown { .. }) => pause().await,
                 Err(error) => return Err(error.into()),
             }
         }
     };
-    let tries = scene.within("the publisher to serve the next call", next).await??;
-    let total = scene.depth().await?.total();
+    let tries = ctx.within("the publisher to serve the next call", next).await??;
+    let total = ctx.depth().await?.total();
     ensure!(total >= 1, "a publish was confirmed and is not there");
     ensure!(
         total <= unanswered + tries,
@@ -200,29 +204,29 @@ async fn serves_again(scene: &Scene, unanswered: u64) -> Done {
     Ok(())
 }
 
-async fn publishing_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    scene.send(Message::new("before")).await?;
-    scene.stage.cut().await?;
-    serves_again(&scene, 1).await
+async fn publishing_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    ctx.send(Message::new("before")).await?;
+    ctx.stage.cut().await?;
+    serves_again(&ctx, 1).await
 }
 
-async fn what_is_confirmed_survives_a_restart(stage: Arc<dyn Stage>) -> Done {
-    let scene = Scene::open(stage).await?;
-    scene.send_numbers(0..20).await?;
-    scene.stage.restart().await?;
-    let mut source = scene.within("a source after the restart", reopened(&scene)).await?;
-    let mut bodies = scene.consume(&mut source, 20).await?;
+async fn what_is_confirmed_survives_a_restart(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    ctx.send_numbers(0..20).await?;
+    ctx.stage.restart().await?;
+    let mut source = ctx.within("a source after the restart", reopened(&ctx)).await?;
+    let mut bodies = ctx.consume(&mut source, 20).await?;
     let mut expected = numbers(0..20);
     expected.sort();
     bodies.sort();
     ensure!(bodies == expected, "of 20 confirmed messages these survived: {bodies:?}");
-    scene.close_with(source, 0).await
+    ctx.close_with(source, 0).await
 }
 
-async fn reopened(scene: &Scene) -> Box<dyn aftercommit_core::Source> {
+async fn reopened(ctx: &TestContext) -> Box<dyn aftercommit_core::Source> {
     loop {
-        if let Ok(source) = scene.source().await {
+        if let Ok(source) = ctx.source().await {
             return source;
         }
         pause().await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Message, Order, Outgoing};
 
 use super::cases;
-use crate::broker::context::{Scene, ack, body, ensure, numbers};
+use crate::broker::context::{TestContext, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "reopen":
@@ -14,74 +14,73 @@ cases! { "reopen":
     reading_dead_letters_destroys_none,
 }
 
-type Done = Result<(), BoxError>;
+type TestResult = Result<(), BoxError>;
 
 const STARTS: usize = 5;
 /// More than the prefetch, so that some wait at the broker.
 const MESSAGES: u32 = 30;
 const PREFETCH: u16 = 10;
 
-async fn limited(stage: Arc<dyn Stage>) -> Result<Scene, BoxError> {
-    let scene = Scene::with_prefetch(stage, PREFETCH).await?;
-    scene.stage.limit_deliveries(&scene.subscription).await?;
-    Ok(scene)
+async fn limited(stage: Arc<dyn Stage>) -> Result<TestContext, BoxError> {
+    let ctx = TestContext::with_prefetch(stage, PREFETCH).await?;
+    ctx.stage.limit_deliveries(&ctx.subscription).await?;
+    Ok(ctx)
 }
 
-async fn publish(scene: &Scene) -> Done {
+async fn publish(ctx: &TestContext) -> TestResult {
     for number in numbers(0..MESSAGES) {
-        scene.send(Message::new(number).with_key("key")).await?;
+        ctx.send(Message::new(number).with_key("key")).await?;
     }
     Ok(())
 }
 
 /// Consumes the rest, and fails unless `handled` then has each message once, in order where the source has one.
-async fn finish(scene: &Scene, mut handled: Vec<String>) -> Done {
-    let mut source = scene.source().await?;
+async fn finish(ctx: &TestContext, mut handled: Vec<String>) -> TestResult {
+    let mut source = ctx.source().await?;
     let mut expected = numbers(0..MESSAGES);
-    handled.extend(scene.consume(&mut source, expected.len() - handled.len()).await?);
+    handled.extend(ctx.consume(&mut source, expected.len() - handled.len()).await?);
     if source.capabilities().order == Order::None {
         handled.sort();
         expected.sort();
     }
     ensure!(handled == expected, "the messages came as {handled:?}");
-    scene.close_with(source, 0).await
+    ctx.close_with(source, 0).await
 }
 
-async fn graceful_shutdowns_lose_repeat_and_reorder_nothing(stage: Arc<dyn Stage>) -> Done {
-    let scene = limited(stage).await?;
-    publish(&scene).await?;
+async fn graceful_shutdowns_lose_repeat_and_reorder_nothing(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = limited(stage).await?;
+    publish(&ctx).await?;
     let mut handled = Vec::new();
     for _ in 0..STARTS {
-        let mut source = scene.source().await?;
-        handled.extend(scene.consume(&mut source, 1).await?);
-        scene.close(source).await?;
+        let mut source = ctx.source().await?;
+        handled.extend(ctx.consume(&mut source, 1).await?);
+        ctx.close(source).await?;
     }
-    finish(&scene, handled).await
+    finish(&ctx, handled).await
 }
 
-async fn crashes_lose_and_reorder_nothing(stage: Arc<dyn Stage>) -> Done {
-    let scene = limited(stage).await?;
-    publish(&scene).await?;
+async fn crashes_lose_and_reorder_nothing(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = limited(stage).await?;
+    publish(&ctx).await?;
     for _ in 0..STARTS {
-        let mut dying = scene.stage.connect().await?.source(&scene.subscription).await?;
-        drop(scene.take(&mut dying, PREFETCH.into()).await?);
+        let mut dying = ctx.stage.connect().await?.source(&ctx.subscription).await?;
+        drop(ctx.take(&mut dying, PREFETCH.into()).await?);
         drop(dying);
-        scene.until_released().await?;
+        ctx.until_released().await?;
     }
-    finish(&scene, Vec::new()).await
+    finish(&ctx, Vec::new()).await
 }
 
-async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> Done {
-    let scene = limited(stage).await?;
+async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = limited(stage).await?;
     let expected = numbers(0..3);
     for number in &expected {
-        let letter =
-            Outgoing::new(scene.broker.dead_letter(&scene.subscription), Message::new(number.clone()));
-        scene.within("the confirm of a dead letter", scene.publisher.publish(letter)).await??;
+        let letter = Outgoing::new(ctx.broker.dead_letter(&ctx.subscription), Message::new(number.clone()));
+        ctx.within("the confirm of a dead letter", ctx.publisher.publish(letter)).await??;
     }
     for read in 1..=STARTS {
-        let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
-        let deliveries = scene.take(&mut letters, expected.len()).await?;
+        let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+        let deliveries = ctx.take(&mut letters, expected.len()).await?;
         let mut bodies: Vec<_> = deliveries.iter().map(body).collect();
         bodies.sort();
         ensure!(bodies == expected, "read {read} found {bodies:?}");
@@ -89,10 +88,10 @@ async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> Done {
             for delivery in deliveries {
                 ack(delivery).await?;
             }
-            scene.nothing_comes(&mut letters).await?;
+            ctx.expect_no_delivery(&mut letters).await?;
         }
-        scene.close(letters).await?;
+        ctx.close(letters).await?;
     }
-    let mut letters = scene.broker.dead_letters(&scene.subscription).await?;
-    scene.nothing_comes(&mut letters).await
+    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+    ctx.expect_no_delivery(&mut letters).await
 }

@@ -9,8 +9,8 @@ use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
 use super::text;
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, until};
 use crate::inbox::probe::{Step, name_of};
-use crate::inbox::context::{Done, Scene, ensure, id, ids, until};
 
 super::cases! { "batch":
     a_handler_that_ends_the_transaction_harms_no_other_message,
@@ -19,18 +19,20 @@ super::cases! { "batch":
     a_shutdown_commits_finished_work_and_starts_no_handler,
 }
 
-async fn a_handler_that_ends_the_transaction_harms_no_other_message<S: InboxStore>(scene: Scene<S>) -> Done {
-    ends_the_transaction(scene, false).await
+async fn a_handler_that_ends_the_transaction_harms_no_other_message<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    ends_the_transaction(ctx, false).await
 }
 
 async fn a_batch_handler_that_ends_the_transaction_harms_no_other_message<S: InboxStore>(
-    scene: Scene<S>,
-) -> Done {
-    ends_the_transaction(scene, true).await
+    ctx: TestContext<S>,
+) -> TestResult {
+    ends_the_transaction(ctx, true).await
 }
 
 /// In each five messages, the second ends the transaction and the fourth fails.
-async fn ends_the_transaction<S: InboxStore>(scene: Scene<S>, batch_handler: bool) -> Done {
+async fn ends_the_transaction<S: InboxStore>(ctx: TestContext<S>, batch_handler: bool) -> TestResult {
     const ENDINGS: [&str; 4] = ["COMMIT", "ROLLBACK", "COMMIT; BEGIN", "ROLLBACK; BEGIN"];
     const ALL: usize = 5 * ENDINGS.len();
     let step = |name: &str| match (0..ALL).find(|n| id(*n) == name) {
@@ -38,17 +40,16 @@ async fn ends_the_transaction<S: InboxStore>(scene: Scene<S>, batch_handler: boo
         Some(n) if n % 5 == 3 => Step::Fail,
         _ => Step::Apply,
     };
-    let probe = scene.probe(move |call| step(&call.id));
-    let cast =
-        if batch_handler { scene.batch_consumer(&probe).await? } else { scene.consumer(&probe).await? };
-    let player = scene.start_with(cast.in_one_batch(ALL), RetryPolicy::new([])?).await?;
-    scene.send_ids(0..ALL).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 12)?;
-    scene.stop(player).await?;
-    let recorded = scene.ledger.handled().await?;
+    let probe = ctx.probe(move |call| step(&call.id));
+    let setup = if batch_handler { ctx.batch_consumer(&probe).await? } else { ctx.consumer(&probe).await? };
+    let consumer = ctx.start_with(setup.in_one_batch(ALL), RetryPolicy::new([])?).await?;
+    ctx.send_ids(0..ALL).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 12)?;
+    ctx.stop(consumer).await?;
+    let recorded = ctx.ledger.handled().await?;
     let mut applied = ids(0..ALL);
-    for letter in scene.letters(ALL - 12).await? {
+    for letter in ctx.letters(ALL - 12).await? {
         let (name, error) = (name_of(&letter), text(&letter, header::ERROR));
         let cause = match step(&name) {
             Step::Raw(_) => "a handler ended the transaction",
@@ -61,45 +62,47 @@ async fn ends_the_transaction<S: InboxStore>(scene: Scene<S>, batch_handler: boo
             && recorded.iter().any(|(_, id)| *id == name);
         applied.retain(|id| committed || *id != name);
     }
-    scene.each_once(applied).await
+    ctx.each_once(applied).await
 }
 
-async fn a_slow_batch_commits_in_parts<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn a_slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let wait = Step::Wait(Arc::clone(&permits));
     let probe =
-        scene.probe(
+        ctx.probe(
             move |call| if call.id == id(0) { Step::Slow(Duration::from_millis(150)) } else { wait.clone() },
         );
-    let player = scene.start(scene.consumer(&probe).await?.in_one_batch(3)).await?;
+    let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(3)).await?;
     for number in 0..3 {
-        scene.send(super::message(&id(number)).with_key("in order")).await?;
+        ctx.send(super::message(&id(number)).with_key("in order")).await?;
     }
-    scene.until_effects(1).await?;
-    let claims = scene.ledger.handled().await?;
+    ctx.until_effects(1).await?;
+    let claims = ctx.ledger.handled().await?;
     ensure!(claims.len() == 1, "claims of unhandled messages were committed: {claims:?}");
     permits.add_permits(2);
-    scene.until_empty().await?;
-    scene.stop(player).await?;
-    scene.each_once(ids(0..3)).await
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..3)).await
 }
 
-async fn a_shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn a_shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let permits = Arc::new(Semaphore::new(2));
     let wait = Step::Wait(Arc::clone(&permits));
-    let probe = scene.probe(move |_| wait.clone());
-    let player = scene.start(scene.consumer(&probe).await?.in_one_batch(10)).await?;
-    scene.send_ids(0..10).await?;
-    scene.within("the third handler runs", until(|| probe.calls().len() == 3)).await?;
-    player.running.shut_down();
+    let probe = ctx.probe(move |_| wait.clone());
+    let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(10)).await?;
+    ctx.send_ids(0..10).await?;
+    ctx.within("the third handler runs", until(|| probe.calls().len() == 3)).await?;
+    consumer.running.shut_down();
     permits.add_permits(8);
-    scene.stop(player).await?;
+    ctx.stop(consumer).await?;
     let calls = probe.calls();
     ensure!(calls.len() == 3, "{} handlers started after the shutdown began", calls.len() - 3);
-    scene.each_once(calls.into_iter().map(|call| call.id)).await?;
-    let second = scene.start(scene.consumer(&probe).await?).await?;
-    scene.until_empty().await?;
-    scene.stop(second).await?;
-    ensure!(scene.ledger.failures().await? == 0, "a shutdown cost attempts");
-    scene.each_once(ids(0..10)).await
+    ctx.each_once(calls.into_iter().map(|call| call.id)).await?;
+    let second = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.until_empty().await?;
+    ctx.stop(second).await?;
+    ensure!(ctx.ledger.failures().await? == 0, "a shutdown cost attempts");
+    ctx.each_once(ids(0..10)).await
 }

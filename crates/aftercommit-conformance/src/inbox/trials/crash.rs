@@ -9,8 +9,8 @@ use aftercommit_inbox::{InboxStore, Outcome, Session as _};
 use tokio::sync::Semaphore;
 
 use super::text;
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, short_retries, until};
 use crate::inbox::probe::Step;
-use crate::inbox::context::{Done, Scene, ensure, id, ids, quickly, until};
 use crate::poll::Pacer;
 
 super::cases! { "crash":
@@ -22,111 +22,111 @@ super::cases! { "crash":
 }
 
 /// A consumer takes everything and ends without settling any of it.
-async fn hand_out_once<S: InboxStore>(scene: &Scene<S>, count: usize) -> Done {
-    let mut source = scene.broker.source(&scene.subscription).await?;
+async fn deliver_once<S: InboxStore>(ctx: &TestContext<S>, count: usize) -> TestResult {
+    let mut source = ctx.broker.source(&ctx.subscription).await?;
     let mut out = Vec::new();
     while out.len() < count {
-        out.extend(scene.within("what was published", source.recv(count)).await??);
+        out.extend(ctx.within("what was published", source.recv(count)).await??);
     }
     drop(out);
-    scene.within("the source is closed", source.close()).await??;
+    ctx.within("the source is closed", source.close()).await??;
     Ok(())
 }
 
 /// H20: nothing of its consumer's touches it any more, since reading it may be what kills.
 async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied<S: InboxStore>(
-    scene: Scene<S>,
-) -> Done {
-    if scene.stage.hint() == Hint::Never {
+    ctx: TestContext<S>,
+) -> TestResult {
+    if ctx.stage.hint() == Hint::Never {
         return Ok(());
     }
     const STARTS: u32 = 2;
     let bad = id(3);
-    scene.send_ids(0..8).await?;
-    hand_out_once(&scene, 8).await?;
-    let mut session = scene.ledger.store().await?.open().await?;
+    ctx.send_ids(0..8).await?;
+    deliver_once(&ctx, 8).await?;
+    let mut session = ctx.ledger.store().await?.open().await?;
     let name = MessageId::new(bad.clone())?;
     for _ in 0..STARTS {
-        session.record_start(&scene.subscription.consumer, &name).await?;
+        session.record_start(&ctx.subscription.consumer, &name).await?;
     }
     drop(session);
-    let probe = scene.probe(|_| Step::Apply);
-    let policy = quickly().with_starts(STARTS)?;
-    let player = scene.start_with(scene.consumer(&probe).await?, policy).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 7)?;
-    player.counted(Outcome::Parked, 1)?;
-    scene.stop(player).await?;
+    let probe = ctx.probe(|_| Step::Apply);
+    let policy = short_retries().with_starts(STARTS)?;
+    let consumer = ctx.start_with(ctx.consumer(&probe).await?, policy).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 7)?;
+    consumer.counted(Outcome::Parked, 1)?;
+    ctx.stop(consumer).await?;
     ensure!(probe.calls_of(&bad) == 0 && !probe.has_read(&bad), "it was begun once more");
-    let letter = scene.letters(1).await?.remove(0);
+    let letter = ctx.letters(1).await?.remove(0);
     ensure!(letter.id.as_deref() == Some(bad.as_bytes()), "parked was {:?}", letter.id);
     ensure!(text(&letter, header::CLASS) == "crash", "{letter:?}");
-    scene.each_once(ids(0..8).into_iter().filter(|known| *known != bad)).await
+    ctx.each_once(ids(0..8).into_iter().filter(|known| *known != bad)).await
 }
 
 /// What is counted are starts without an end: however often it fails, none is left over.
-async fn an_orderly_end_forgets_the_starts<S: InboxStore>(scene: Scene<S>) -> Done {
-    scene.send_ids(0..3).await?;
-    hand_out_once(&scene, 3).await?;
-    let probe = scene.probe(|call| if call.id == id(1) && call.nth <= 4 { Step::Fail } else { Step::Apply });
+async fn an_orderly_end_forgets_the_starts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.send_ids(0..3).await?;
+    deliver_once(&ctx, 3).await?;
+    let probe = ctx.probe(|call| if call.id == id(1) && call.nth <= 4 { Step::Fail } else { Step::Apply });
     let policy = RetryPolicy::new([Duration::from_millis(100); 5])?.with_starts(1)?;
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_with(cast, policy).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Retried, 4)?;
-    let counted = player.starts.counted();
-    let knows = scene.stage.hint() != Hint::Never;
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_with(setup, policy).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Retried, 4)?;
+    let counted = consumer.starts.counted();
+    let knows = ctx.stage.hint() != Hint::Never;
     ensure!((counted > 0) == knows, "{counted} starts were counted");
-    scene.stop(player).await?;
-    scene.no_letters().await?;
-    scene.each_once(ids(0..3)).await
+    ctx.stop(consumer).await?;
+    ctx.expect_no_letters().await?;
+    ctx.each_once(ids(0..3)).await
 }
 
-async fn the_clean_path_counts_no_start<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
-    let player = scene.start(scene.consumer(&probe).await?).await?;
-    scene.send_ids(0..100).await?;
-    scene.until_empty().await?;
-    let counted = player.starts.counted();
+async fn the_clean_path_counts_no_start<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.send_ids(0..100).await?;
+    ctx.until_empty().await?;
+    let counted = consumer.starts.counted();
     ensure!(counted == 0, "{counted} starts were counted of messages that nobody had before");
-    scene.stop(player).await?;
-    scene.each_once(ids(0..100)).await
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..100)).await
 }
 
-async fn one_crash_isolates_no_message<S: InboxStore>(scene: Scene<S>) -> Done {
-    scene.send_ids(0..8).await?;
-    hand_out_once(&scene, 8).await?;
-    let probe = scene.probe(|_| Step::Apply);
-    let player = scene.start(scene.batch_consumer(&probe).await?.in_one_batch(8)).await?;
-    scene.until_empty().await?;
-    scene.stop(player).await?;
+async fn one_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.send_ids(0..8).await?;
+    deliver_once(&ctx, 8).await?;
+    let probe = ctx.probe(|_| Step::Apply);
+    let consumer = ctx.start(ctx.batch_consumer(&probe).await?.in_one_batch(8)).await?;
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
     ensure!(probe.batches() == [8], "the redelivered messages ran in batches of {:?}", probe.batches());
-    let mut session = scene.ledger.store().await?.open().await?;
-    let first = session.record_first_starts(&scene.subscription.consumer, &[&MessageId::new(id(0))?]).await?;
+    let mut session = ctx.ledger.store().await?.open().await?;
+    let first = session.record_first_starts(&ctx.subscription.consumer, &[&MessageId::new(id(0))?]).await?;
     ensure!(first == [true], "a start is still on record");
-    scene.each_once(ids(0..8)).await
+    ctx.each_once(ids(0..8)).await
 }
 
 /// The process may exit at any time during the shutdown, so the start must be gone while the handler still runs.
-async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(scene: Scene<S>) -> Done {
-    scene.send_ids(0..1).await?;
-    hand_out_once(&scene, 1).await?;
+async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.send_ids(0..1).await?;
+    deliver_once(&ctx, 1).await?;
     let permits = Arc::new(Semaphore::new(0));
     let wait = Step::Wait(Arc::clone(&permits));
-    let probe = scene.probe(move |_| wait.clone());
-    let player = scene.start(scene.consumer(&probe).await?).await?;
-    scene.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
-    player.running.shut_down();
-    let (mut session, name) = (scene.ledger.store().await?.open().await?, MessageId::new(id(0))?);
+    let probe = ctx.probe(move |_| wait.clone());
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    consumer.running.shut_down();
+    let (mut session, name) = (ctx.ledger.store().await?.open().await?, MessageId::new(id(0))?);
     let forgotten = async {
         let mut pacer = Pacer::start();
-        while session.record_first_starts(&scene.subscription.consumer, &[&name]).await? != [true] {
+        while session.record_first_starts(&ctx.subscription.consumer, &[&name]).await? != [true] {
             pacer.pause().await;
         }
-        Done::Ok(())
+        TestResult::Ok(())
     };
-    scene.within("the start is forgotten", forgotten).await??;
+    ctx.within("the start is forgotten", forgotten).await??;
     permits.add_permits(1);
-    scene.stop(player).await?;
-    scene.each_once(ids(0..1)).await
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..1)).await
 }

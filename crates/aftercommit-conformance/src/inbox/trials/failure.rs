@@ -13,8 +13,8 @@ use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 
 use super::text;
 use crate::faults::{Fault, Script, Seam, Side};
+use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::{Single, Step};
-use crate::inbox::context::{CONSUMER, Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "failure":
     attempts_used_up_are_parked_with_diagnostics,
@@ -38,22 +38,22 @@ super::cases! { "failure":
     messages_that_wait_hold_up_no_other_or_it_says_so,
 }
 
-async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Fail);
-    let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
+async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Fail);
+    let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
     let mut sent = message(&id(1)).with_type("order.created").with_key("order-1");
     sent.aggregate_id = Some("order-1".into());
     sent.headers.append("foreign", HeaderValue::Bool(true));
     let before = OffsetDateTime::now_utc() - Duration::from_secs(5);
-    scene.send(sent.clone()).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Parked, 1)?;
-    player.counted(Outcome::Retried, 2)?;
-    player.counted(Outcome::Applied, 0)?;
-    scene.stop(player).await?;
+    ctx.send(sent.clone()).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Parked, 1)?;
+    consumer.counted(Outcome::Retried, 2)?;
+    consumer.counted(Outcome::Applied, 0)?;
+    ctx.stop(consumer).await?;
     ensure!(probe.calls_of(&id(1)) == 3, "{} calls", probe.calls_of(&id(1)));
-    let letter = scene.letters(1).await?.remove(0);
-    let expected = scene.stage.expected(&sent);
+    let letter = ctx.letters(1).await?.remove(0);
+    let expected = ctx.stage.expected(&sent);
     ensure!(
         letter.id == expected.id && letter.body == expected.body && letter.key == expected.key,
         "{letter:?}"
@@ -73,72 +73,72 @@ async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(scene: Scen
         let found = text(&letter, name);
         ensure!(found == value, "{name} is {found:?}");
     }
-    ensure!(scene.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
+    ensure!(ctx.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
     ensure!(!text(&letter, header::DESTINATION).is_empty(), "no original destination");
     let first = OffsetDateTime::parse(&text(&letter, header::FIRST_FAILED_AT), &Rfc3339)?;
     let last = OffsetDateTime::parse(&text(&letter, header::LAST_FAILED_AT), &Rfc3339)?;
     let after = OffsetDateTime::now_utc() + Duration::from_secs(5);
     ensure!(before < first && first < last && last < after, "failed from {first} to {last}");
-    scene.each_once(ids(0..0)).await?;
-    let failures = scene.ledger.failures().await?;
+    ctx.each_once(ids(0..0)).await?;
+    let failures = ctx.ledger.failures().await?;
     ensure!(failures == 0, "{failures} failures are still counted after the parking");
     Ok(())
 }
 
 /// H21.
-async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Invariant);
+async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Invariant);
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
-    let player = scene.start_scripted(scene.consumer(&probe).await?, &script).await?;
-    scene.send(message(&id(1))).await?;
-    scene.within("the letter is published", script.delayed()).await?;
-    tokio::time::sleep(scene.stage.quiet()).await;
-    let depth = scene.depth().await?;
+    let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
+    ctx.send(message(&id(1))).await?;
+    ctx.within("the letter is published", script.delayed()).await?;
+    tokio::time::sleep(ctx.stage.quiet()).await;
+    let depth = ctx.depth().await?;
     ensure!(depth.total() == 1, "the original is gone before its letter was confirmed");
     script.release();
-    scene.until_empty().await?;
-    scene.stop(player).await?;
-    scene.letters(1).await.map(drop)
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    ctx.letters(1).await.map(drop)
 }
 
 /// H21: the copy exists and nobody knows: a second one is allowed, a lost original is not.
-async fn a_letter_without_an_answer_is_sent_again<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Invariant);
+async fn a_letter_without_an_answer_is_sent_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Invariant);
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::LoseAnswer);
-    let player = scene.start_scripted(scene.consumer(&probe).await?, &script).await?;
-    scene.send(message(&id(1))).await?;
-    scene.until_empty().await?;
-    scene.stop(player).await?;
-    for letter in scene.letters(2).await? {
+    let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
+    ctx.send(message(&id(1))).await?;
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    for letter in ctx.letters(2).await? {
         ensure!(letter.id.as_deref() == Some(id(1).as_bytes()), "the copies have different ids");
     }
     Ok(())
 }
 
 /// Also H30.
-async fn poison_is_parked_at_once<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
-    scene.send_ids(0..3).await?;
-    scene.send(Message::new("poison").with_id("bad")).await?;
-    scene.send_ids(3..6).await?;
-    let player = scene.start(scene.consumer(&probe).await?).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Retried, 0)?;
-    scene.stop(player).await?;
+async fn poison_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
+    ctx.send_ids(0..3).await?;
+    ctx.send(Message::new("poison").with_id("bad")).await?;
+    ctx.send_ids(3..6).await?;
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Retried, 0)?;
+    ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 0, "the handler was called for what does not decode");
-    let letter = scene.letters(1).await?.remove(0);
+    let letter = ctx.letters(1).await?.remove(0);
     ensure!(text(&letter, header::CLASS) == "poison", "the class is {}", text(&letter, header::CLASS));
     ensure!(text(&letter, header::ERROR) == "broken\\u{0} body", "{}", text(&letter, header::ERROR));
-    ensure!(scene.attempts(&letter, 1), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
+    ensure!(ctx.attempts(&letter, 1), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
     ensure!(letter.body.as_deref() == Some(b"poison"), "the body is {:?}", letter.body);
-    scene.each_once(ids(0..6)).await
+    ctx.each_once(ids(0..6)).await
 }
 
 /// Also H30.
-async fn an_unknown_type_or_version_is_parked_at_once<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
+async fn an_unknown_type_or_version_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
     let router = Router::new().on("order.created", 1, Single(std::sync::Arc::clone(&probe)));
-    let player = scene.start(scene.consumer_of(router, &Script::record()).await?).await?;
+    let consumer = ctx.start(ctx.consumer_of(router, &Script::record()).await?).await?;
     for (name, event_type, version) in [
         ("good", Some("order.created"), Some("1")),
         ("no type", None, Some("1")),
@@ -149,197 +149,201 @@ async fn an_unknown_type_or_version_is_parked_at_once<S: InboxStore>(scene: Scen
         let mut message = message(name);
         message.event_type = event_type.map(str::to_owned);
         message.schema_version = version.map(str::to_owned);
-        scene.send(message).await?;
+        ctx.send(message).await?;
     }
-    scene.until_empty().await?;
-    scene.stop(player).await?;
-    for letter in scene.letters(4).await? {
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    for letter in ctx.letters(4).await? {
         ensure!(text(&letter, header::CLASS) == "poison", "{letter:?}");
         let error = text(&letter, header::ERROR);
         ensure!(error.contains("handler for") || error.contains("has no"), "the reason is {error:?}");
     }
-    scene.each_once(["good"]).await
+    ctx.each_once(["good"]).await
 }
 
-async fn an_invariant_is_parked_at_once<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|call| if call.id == id(3) { Step::Invariant } else { Step::Apply });
-    let player = scene.start(scene.consumer(&probe).await?).await?;
-    scene.send_ids(0..6).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Retried, 0)?;
-    scene.stop(player).await?;
-    let letter = scene.letters(1).await?.remove(0);
+async fn an_invariant_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|call| if call.id == id(3) { Step::Invariant } else { Step::Apply });
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.send_ids(0..6).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Retried, 0)?;
+    ctx.stop(consumer).await?;
+    let letter = ctx.letters(1).await?.remove(0);
     ensure!(text(&letter, header::CLASS) == "invariant", "{letter:?}");
     ensure!(text(&letter, header::ERROR) == "no such order", "{letter:?}");
-    scene.each_once(ids(0..6).into_iter().filter(|known| *known != id(3))).await
+    ctx.each_once(ids(0..6).into_iter().filter(|known| *known != id(3))).await
 }
 
 /// Also H20.
-async fn a_panic_is_a_failed_attempt<S: InboxStore>(scene: Scene<S>) -> Done {
-    fails_once(scene, Step::Panic, None).await
+async fn a_panic_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    fails_once(ctx, Step::Panic, None).await
 }
 
-async fn a_handler_beyond_its_deadline_is_a_failed_attempt<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn a_handler_beyond_its_deadline_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     // Long enough for most of the others' calls where the machine is slow.
-    fails_once(scene, Step::Hang, Some(Duration::from_secs(2))).await
+    fails_once(ctx, Step::Hang, Some(Duration::from_secs(2))).await
 }
 
 /// One message whose first call does not succeed among others that do, each alone. On a slow machine any call may
 /// be beyond a deadline, so that each message comes again as often as it takes.
-async fn fails_once<S: InboxStore>(scene: Scene<S>, how: Step, deadline: Option<Duration>) -> Done {
+async fn fails_once<S: InboxStore>(ctx: TestContext<S>, how: Step, deadline: Option<Duration>) -> TestResult {
     let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
-    let probe = scene.probe(move |call| step(call.id == id(2) && call.nth == 1));
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).deadline(deadline));
-    let player = match deadline {
-        None => scene.start(cast).await?,
-        Some(_) => scene.start_with(cast, RetryPolicy::new([Duration::from_millis(200); 50])?).await?,
+    let probe = ctx.probe(move |call| step(call.id == id(2) && call.nth == 1));
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).deadline(deadline));
+    let consumer = match deadline {
+        None => ctx.start(setup).await?,
+        Some(_) => ctx.start_with(setup, RetryPolicy::new([Duration::from_millis(200); 50])?).await?,
     };
-    scene.send_ids(0..6).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 6)?;
-    let (calls, retried) = (probe.calls().len(), player.tally.outcome(Outcome::Retried));
+    ctx.send_ids(0..6).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 6)?;
+    let (calls, retried) = (probe.calls().len(), consumer.metrics.outcome(Outcome::Retried));
     ensure!(probe.calls_of(&id(2)) > 1 && retried > 0, "{calls} calls, and {retried} were to come again");
     ensure!(deadline.is_some() || (calls, retried) == (7, 1), "{calls} calls, {retried} of them failed");
-    ensure!(player.health.is_alive(), "{:?}", player.health.not_alive());
-    scene.stop(player).await?;
-    scene.each_once(ids(0..6)).await?;
-    scene.no_letters().await
+    ensure!(consumer.health.is_alive(), "{:?}", consumer.health.not_alive());
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..6)).await?;
+    ctx.expect_no_letters().await
 }
 
-async fn a_swallowed_sql_error_is_never_confirmed_as_applied<S: InboxStore>(scene: Scene<S>) -> Done {
-    never_applied(scene, Step::Swallow, 0).await
+async fn a_swallowed_sql_error_is_never_confirmed_as_applied<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    never_applied(ctx, Step::Swallow, 0).await
 }
 
 /// The handler's COMMIT may have stored its claim and its effect. The message is dead-lettered all the same.
-async fn a_raw_commit_is_never_confirmed_as_applied<S: InboxStore>(scene: Scene<S>) -> Done {
-    never_applied(scene, Step::Raw("COMMIT"), 1).await
+async fn a_raw_commit_is_never_confirmed_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    never_applied(ctx, Step::Raw("COMMIT"), 1).await
 }
 
-async fn a_raw_rollback_is_never_confirmed_as_applied<S: InboxStore>(scene: Scene<S>) -> Done {
-    never_applied(scene, Step::Raw("ROLLBACK"), 0).await
+async fn a_raw_rollback_is_never_confirmed_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    never_applied(ctx, Step::Raw("ROLLBACK"), 0).await
 }
 
-async fn never_applied<S: InboxStore>(scene: Scene<S>, how: Step, most_effects: usize) -> Done {
+async fn never_applied<S: InboxStore>(ctx: TestContext<S>, how: Step, most_effects: usize) -> TestResult {
     let swallows = matches!(how, Step::Swallow);
     let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
-    let probe = scene.probe(move |call| step(call.id == "bad"));
-    let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
-    scene.send_ids(0..3).await?;
-    scene.send(message("bad")).await?;
-    scene.send_ids(3..6).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 6)?;
-    scene.stop(player).await?;
-    let effects = scene.ledger.effects().await?;
+    let probe = ctx.probe(move |call| step(call.id == "bad"));
+    let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
+    ctx.send_ids(0..3).await?;
+    ctx.send(message("bad")).await?;
+    ctx.send_ids(3..6).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 6)?;
+    ctx.stop(consumer).await?;
+    let effects = ctx.ledger.effects().await?;
     let bad = effects.iter().filter(|effect| effect.id == b"bad").count();
     ensure!(bad <= most_effects, "{bad} effects of a handler that broke its transaction");
-    let error = text(&scene.letters(1).await?[0], header::ERROR);
+    let error = text(&ctx.letters(1).await?[0], header::ERROR);
     // A failed statement aborts the transaction on some databases and ends it on others.
     let ignored = swallows && error.contains("a handler ignored a failed statement");
     ensure!(ignored || error.contains("a handler ended the transaction"), "it failed with {error:?}");
     let ids = ids(0..6).into_iter().chain((0..bad).map(|_| "bad".to_owned()));
-    scene.each_once(ids).await
+    ctx.each_once(ids).await
 }
 
-async fn one_failure_of_fifty_costs_one_message<S: InboxStore>(scene: Scene<S>) -> Done {
-    one_of_fifty(scene, Step::Fail).await
+async fn one_failure_of_fifty_costs_one_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    one_of_fifty(ctx, Step::Fail).await
 }
 
-async fn one_swallowed_error_of_fifty_costs_one_message<S: InboxStore>(scene: Scene<S>) -> Done {
-    one_of_fifty(scene, Step::Swallow).await
+async fn one_swallowed_error_of_fifty_costs_one_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    one_of_fifty(ctx, Step::Swallow).await
 }
 
-async fn one_panic_of_fifty_costs_one_message<S: InboxStore>(scene: Scene<S>) -> Done {
-    one_of_fifty(scene, Step::Panic).await
+async fn one_panic_of_fifty_costs_one_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    one_of_fifty(ctx, Step::Panic).await
 }
 
-async fn one_of_fifty<S: InboxStore>(scene: Scene<S>, how: Step) -> Done {
+async fn one_of_fifty<S: InboxStore>(ctx: TestContext<S>, how: Step) -> TestResult {
     let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
-    let probe = scene.probe(move |call| step(call.id == id(23)));
-    scene.send_ids(0..50).await?;
-    let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.lanes(1))).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 49)?;
-    player.counted(Outcome::Retried, 2)?;
-    player.counted(Outcome::Parked, 1)?;
-    player.counted(Outcome::Duplicate, 0)?;
-    scene.stop(player).await?;
-    let letter = scene.letters(1).await?.remove(0);
+    let probe = ctx.probe(move |call| step(call.id == id(23)));
+    ctx.send_ids(0..50).await?;
+    let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1))).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 49)?;
+    consumer.counted(Outcome::Retried, 2)?;
+    consumer.counted(Outcome::Parked, 1)?;
+    consumer.counted(Outcome::Duplicate, 0)?;
+    ctx.stop(consumer).await?;
+    let letter = ctx.letters(1).await?.remove(0);
     ensure!(letter.id.as_deref() == Some(id(23).as_bytes()), "parked was {:?}", letter.id);
-    ensure!(scene.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
-    scene.each_once(ids(0..50).into_iter().filter(|known| *known != id(23))).await
+    ensure!(ctx.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
+    ctx.each_once(ids(0..50).into_iter().filter(|known| *known != id(23))).await
 }
 
-async fn a_batch_handler_is_halved_down_to_the_bad_message<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|call| if call.id == id(7) { Step::Invariant } else { Step::Apply });
-    scene.send_ids(0..16).await?;
-    let cast = scene.batch_consumer(&probe).await?.set(|consumer| consumer.lanes(1));
-    let player = scene.start(cast).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 15)?;
-    player.counted(Outcome::Parked, 1)?;
-    scene.stop(player).await?;
+async fn a_batch_handler_is_halved_down_to_the_bad_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|call| if call.id == id(7) { Step::Invariant } else { Step::Apply });
+    ctx.send_ids(0..16).await?;
+    let setup = ctx.batch_consumer(&probe).await?.set(|consumer| consumer.lanes(1));
+    let consumer = ctx.start(setup).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 15)?;
+    consumer.counted(Outcome::Parked, 1)?;
+    ctx.stop(consumer).await?;
     let batches = probe.batches();
     ensure!(batches.iter().any(|size| *size > 1), "never more than one message in a call: {batches:?}");
     ensure!(batches.contains(&1), "the bad message was never alone: {batches:?}");
-    scene.letters(1).await?;
-    scene.each_once(ids(0..16).into_iter().filter(|known| *known != id(7))).await
+    ctx.letters(1).await?;
+    ctx.each_once(ids(0..16).into_iter().filter(|known| *known != id(7))).await
 }
 
 /// A parked message is not handled: the inbox does not hold it, and its attempts begin anew.
-async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|call| if call.nth == 1 { Step::Invariant } else { Step::Apply });
-    let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
-    scene.send(message(&id(1))).await?;
-    scene.until_empty().await?;
+async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|call| if call.nth == 1 { Step::Invariant } else { Step::Apply });
+    let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
+    ctx.send(message(&id(1))).await?;
+    ctx.until_empty().await?;
     for _ in 0..2 {
-        scene.send(message(&id(1))).await?;
-        scene.until_empty().await?;
+        ctx.send(message(&id(1))).await?;
+        ctx.until_empty().await?;
     }
-    player.counted(Outcome::Parked, 1)?;
-    player.counted(Outcome::Applied, 1)?;
-    player.counted(Outcome::Duplicate, 1)?;
-    scene.stop(player).await?;
-    scene.letters(1).await?;
-    scene.each_once(ids(1..2)).await
+    consumer.counted(Outcome::Parked, 1)?;
+    consumer.counted(Outcome::Applied, 1)?;
+    consumer.counted(Outcome::Duplicate, 1)?;
+    ctx.stop(consumer).await?;
+    ctx.letters(1).await?;
+    ctx.each_once(ids(1..2)).await
 }
 
-async fn infrastructure_costs_no_attempt<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     // For more calls than there are attempts, and until the complaint was seen.
     let away = Arc::new(AtomicBool::new(true));
     let is_away = Arc::clone(&away);
-    let probe = scene.probe(move |call| match call.nth < 6 || is_away.load(Ordering::SeqCst) {
+    let probe = ctx.probe(move |call| match call.nth < 6 || is_away.load(Ordering::SeqCst) {
         true => Step::Infrastructure,
         false => Step::Apply,
     });
-    let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
-    scene.send(message(&id(1))).await?;
-    scene.until_complaint(&player, "database").await?;
+    let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
+    ctx.send(message(&id(1))).await?;
+    ctx.until_not_ready(&consumer, "database").await?;
     away.store(false, Ordering::SeqCst);
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 1)?;
-    player.counted(Outcome::Retried, 0)?;
-    scene.until_ready(&player).await?;
-    scene.stop(player).await?;
-    let failures = scene.ledger.failures().await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 1)?;
+    consumer.counted(Outcome::Retried, 0)?;
+    ctx.until_ready(&consumer).await?;
+    ctx.stop(consumer).await?;
+    let failures = ctx.ledger.failures().await?;
     ensure!(failures == 0, "{failures} attempts were spent");
-    scene.each_once(ids(1..2)).await
+    ctx.each_once(ids(1..2)).await
 }
 
-async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
+async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let probe = ctx.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
     let delay = Duration::from_millis(500);
     let policy = RetryPolicy::new([delay; 100])?;
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_with(cast, policy).await?;
-    scene.send(message("bad")).await?;
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_with(setup, policy).await?;
+    ctx.send(message("bad")).await?;
     for number in 0..60 {
-        scene.send(message(&id(number))).await?;
+        ctx.send(message(&id(number))).await?;
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
-    scene.until_effects(60).await?;
-    let redelivered = player.tally.count(metric::MESSAGES, "outcome=retried;");
-    scene.stop(player).await?;
+    ctx.until_effects(60).await?;
+    let redelivered = consumer.metrics.count(metric::MESSAGES, "outcome=retried;");
+    ctx.stop(consumer).await?;
     let starts: Vec<_> =
         probe.calls().into_iter().filter(|call| call.id == "bad").map(|call| call.at).collect();
     ensure!(starts.len() >= 2, "it came {} times", starts.len());
@@ -348,43 +352,43 @@ async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(s
         let waited = pair[1].saturating_sub(pair[0]);
         ensure!(waited >= delay.mul_f64(0.9), "it came again after {waited:?}");
     }
-    scene.each_once(ids(0..60)).await
+    ctx.each_once(ids(0..60)).await
 }
 
 /// Where the client holds them, they take the places of the prefetch: then nothing else comes, and the consumer is not
 /// ready and says why. Where the broker keeps them, others are handled meanwhile.
-async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     const PLACES: u8 = 6;
     let failing = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&failing);
     let probe =
-        scene.probe(
+        ctx.probe(
             move |call| {
                 if call.id != "well" && fails.load(Ordering::SeqCst) { Step::Fail } else { Step::Apply }
             },
         );
     // All must have failed before the first of them is due.
-    let delay = scene.stage.delay() * 2;
+    let delay = ctx.stage.delay() * 2;
     let policy = RetryPolicy::new([delay; 1000])?.with_held(delay);
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-    let broker = scene.stage.connect().await?;
-    let subscription = scene.subscription.clone().with_retry(policy).with_prefetch(PLACES.into())?;
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
+    let broker = ctx.stage.connect().await?;
+    let subscription = ctx.subscription.clone().with_retry(policy).with_prefetch(PLACES.into())?;
     let held = matches!(broker.source(&subscription).await?.capabilities().delay, Delay::Held { .. });
-    let player = scene.start_on(cast, broker, subscription).await?;
-    scene.send_ids(0..PLACES.into()).await?;
-    let have_failed = || player.tally.outcome(Outcome::Retried) >= u64::from(PLACES);
-    scene.within("all have failed", until(have_failed)).await?;
-    scene.send(message("well")).await?;
+    let consumer = ctx.start_on(setup, broker, subscription).await?;
+    ctx.send_ids(0..PLACES.into()).await?;
+    let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PLACES);
+    ctx.within("all have failed", until(have_failed)).await?;
+    ctx.send(message("well")).await?;
     if held {
-        scene.until_complaint(&player, "prefetch").await?;
-        ensure!(player.health.is_alive(), "it heals by itself");
+        ctx.until_not_ready(&consumer, "prefetch").await?;
+        ensure!(consumer.health.is_alive(), "it heals by itself");
     } else {
-        scene.until_effects(1).await?;
+        ctx.until_effects(1).await?;
     }
     failing.store(false, Ordering::SeqCst);
-    scene.stage.pass(delay).await;
-    scene.until_empty().await?;
-    scene.until_ready(&player).await?;
-    scene.stop(player).await?;
-    scene.each_once(ids(0..PLACES.into()).into_iter().chain(["well".to_owned()])).await
+    ctx.stage.pass(delay).await;
+    ctx.until_empty().await?;
+    ctx.until_ready(&consumer).await?;
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..PLACES.into()).into_iter().chain(["well".to_owned()])).await
 }

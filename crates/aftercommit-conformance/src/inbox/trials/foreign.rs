@@ -13,8 +13,8 @@ use super::retry::{has_tiers, with_tiers};
 use super::text;
 use crate::faults::Script;
 use crate::inbox::books::Effect;
+use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::Step;
-use crate::inbox::context::{CONSUMER, Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "foreign":
     h19_odd_attempt_headers_never_stretch_the_budget,
@@ -47,45 +47,47 @@ fn odd_counts() -> [(&'static str, HeaderValue); 17] {
 }
 
 /// The budget is the database's: whatever comes in the header of attempts counts for nothing, and is replaced by ours.
-async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(scene: Scene<S>) -> Done {
-    let subscription = with_tiers(&scene, &[scene.stage.delay() / 4; 2]).await?;
-    let probe = scene.probe(|call| if call.id.starts_with("evt") { Step::Apply } else { Step::Fail });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_on(cast, scene.stage.connect().await?, subscription.clone()).await?;
+async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let subscription = with_tiers(&ctx, &[ctx.stage.delay() / 4; 2]).await?;
+    let probe = ctx.probe(|call| if call.id.starts_with("evt") { Step::Apply } else { Step::Fail });
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
     let odd = odd_counts();
     for (name, value) in &odd {
         let mut sent = message(name);
         sent.headers.append(header::ATTEMPTS, value.clone());
-        scene.send(sent).await?;
+        ctx.send(sent).await?;
     }
-    scene.send_ids(0..5).await?;
+    ctx.send_ids(0..5).await?;
     let count = u64::try_from(odd.len())?;
-    let parked = || player.tally.outcome(Outcome::Parked) == count;
-    scene.within("all are given up", until(parked)).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Retried, 2 * count)?;
-    scene.stop(player).await?;
+    let parked = || consumer.metrics.outcome(Outcome::Parked) == count;
+    ctx.within("all are given up", until(parked)).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Retried, 2 * count)?;
+    ctx.stop(consumer).await?;
     for (name, _) in &odd {
         let given = probe.given(name);
         ensure!(given.len() == 3, "{name}: {} attempts", given.len());
         // In which form it comes is for the broker suite to say.
         ensure!(given[0].1.headers.get(header::ATTEMPTS).is_some(), "{name}: it did not come");
-        if has_tiers(&scene, &subscription) {
-            ensure!(scene.attempts(&given[2].1, 2), "{name}: {:?}", given[2].1.headers.get(header::ATTEMPTS));
+        if has_tiers(&ctx, &subscription) {
+            ensure!(ctx.attempts(&given[2].1, 2), "{name}: {:?}", given[2].1.headers.get(header::ATTEMPTS));
         }
     }
-    for letter in scene.letters(odd.len()).await? {
+    for letter in ctx.letters(odd.len()).await? {
         let said = letter.headers.iter().filter(|(name, _)| *name == header::ATTEMPTS).count();
-        ensure!(said == 1 && scene.attempts(&letter, 3), "{said} headers: {:?}", letter.headers);
+        ensure!(said == 1 && ctx.attempts(&letter, 3), "{said} headers: {:?}", letter.headers);
     }
-    scene.each_once(ids(0..5)).await
+    ctx.each_once(ids(0..5)).await
 }
 
 /// Deep enough to end a process whose parser calls itself for each level (H20).
 const DEEP: usize = 100_000;
 
 /// Also H20: a body that would overflow the stack of a careless parser.
-async fn h30_bodies_that_nobody_can_read_are_parked_as_they_came<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn h30_bodies_that_nobody_can_read_are_parked_as_they_came<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let bad: [(&str, Vec<u8>); 7] = [
         ("no utf-8", b"{\"orderId\": \"\xff\xfe\"}".to_vec()),
         ("cut off", b"{\"orderId\": ".to_vec()),
@@ -95,7 +97,7 @@ async fn h30_bodies_that_nobody_can_read_are_parked_as_they_came<S: InboxStore>(
         ("compressed", b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03".to_vec()),
         ("deep", [&b"{\"orderId\": "[..], &[b'['; DEEP]].concat()),
     ];
-    let ledger = Arc::clone(&scene.ledger);
+    let ledger = Arc::clone(&ctx.ledger);
     let handler = typed(move |db: &mut S::Connection, order: &BTreeMap<String, Value>, message: &Message| {
         let (ledger, id) = (Arc::clone(&ledger), message.id.as_deref().unwrap_or_default().to_vec());
         let effect = Effect { consumer: CONSUMER.to_owned(), id, note: format!("{order:?}") };
@@ -104,21 +106,21 @@ async fn h30_bodies_that_nobody_can_read_are_parked_as_they_came<S: InboxStore>(
             Ok(Handled::Applied)
         })
     });
-    let player = scene.start(scene.consumer_of(handler, &Script::record()).await?).await?;
+    let consumer = ctx.start(ctx.consumer_of(handler, &Script::record()).await?).await?;
     for (number, (name, body)) in bad.iter().enumerate() {
-        scene.send(Message::new(body.clone()).with_id(*name)).await?;
-        scene.send(Message::new("{\"orderId\": \"o-1\"}").with_id(id(number))).await?;
+        ctx.send(Message::new(body.clone()).with_id(*name)).await?;
+        ctx.send(Message::new("{\"orderId\": \"o-1\"}").with_id(id(number))).await?;
     }
-    scene.until_empty().await?;
-    player.counted(Outcome::Retried, 0)?;
-    scene.stop(player).await?;
-    let letters = scene.letters(bad.len()).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Retried, 0)?;
+    ctx.stop(consumer).await?;
+    let letters = ctx.letters(bad.len()).await?;
     for (name, body) in bad {
         let letter = letters.iter().find(|letter| letter.id.as_deref() == Some(name.as_bytes()));
         let letter = letter.ok_or_else(|| format!("there is no letter of {name}"))?;
         ensure!(letter.body.as_deref() == Some(&*body), "{name}: its body is another one");
         ensure!(text(letter, header::CLASS) == "poison", "{name}: {:?}", letter.headers);
-        ensure!(scene.attempts(letter, 1), "{name}: {:?}", letter.headers.get(header::ATTEMPTS));
+        ensure!(ctx.attempts(letter, 1), "{name}: {:?}", letter.headers.get(header::ATTEMPTS));
     }
-    scene.each_once(ids(0..7)).await
+    ctx.each_once(ids(0..7)).await
 }

@@ -7,8 +7,8 @@ use aftercommit_core::{Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message};
 use crate::inbox::probe::Step;
-use crate::inbox::context::{Done, Scene, ensure, id, ids, message};
 
 super::cases! { "once":
     applied_once_and_confirmed,
@@ -22,51 +22,51 @@ super::cases! { "once":
     a_failure_comes_again_and_is_applied_once,
 }
 
-async fn applied_once_and_confirmed<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
-    let player = scene.start(scene.consumer(&probe).await?).await?;
-    scene.send_ids(0..25).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 25)?;
-    scene.stop(player).await?;
-    scene.each_once(ids(0..25)).await?;
-    let handled = scene.ledger.handled().await?;
+async fn applied_once_and_confirmed<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.send_ids(0..25).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 25)?;
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..25)).await?;
+    let handled = ctx.ledger.handled().await?;
     ensure!(handled.len() == 25, "{} rows in the inbox for 25 messages", handled.len());
-    scene.no_letters().await
+    ctx.expect_no_letters().await
 }
 
-async fn delivered_three_times_applied_once<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
-    let player = scene.start(scene.consumer(&probe).await?).await?;
+async fn delivered_three_times_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     for _ in 0..3 {
-        scene.send(message(&id(1))).await?;
-        scene.until_empty().await?;
+        ctx.send(message(&id(1))).await?;
+        ctx.until_empty().await?;
     }
-    player.counted(Outcome::Applied, 1)?;
-    player.counted(Outcome::Duplicate, 2)?;
-    scene.stop(player).await?;
+    consumer.counted(Outcome::Applied, 1)?;
+    consumer.counted(Outcome::Duplicate, 2)?;
+    ctx.stop(consumer).await?;
     ensure!(probe.calls_of(&id(1)) == 1, "the handler was called {} times", probe.calls_of(&id(1)));
-    scene.each_once(ids(1..2)).await
+    ctx.each_once(ids(1..2)).await
 }
 
 /// The first of them counts.
-async fn h11_the_same_id_twice_in_one_batch<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
+async fn h11_the_same_id_twice_in_one_batch<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
     for number in 0..20 {
-        scene.send(message(&id(number))).await?;
+        ctx.send(message(&id(number))).await?;
         if number == 3 || number == 17 {
             // One key: without it there is no first and second where a source has partitions.
             let twin = Message::new(format!("twin at {number}")).with_id("twin").with_key("twin");
-            scene.send(twin).await?;
+            ctx.send(twin).await?;
         }
     }
-    let player = scene.start(scene.consumer(&probe).await?.set(|consumer| consumer.lanes(1))).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 21)?;
-    player.counted(Outcome::Duplicate, 1)?;
-    scene.stop(player).await?;
-    scene.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await?;
-    let effects = scene.ledger.effects().await?;
+    let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1))).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 21)?;
+    consumer.counted(Outcome::Duplicate, 1)?;
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await?;
+    let effects = ctx.ledger.effects().await?;
     ensure!(effects.iter().any(|effect| effect.note == "twin at 3"), "the second twin had the effect");
     Ok(())
 }
@@ -76,28 +76,28 @@ fn twin(body: &'static str) -> Message {
 }
 
 async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: InboxStore>(
-    scene: Scene<S>,
-) -> Done {
-    let probe = scene.probe(|_| Step::Apply);
+    ctx: TestContext<S>,
+) -> TestResult {
+    let probe = ctx.probe(|_| Step::Apply);
     // One key, so that a source with partitions keeps them in this order.
     let first = (0..9).map(|number| message(&id(number))).chain([twin("last of the first")]);
     let second = [twin("first of the second")].into_iter().chain((9..18).map(|number| message(&id(number))));
     for sent in first.chain(second) {
-        scene.send(sent.with_key("one")).await?;
+        ctx.send(sent.with_key("one")).await?;
     }
     // Each batch waits until it is full.
     let tens = |consumer: aftercommit_inbox::Consumer<_>| {
         consumer.lanes(1).max_batch(10).max_wait(Duration::from_secs(30))
     };
-    let player = scene.start(scene.batch_consumer(&probe).await?.set(tens)).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 19)?;
-    player.counted(Outcome::Duplicate, 1)?;
-    scene.stop(player).await?;
+    let consumer = ctx.start(ctx.batch_consumer(&probe).await?.set(tens)).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 19)?;
+    consumer.counted(Outcome::Duplicate, 1)?;
+    ctx.stop(consumer).await?;
     let batches = probe.batches();
     ensure!(batches == [10, 9], "the calls had {batches:?} messages");
-    scene.each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
-    let effects = scene.ledger.effects().await?;
+    ctx.each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
+    let effects = ctx.ledger.effects().await?;
     ensure!(
         effects.iter().any(|effect| effect.note == "last of the first"),
         "the second twin had the effect"
@@ -106,97 +106,97 @@ async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: Inbo
 }
 
 /// The second one does not wait in the database for the first, and its lane goes on.
-async fn h11_the_same_id_in_two_lanes_at_once<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn h11_the_same_id_in_two_lanes_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let first = Arc::clone(&permits);
     let probe =
-        scene.probe(move |call| if call.id == "twin" { Step::Wait(Arc::clone(&first)) } else { Step::Apply });
-    scene.send(twin("first")).await?;
-    scene.send(twin("second")).await?;
-    scene.send_ids(0..10).await?;
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(1));
-    let player = scene.start(cast).await?;
-    scene.until_effects(10).await?;
+        ctx.probe(move |call| if call.id == "twin" { Step::Wait(Arc::clone(&first)) } else { Step::Apply });
+    ctx.send(twin("first")).await?;
+    ctx.send(twin("second")).await?;
+    ctx.send_ids(0..10).await?;
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(1));
+    let consumer = ctx.start(setup).await?;
+    ctx.until_effects(10).await?;
     permits.add_permits(2);
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 11)?;
-    player.counted(Outcome::Duplicate, 1)?;
-    scene.stop(player).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 11)?;
+    consumer.counted(Outcome::Duplicate, 1)?;
+    ctx.stop(consumer).await?;
     ensure!(probe.calls_of("twin") == 1, "the twins were handled {} times", probe.calls_of("twin"));
-    scene.each_once(ids(0..10).into_iter().chain(["twin".to_owned()])).await
+    ctx.each_once(ids(0..10).into_iter().chain(["twin".to_owned()])).await
 }
 
 /// As two partitions of a topic are handled.
-async fn h11_the_same_id_in_batches_of_two_instances<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Slow(Duration::from_millis(5)));
+async fn h11_the_same_id_in_batches_of_two_instances<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     for number in 0..20 {
-        scene.send(message(&id(number))).await?;
+        ctx.send(message(&id(number))).await?;
         if number == 3 || number == 17 {
-            scene.send(twin("twin")).await?;
+            ctx.send(twin("twin")).await?;
         }
     }
-    let narrow = scene.subscription.clone().with_prefetch(11)?;
-    let mut players = Vec::new();
+    let narrow = ctx.subscription.clone().with_prefetch(11)?;
+    let mut consumers = Vec::new();
     for _ in 0..2 {
-        let cast = scene.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(11));
-        players.push(scene.start_on(cast, scene.stage.connect().await?, narrow.clone()).await?);
+        let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(11));
+        consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, narrow.clone()).await?);
     }
-    scene.until_empty().await?;
+    ctx.until_empty().await?;
     for (outcome, count) in [(Outcome::Applied, 21), (Outcome::Duplicate, 1), (Outcome::Retried, 0)] {
-        let found: u64 = players.iter().map(|player| player.tally.outcome(outcome)).sum();
+        let found: u64 = consumers.iter().map(|consumer| consumer.metrics.outcome(outcome)).sum();
         ensure!(found == count, "{found} messages were {outcome}, and it should be {count}");
     }
-    for player in players {
-        scene.stop(player).await?;
+    for consumer in consumers {
+        ctx.stop(consumer).await?;
     }
-    ensure!(scene.ledger.failures().await? == 0, "a duplicate cost an attempt");
-    scene.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await
+    ensure!(ctx.ledger.failures().await? == 0, "a duplicate cost an attempt");
+    ctx.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await
 }
 
-async fn a_rejection_is_committed_and_confirmed<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|_| Step::Reject);
-    let player = scene.start(scene.consumer(&probe).await?).await?;
-    scene.send_ids(0..3).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Rejected, 3)?;
-    scene.stop(player).await?;
-    scene.each_once(ids(0..3)).await?;
-    scene.no_letters().await
+async fn a_rejection_is_committed_and_confirmed<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|_| Step::Reject);
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
+    ctx.send_ids(0..3).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Rejected, 3)?;
+    ctx.stop(consumer).await?;
+    ctx.each_once(ids(0..3)).await?;
+    ctx.expect_no_letters().await
 }
 
 /// Whatever comes later under its id: a letter of it could be replayed when the inbox has forgotten it.
-async fn h27_what_is_applied_is_never_parked<S: InboxStore>(scene: Scene<S>) -> Done {
-    let probe = scene.probe(|call| if call.nth == 1 { Step::Apply } else { Step::Invariant });
-    let player = scene.start(scene.consumer(&probe).await?).await?;
+async fn h27_what_is_applied_is_never_parked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let probe = ctx.probe(|call| if call.nth == 1 { Step::Apply } else { Step::Invariant });
+    let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     for body in ["well", "poison", "well"] {
-        scene.send(Message::new(body).with_id(id(1))).await?;
-        scene.until_empty().await?;
+        ctx.send(Message::new(body).with_id(id(1))).await?;
+        ctx.until_empty().await?;
     }
-    player.counted(Outcome::Applied, 1)?;
-    player.counted(Outcome::Duplicate, 2)?;
-    scene.stop(player).await?;
-    scene.no_letters().await?;
-    scene.each_once(ids(1..2)).await
+    consumer.counted(Outcome::Applied, 1)?;
+    consumer.counted(Outcome::Duplicate, 2)?;
+    ctx.stop(consumer).await?;
+    ctx.expect_no_letters().await?;
+    ctx.each_once(ids(1..2)).await
 }
 
 /// Its delays are parts of the stage's: where the stage's clock runs fast, a slow commit would pass for a short one.
-async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(scene: Scene<S>) -> Done {
-    let delays = [scene.stage.delay() / 10, scene.stage.delay() / 5];
+async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let delays = [ctx.stage.delay() / 10, ctx.stage.delay() / 5];
     let policy = RetryPolicy::new(delays)?.with_held(delays[1]);
-    let probe = scene.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_with(cast, policy).await?;
-    scene.send(message(&id(1))).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Applied, 1)?;
-    player.counted(Outcome::Retried, 2)?;
-    scene.stop(player).await?;
+    let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_with(setup, policy).await?;
+    ctx.send(message(&id(1))).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, 1)?;
+    consumer.counted(Outcome::Retried, 2)?;
+    ctx.stop(consumer).await?;
     let calls = probe.calls();
     ensure!(calls.len() == 3, "{} calls", calls.len());
     for (pair, delay) in calls.windows(2).zip(delays) {
         let waited = pair[1].at.saturating_sub(pair[0].at);
         ensure!(waited >= delay.mul_f64(0.9), "came again after {waited:?}, not {delay:?}");
     }
-    scene.each_once(ids(1..2)).await?;
-    scene.no_letters().await
+    ctx.each_once(ids(1..2)).await?;
+    ctx.expect_no_letters().await
 }

@@ -14,8 +14,8 @@ use aftercommit_inbox::{InboxStore, Outcome, Parked};
 
 use super::text;
 use crate::faults::{Fault, Script, Seam, Side};
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::{Call, Step};
-use crate::inbox::context::{Done, Scene, ensure, id, ids, message, until};
 
 super::cases! { "retry":
     it_comes_again_in_time_and_as_it_was_until_it_is_parked,
@@ -29,37 +29,39 @@ super::cases! { "retry":
 
 /// The subscription with delays that are all waited out at the broker, where that can be.
 pub(super) async fn with_tiers<S: InboxStore>(
-    scene: &Scene<S>,
+    ctx: &TestContext<S>,
     delays: &[Duration],
 ) -> Result<Subscription, BoxError> {
     let policy = RetryPolicy::new(delays)?.with_held(Duration::ZERO);
-    let subscription = scene.subscription.clone().with_retry(policy);
-    scene.broker.declare(&subscription).await?;
+    let subscription = ctx.subscription.clone().with_retry(policy);
+    ctx.broker.declare(&subscription).await?;
     Ok(subscription)
 }
 
 /// Whether a message goes through a tier as a copy. Elsewhere its source keeps it.
-pub(super) fn has_tiers<S: InboxStore>(scene: &Scene<S>, subscription: &Subscription) -> bool {
+pub(super) fn has_tiers<S: InboxStore>(ctx: &TestContext<S>, subscription: &Subscription) -> bool {
     let tiers = subscription.retry.tiers();
-    tiers.into_iter().all(|tier| scene.broker.again(subscription, Message::default(), tier).is_some())
+    tiers.into_iter().all(|tier| ctx.broker.again(subscription, Message::default(), tier).is_some())
 }
 
-async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(scene: Scene<S>) -> Done {
-    let short = scene.stage.delay() / 4;
+async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let short = ctx.stage.delay() / 4;
     let delays = [short, short, 2 * short];
-    let subscription = with_tiers(&scene, &delays).await?;
-    let probe = scene.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_on(cast, scene.stage.connect().await?, subscription.clone()).await?;
+    let subscription = with_tiers(&ctx, &delays).await?;
+    let probe = ctx.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
     let mut sent = Message::new(&b"\x00\xffbody"[..]).with_id("bad").with_type("order.created").with_key("k");
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
-    scene.send(sent.clone()).await?;
-    scene.send_ids(0..5).await?;
-    scene.within("it is given up", until(|| player.tally.outcome(Outcome::Parked) == 1)).await?;
-    player.counted(Outcome::Retried, 3)?;
-    scene.until_empty().await?;
-    scene.stop(player).await?;
+    ctx.send(sent.clone()).await?;
+    ctx.send_ids(0..5).await?;
+    ctx.within("it is given up", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
+    consumer.counted(Outcome::Retried, 3)?;
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
 
     let given = probe.given("bad");
     ensure!(given.len() == 4, "it was tried {} times", given.len());
@@ -68,20 +70,20 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         // A tenth less keeps apart what failed together.
         ensure!(waited >= delay.mul_f64(0.9), "it came again after {waited:?}, not {delay:?}");
     }
-    let expected = scene.stage.expected(&sent);
+    let expected = ctx.stage.expected(&sent);
     for (call, came) in &given {
         as_it_was(&expected, came).map_err(|error| format!("attempt {}: {error}", call.nth))?;
         ensure!(came.origin == given[0].1.origin, "attempt {}: the origin is {:?}", call.nth, came.origin);
         let failed = i64::try_from(call.nth)? - 1;
         let says = came.headers.get(header::ATTEMPTS);
-        match has_tiers(&scene, &subscription) && failed > 0 {
-            true => ensure!(scene.attempts(came, failed), "{says:?} attempts in the header, not {failed}"),
+        match has_tiers(&ctx, &subscription) && failed > 0 {
+            true => ensure!(ctx.attempts(came, failed), "{says:?} attempts in the header, not {failed}"),
             false => ensure!(says.is_none(), "{says:?} attempts in the header of a message that was kept"),
         }
     }
-    let letter = scene.letters(1).await?.remove(0);
+    let letter = ctx.letters(1).await?.remove(0);
     as_it_was(&expected, &letter)?;
-    ensure!(scene.attempts(&letter, 4), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
+    ensure!(ctx.attempts(&letter, 4), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
     ensure!(text(&letter, header::CLASS) == "transient", "{letter:?}");
     let origin = &given[0].1.origin;
     for (name, first) in [
@@ -92,27 +94,27 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         let said = text(&letter, name);
         ensure!(said == first.map_or("", String::as_str), "{name} is {said:?}, at first it was {first:?}");
     }
-    scene.each_once(ids(0..5)).await
+    ctx.each_once(ids(0..5)).await
 }
 
-async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(scene: Scene<S>) -> Done {
-    let subscription = with_tiers(&scene, &[scene.stage.delay() / 4]).await?;
-    let probe = scene.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_on(cast, scene.stage.connect().await?, subscription.clone()).await?;
+async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let subscription = with_tiers(&ctx, &[ctx.stage.delay() / 4]).await?;
+    let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
     let mut sent = message("bad").with_type("order.created").with_key("k");
-    sent.native = scene.stage.native();
+    sent.native = ctx.stage.native();
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
-    scene.send(sent).await?;
-    scene.within("it is dead-lettered", until(|| player.tally.outcome(Outcome::Parked) == 1)).await?;
+    ctx.send(sent).await?;
+    ctx.within("it is dead-lettered", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
 
-    let letters = DeadLetters::new(Arc::clone(&scene.broker), subscription).silence(scene.stage.patience());
+    let letters = DeadLetters::new(Arc::clone(&ctx.broker), subscription).silence(ctx.stage.patience());
     let mut taking = letters.take(&Filter::new()).await?;
     taking.next().await?.ok_or("there is no dead letter")?.replay().await?;
     taking.close().await?;
-    scene.until_effects(1).await?;
-    scene.stop(player).await?;
+    ctx.until_effects(1).await?;
+    ctx.stop(consumer).await?;
 
     let given = probe.given("bad");
     let [(_, first), _, (_, replayed)] = &given[..] else {
@@ -130,7 +132,7 @@ async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(scene: S
     Ok(())
 }
 
-fn as_it_was(expected: &Message, came: &Message) -> Done {
+fn as_it_was(expected: &Message, came: &Message) -> TestResult {
     ensure!(came.id == expected.id, "the id is {:?}", came.id);
     ensure!(came.body == expected.body, "the body is {:?}", came.body);
     ensure!(came.key == expected.key, "the key is {:?}", came.key);
@@ -142,53 +144,57 @@ fn as_it_was(expected: &Message, came: &Message) -> Done {
     Ok(())
 }
 
-async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     const PLACES: u16 = 4;
     // Nothing comes back while this lasts, on a fast clock either.
-    let subscription = with_tiers(&scene, &[scene.stage.delay() * 100]).await?.with_prefetch(PLACES)?;
-    let delay = scene.broker.source(&subscription).await?.capabilities().delay;
-    let takes_none = has_tiers(&scene, &subscription) || matches!(delay, Delay::Native { .. });
+    let subscription = with_tiers(&ctx, &[ctx.stage.delay() * 100]).await?.with_prefetch(PLACES)?;
+    let delay = ctx.broker.source(&subscription).await?.capabilities().delay;
+    let takes_none = has_tiers(&ctx, &subscription) || matches!(delay, Delay::Native { .. });
     let waiting = if takes_none { 3 * PLACES } else { PLACES - 1 };
-    let probe = scene.probe(|call| if call.id == "well" { Step::Apply } else { Step::Fail });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-    let player = scene.start_on(cast, scene.stage.connect().await?, subscription).await?;
-    scene.send_ids(0..waiting.into()).await?;
-    let have_failed = || player.tally.outcome(Outcome::Retried) >= u64::from(waiting);
-    scene.within("all have failed", until(have_failed)).await?;
-    scene.send(message("well")).await?;
-    scene.until_effects(1).await?;
-    scene.until_ready(&player).await?;
-    scene.stop(player).await?;
+    let probe = ctx.probe(|call| if call.id == "well" { Step::Apply } else { Step::Fail });
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
+    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
+    ctx.send_ids(0..waiting.into()).await?;
+    let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(waiting);
+    ctx.within("all have failed", until(have_failed)).await?;
+    ctx.send(message("well")).await?;
+    ctx.until_effects(1).await?;
+    ctx.until_ready(&consumer).await?;
+    ctx.stop(consumer).await?;
     let calls = probe.calls().len();
     ensure!(calls == usize::from(waiting) + 1, "{calls} calls for {waiting} messages that wait and another");
-    scene.each_once(["well"]).await
+    ctx.each_once(["well"]).await
 }
 
-async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(scene: Scene<S>) -> Done {
-    let own = with_tiers(&scene, &[scene.stage.delay() / 4]).await?;
-    let other = scene.stage.subscription("mailer", super::TOPIC)?;
-    scene.broker.declare(&other).await?;
-    let probe = scene.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_on(cast, scene.stage.connect().await?, own).await?;
-    let cast = scene.consumer(&scene.probe_of("mailer", |_| Step::Apply)).await?;
-    let mailer = scene.start_on(cast, scene.stage.connect().await?, other).await?;
-    scene.send(message(&id(1))).await?;
+async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let own = with_tiers(&ctx, &[ctx.stage.delay() / 4]).await?;
+    let other = ctx.stage.subscription("mailer", super::TOPIC)?;
+    ctx.broker.declare(&other).await?;
+    let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, own).await?;
+    let setup = ctx.consumer(&ctx.probe_of("mailer", |_| Step::Apply)).await?;
+    let mailer = ctx.start_on(setup, ctx.stage.connect().await?, other).await?;
+    ctx.send(message(&id(1))).await?;
     // An effect can be seen before its consumer knows of it.
-    let both = || [&player, &mailer].iter().all(|player| player.tally.outcome(Outcome::Applied) > 0);
-    scene.within("both have applied it", until(both)).await?;
-    tokio::time::sleep(scene.stage.quiet()).await;
-    player.counted(Outcome::Retried, 1)?;
-    player.counted(Outcome::Applied, 1)?;
+    let both = || [&consumer, &mailer].iter().all(|consumer| consumer.metrics.outcome(Outcome::Applied) > 0);
+    ctx.within("both have applied it", until(both)).await?;
+    tokio::time::sleep(ctx.stage.quiet()).await;
+    consumer.counted(Outcome::Retried, 1)?;
+    consumer.counted(Outcome::Applied, 1)?;
     mailer.counted(Outcome::Applied, 1)?;
     mailer.counted(Outcome::Duplicate, 0)?;
-    scene.stop(player).await?;
-    scene.stop(mailer).await?;
-    scene.each_once(ids(1..2)).await?;
-    scene.each_once_of("mailer", ids(1..2)).await
+    ctx.stop(consumer).await?;
+    ctx.stop(mailer).await?;
+    ctx.each_once(ids(1..2)).await?;
+    ctx.each_once_of("mailer", ids(1..2)).await
 }
 
-async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let delays = [Duration::from_millis(200); 2];
     let policy = RetryPolicy::new([])?.with_class(FailureClass::Poison, delays)?;
     let step = |call: &Call| match (&*call.id, call.nth) {
@@ -197,20 +203,20 @@ async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(sc
         ("away", _) => Step::Fail,
         _ => Step::Apply,
     };
-    let probe = scene.probe(step);
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let player = scene.start_with(cast, policy).await?;
+    let probe = ctx.probe(step);
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
+    let consumer = ctx.start_with(setup, policy).await?;
     for id in ["late", "never", "gone", "away", "well"] {
-        scene.send(message(id)).await?;
+        ctx.send(message(id)).await?;
     }
     // Neither does its body get better.
-    scene.send(Message::new("poison").with_id("broken")).await?;
-    scene.until_empty().await?;
-    player.counted(Outcome::Retried, 5)?;
-    scene.stop(player).await?;
+    ctx.send(Message::new("poison").with_id("broken")).await?;
+    ctx.until_empty().await?;
+    consumer.counted(Outcome::Retried, 5)?;
+    ctx.stop(consumer).await?;
     let calls = ["late", "never", "gone", "away", "broken"].map(|id| probe.calls_of(id));
     ensure!(calls == [2, 3, 1, 1, 0], "late, never, gone, away, broken: {calls:?} calls");
-    for letter in scene.letters(4).await? {
+    for letter in ctx.letters(4).await? {
         let id = String::from_utf8_lossy(letter.id.as_deref().unwrap_or_default()).into_owned();
         let (class, attempts) = match &*id {
             "never" | "broken" => ("poison", 3),
@@ -218,62 +224,62 @@ async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(sc
             _ => ("transient", 1),
         };
         ensure!(text(&letter, header::CLASS) == class, "{id}: {letter:?}");
-        ensure!(scene.attempts(&letter, attempts), "{id}: {:?}", letter.headers.get(header::ATTEMPTS));
+        ensure!(ctx.attempts(&letter, attempts), "{id}: {:?}", letter.headers.get(header::ATTEMPTS));
     }
-    scene.each_once(["late", "well"]).await
+    ctx.each_once(["late", "well"]).await
 }
 
-async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(scene: Scene<S>) -> Done {
+async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let told = Arc::new(Mutex::new(Vec::<Parked>::new()));
     let notes = Arc::clone(&told);
     let names = || -> Vec<String> {
         let told = told.lock().unwrap_or_else(PoisonError::into_inner);
         told.iter().filter_map(|parked| parked.message_id.clone()).collect()
     };
-    let probe = scene.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
+    let probe = ctx.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
     let tell =
         move |parked: &Parked| notes.lock().unwrap_or_else(PoisonError::into_inner).push(parked.clone());
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.on_parked(tell));
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.on_parked(tell));
     // The first answer comes late, the second one never: a letter without an answer is sent again.
     let late = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
     let script = late.at(Seam::Publish, Side::After, 1, Fault::LoseAnswer);
-    let player = scene.start_scripted(cast, &script).await?;
-    scene.send(message(&id(0))).await?;
-    scene.within("the letter is published", script.delayed()).await?;
-    tokio::time::sleep(scene.stage.quiet()).await;
+    let consumer = ctx.start_scripted(setup, &script).await?;
+    ctx.send(message(&id(0))).await?;
+    ctx.within("the letter is published", script.delayed()).await?;
+    tokio::time::sleep(ctx.stage.quiet()).await;
     ensure!(names().is_empty(), "told before the letter was confirmed: {:?}", names());
     script.release();
-    scene.within("somebody is told", until(|| !names().is_empty())).await?;
+    ctx.within("somebody is told", until(|| !names().is_empty())).await?;
     for number in [1, 2, 9] {
-        scene.send(message(&id(number))).await?;
+        ctx.send(message(&id(number))).await?;
     }
-    scene.until_empty().await?;
-    scene.stop(player).await?;
-    scene.letters(4).await?;
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    ctx.letters(4).await?;
     let mut names = names();
     names.sort();
     ensure!(names == ids(0..3), "told of {names:?}");
-    let place = scene.broker.dead_letter(&scene.subscription);
+    let place = ctx.broker.dead_letter(&ctx.subscription);
     for parked in &*told.lock().unwrap_or_else(PoisonError::into_inner) {
         let right = parked.class == FailureClass::Invariant && parked.attempts == 1 && parked.place == place;
         ensure!(right, "{parked:?}");
     }
-    scene.each_once(ids(9..10)).await
+    ctx.each_once(ids(9..10)).await
 }
 
 /// Two equal messages: each has its own three attempts.
-async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(scene: Scene<S>) -> Done {
-    let subscription = with_tiers(&scene, &[Duration::from_millis(200); 2]).await?;
-    let probe = scene.probe(|_| Step::Fail);
+async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let subscription = with_tiers(&ctx, &[Duration::from_millis(200); 2]).await?;
+    let probe = ctx.probe(|_| Step::Fail);
     let policy = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
-    let cast = scene.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(policy));
-    let player = scene.start_on(cast, scene.stage.connect().await?, subscription).await?;
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(policy));
+    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     for _ in 0..2 {
-        scene.send(Message::new("bad")).await?;
+        ctx.send(Message::new("bad")).await?;
     }
-    let ended = || player.tally.outcome(Outcome::Parked) == 2 || probe.calls_of("bad") > 6;
-    scene.within("both are dead-lettered", until(ended)).await?;
-    scene.stop(player).await?;
+    let ended = || consumer.metrics.outcome(Outcome::Parked) == 2 || probe.calls_of("bad") > 6;
+    ctx.within("both are dead-lettered", until(ended)).await?;
+    ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 6, "{} attempts", probe.calls_of("bad"));
-    scene.letters(2).await.map(drop)
+    ctx.letters(2).await.map(drop)
 }

@@ -6,7 +6,7 @@ use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
 use aftercommit_outbox::{OutboxStore, Verdict};
 
 use super::cases;
-use crate::outbox::context::{Done, Held, LEASE, Scene, ensure, event, of};
+use crate::outbox::context::{Held, LEASE, TestContext, TestResult, ensure, event, of};
 
 cases! { "admin":
     what_is_stuck_is_seen_with_its_reason,
@@ -29,24 +29,24 @@ fn batch(filter: Filter) -> Batch {
     Batch { filter, after: 0, most: 10, dry_run: false }
 }
 
-fn expect(found: &[Entry], ids: &[&str]) -> Done {
+fn expect(found: &[Entry], ids: &[&str]) -> TestResult {
     let found: Vec<_> = found.iter().map(|entry| &*entry.id).collect();
     ensure!(found == ids, "found were {found:?}, not {ids:?}");
     Ok(())
 }
 
 /// K1 has failed and holds up K2 and K3, L1 is published, `held` is held, `free` is due.
-async fn all_sorts<S: OutboxStore>(scene: &Scene<S>) -> Result<Held, aftercommit_core::BoxError> {
-    scene.write(&[of("K", 1)?, of("K", 2)?, of("K", 3)?, of("L", 1)?], true).await?;
-    scene.put_back(&scene.claim(1).await?, Verdict::Failed).await?;
-    scene.complete(&scene.claim(1).await?).await?;
-    scene.write(&[event("held")?, event("free")?], true).await?;
-    scene.claim(1).await
+async fn all_sorts<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Held, aftercommit_core::BoxError> {
+    ctx.write(&[of("K", 1)?, of("K", 2)?, of("K", 3)?, of("L", 1)?], true).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    ctx.complete(&ctx.claim(1).await?).await?;
+    ctx.write(&[event("held")?, event("free")?], true).await?;
+    ctx.claim(1).await
 }
 
-async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let _held = all_sorts(&scene).await?;
-    let admin = scene.stage.admin(&scene.store);
+async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let _held = all_sorts(&ctx).await?;
+    let admin = ctx.stage.admin(&ctx.store);
     let all = admin.list(&Filter::default(), 10).await?;
     expect(&all, &["K1", "K2", "K3", "held", "free"])?;
     let (failed, waiting) = (&all[0], &all[2]);
@@ -86,43 +86,43 @@ async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(scene: Scene<S>) 
     Ok(())
 }
 
-async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let held = all_sorts(&scene).await?;
-    let admin = scene.stage.admin(&scene.store);
+async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let held = all_sorts(&ctx).await?;
+    let admin = ctx.stage.admin(&ctx.store);
     for id in ["held", "L1"] {
         expect(&admin.retry(&batch(named(id))).await?, &[])?;
         expect(&admin.discard(&batch(named(id))).await?, &[])?;
     }
-    scene.complete(&held).await?;
+    ctx.complete(&held).await?;
 
     expect(&admin.retry(&Batch { dry_run: true, ..batch(Filter::default()) }).await?, &["K1"])?;
-    scene.claim(10).await?.expect(&["free"])?;
+    ctx.claim(10).await?.expect(&["free"])?;
     let retried = admin.retry(&batch(Filter::default())).await?;
     expect(&retried, &["K1"])?;
     ensure!((retried[0].status, retried[0].attempts) == (Status::Pending, 0), "retried was {retried:?}");
 
     // One that waits for its next attempt need not.
-    let again = scene.claim(1).await?;
+    let again = ctx.claim(1).await?;
     again.expect(&["K1"])?;
-    scene.put_back(&again, Verdict::Refused { after: LEASE }).await?;
+    ctx.put_back(&again, Verdict::Refused { after: LEASE }).await?;
     expect(&admin.retry(&batch(Filter::default())).await?, &[])?;
     expect(&admin.retry(&batch(named("K1"))).await?, &["K1"])?;
-    let again = scene.claim(1).await?;
+    let again = ctx.claim(1).await?;
     again.expect(&["K1"])?;
-    scene.put_back(&again, Verdict::Failed).await?;
+    ctx.put_back(&again, Verdict::Failed).await?;
 
     // A pending one goes only by its name, and the next of its aggregate goes ahead.
     let discarded = admin.discard(&batch(Filter::default())).await?;
     expect(&discarded, &["K1"])?;
     ensure!(discarded[0].holds_up.as_deref() == Some("K2"), "discarded was {discarded:?}");
     expect(&admin.discard(&batch(named("K2"))).await?, &["K2"])?;
-    let last = scene.claim(10).await?;
+    let last = ctx.claim(10).await?;
     last.expect(&["K3"])?;
-    scene.put_back(&last, Verdict::Failed).await?;
+    ctx.put_back(&last, Verdict::Failed).await?;
     // The next batch goes on behind the last one.
     let behind = Batch { after: discarded[0].position, most: 1, ..batch(Filter::default()) };
     let retried = admin.retry(&behind).await?;
     expect(&retried, &["K3"])?;
-    scene.put_back(&scene.claim(1).await?, Verdict::Failed).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     expect(&admin.retry(&Batch { after: retried[0].position, ..behind }).await?, &[])
 }

@@ -5,7 +5,7 @@ use aftercommit_outbox::{Event, OutboxStore};
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::outbox::context::{Done, Scene, ensure, event, of};
+use crate::outbox::context::{TestContext, TestResult, ensure, event, of};
 
 cases! { "append":
     an_event_is_there_with_its_transaction,
@@ -17,21 +17,21 @@ cases! { "append":
     what_another_program_inserts_is_an_event,
 }
 
-async fn an_event_is_there_with_its_transaction<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("undone")?], false).await?;
-    scene.write(&[event("kept")?], true).await?;
-    scene.claim(10).await?.expect(&["kept"])
+async fn an_event_is_there_with_its_transaction<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("undone")?], false).await?;
+    ctx.write(&[event("kept")?], true).await?;
+    ctx.claim(10).await?.expect(&["kept"])
 }
 
-async fn outside_a_transaction_it_is_refused<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let mut writer = scene.stage.writer(false).await?;
-    let answer = scene.store.append(writer.connection(), &[event("1")?]).await;
+async fn outside_a_transaction_it_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let mut writer = ctx.stage.writer(false).await?;
+    let answer = ctx.store.append(writer.connection(), &[event("1")?]).await;
     let fault = answer.err().map(|error| error.fault());
     ensure!(fault == Some(Fault::Refused), "an event without a transaction was answered {fault:?}");
-    scene.claim(10).await?.expect(&[])
+    ctx.claim(10).await?.expect(&[])
 }
 
-async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut full = Message::new(&b"{\"nul\":\"\\u0000\"}\0\xff"[..]).with_id("1").with_type("order.created");
     full.schema_version = Some("1".into());
     full.aggregate_id = Some("order-1".into());
@@ -50,8 +50,8 @@ async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(scene: Scene<S>)
     let to = Destination::new("orders").with_routing_key("order.created");
     let sent = [full, empty, absent];
     let events: Result<Vec<_>, _> = sent.iter().map(|m| Event::new(to.clone(), m.clone())).collect();
-    scene.write(&events?, true).await?;
-    let held = scene.claim(10).await?;
+    ctx.write(&events?, true).await?;
+    let held = ctx.claim(10).await?;
     held.expect(&["1", "2", "3"])?;
     for (event, sent) in held.events.iter().zip(&sent) {
         let outgoing = event.outgoing();
@@ -65,43 +65,43 @@ async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(scene: Scene<S>)
     Ok(())
 }
 
-async fn any_number_of_events_is_appended_at_once<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[], true).await?;
+async fn any_number_of_events_is_appended_at_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[], true).await?;
     let ids: Vec<_> = (0..5000).map(|number| format!("{number:04}")).collect();
     let events: Result<Vec<_>, _> = ids.iter().map(|id| event(id)).collect();
-    scene.write(&events?, true).await?;
-    let held = scene.claim(10_000).await?;
+    ctx.write(&events?, true).await?;
+    let held = ctx.claim(10_000).await?;
     held.expect(&ids.iter().map(String::as_str).collect::<Vec<_>>())?;
-    let completed = scene.complete(&held).await?;
+    let completed = ctx.complete(&held).await?;
     ensure!(completed == 5000, "{completed} of 5000 were marked");
     Ok(())
 }
 
-async fn an_id_is_there_once<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?], true).await?;
+async fn an_id_is_there_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?], true).await?;
     for id in ["1", "2"] {
-        let mut writer = scene.stage.writer(true).await?;
-        let answer = scene.store.append(writer.connection(), &[event(id)?]).await;
+        let mut writer = ctx.stage.writer(true).await?;
+        let answer = ctx.store.append(writer.connection(), &[event(id)?]).await;
         let refused = answer.as_ref().is_err_and(|error| error.fault() == Fault::Refused);
         ensure!(refused == (id == "1"), "{id} was answered {answer:?}");
         writer.end(!refused).await?;
     }
-    scene.claim(10).await?.expect(&["1", "2"])
+    ctx.claim(10).await?.expect(&["1", "2"])
 }
 
-async fn a_place_in_a_sequence_is_taken_once<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[of("order-", 1)?], true).await?;
+async fn a_place_in_a_sequence_is_taken_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[of("order-", 1)?], true).await?;
     let mut message = of("order-", 1)?.message().clone();
     message.id = Some("another".into());
     let second = Event::new(Destination::new("orders"), message)?.with_sequence(1)?;
-    let answer = scene.write(&[second], true).await;
+    let answer = ctx.write(&[second], true).await;
     ensure!(answer.is_err(), "an aggregate has two events with one sequence");
     Ok(())
 }
 
-async fn what_another_program_inserts_is_an_event<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.stage.insert("orders", "{\"a\":1}", "{\"tenant\":\"a\",\"retries\":3}").await?;
-    let held = scene.claim(10).await?;
+async fn what_another_program_inserts_is_an_event<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.stage.insert("orders", "{\"a\":1}", "{\"tenant\":\"a\",\"retries\":3}").await?;
+    let held = ctx.claim(10).await?;
     let [event] = &held.events[..] else { return Err(format!("{} were claimed", held.events.len()).into()) };
     let sent = event.outgoing();
     ensure!(!event.id.is_empty() && sent.message.id.is_some(), "it has no id: {event:?}");
@@ -110,7 +110,7 @@ async fn what_another_program_inserts_is_an_event<S: OutboxStore>(scene: Scene<S
     let headers = &sent.message.headers;
     let found = (headers.get("tenant").and_then(HeaderValue::as_str), headers.get("retries"));
     ensure!(found == (Some("a"), Some(&HeaderValue::I64(3))), "its headers are {headers:?}");
-    let completed = scene.complete(&held).await?;
+    let completed = ctx.complete(&held).await?;
     ensure!(completed == 1, "it was not marked");
     Ok(())
 }

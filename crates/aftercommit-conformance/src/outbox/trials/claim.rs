@@ -6,7 +6,7 @@ use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::{Destinations, Event, Orders, OutboxStore, Place, Token, Unsent, Verdict, Wanted};
 
 use super::cases;
-use crate::outbox::context::{Done, LEASE, Scene, ensure, event, of};
+use crate::outbox::context::{LEASE, TestContext, TestResult, ensure, event, of};
 
 cases! { "claim":
     each_event_has_one_holder,
@@ -24,20 +24,20 @@ cases! { "claim":
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn each_event_has_one_holder<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?, event("2")?, event("3")?], true).await?;
-    scene.claim(2).await?.expect(&["1", "2"])?;
-    scene.claim(2).await?.expect(&["3"])?;
-    scene.claim(2).await?.expect(&[])
+async fn each_event_has_one_holder<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?, event("2")?, event("3")?], true).await?;
+    ctx.claim(2).await?.expect(&["1", "2"])?;
+    ctx.claim(2).await?.expect(&["3"])?;
+    ctx.claim(2).await?.expect(&[])
 }
 
-async fn claims_at_the_same_time_share_nothing<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn claims_at_the_same_time_share_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let ids: Vec<_> = (0..400).map(|number| format!("{number:03}")).collect();
     let events: Result<Vec<_>, _> = ids.iter().map(|id| event(id)).collect();
-    scene.write(&events?, true).await?;
+    ctx.write(&events?, true).await?;
     let mut found = Vec::new();
     while found.len() < ids.len() {
-        let claims = [scene.claim(30), scene.claim(30), scene.claim(30), scene.claim(30)];
+        let claims = [ctx.claim(30), ctx.claim(30), ctx.claim(30), ctx.claim(30)];
         let claims = futures_util::future::try_join_all(claims).await?;
         let before = found.len();
         found.extend(claims.iter().flat_map(|held| held.ids()).map(str::to_owned));
@@ -49,100 +49,100 @@ async fn claims_at_the_same_time_share_nothing<S: OutboxStore>(scene: Scene<S>) 
 }
 
 /// The event that was written first is in a transaction that commits last, and one in between is rolled back.
-async fn h13_what_commits_later_is_claimed<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let mut slow = scene.stage.writer(true).await?;
-    scene.store.append(slow.connection(), &[event("1")?]).await?;
-    scene.write(&[event("2")?], false).await?;
-    scene.write(&[event("3")?], true).await?;
-    let held = scene.claim(10).await?;
+async fn h13_what_commits_later_is_claimed<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let mut slow = ctx.stage.writer(true).await?;
+    ctx.store.append(slow.connection(), &[event("1")?]).await?;
+    ctx.write(&[event("2")?], false).await?;
+    ctx.write(&[event("3")?], true).await?;
+    let held = ctx.claim(10).await?;
     held.expect(&["3"])?;
-    scene.complete(&held).await?;
+    ctx.complete(&held).await?;
     slow.end(true).await?;
-    scene.claim(10).await?.expect(&["1"])
+    ctx.claim(10).await?.expect(&["1"])
 }
 
-async fn h08_a_lease_ends_by_the_databases_clock<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?], true).await?;
-    scene.claim(10).await?.expect(&["1"])?;
-    let other = scene.stage.store().await?;
-    scene.stage.pass(LEASE / 2).await?;
+async fn h08_a_lease_ends_by_the_databases_clock<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?], true).await?;
+    ctx.claim(10).await?.expect(&["1"])?;
+    let other = ctx.stage.store().await?;
+    ctx.stage.pass(LEASE / 2).await?;
     let (token, orders) = (Token::new("other", 1), Orders::default());
     let early = other.claim(&token, LEASE, &Wanted::new(10, &orders)).await?;
     ensure!(early.is_empty(), "a live lease was taken over");
-    scene.stage.pass(LEASE / 2 + SECOND).await?;
+    ctx.stage.pass(LEASE / 2 + SECOND).await?;
     let late = other.claim(&token, LEASE, &Wanted::new(10, &orders)).await?;
     ensure!(late.len() == 1 && late[0].claims == 2, "after the lease there was {late:?}");
     Ok(())
 }
 
-async fn a_lease_can_be_renewed<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?, event("2")?], true).await?;
-    let held = scene.claim(10).await?;
-    scene.stage.pass(LEASE / 2).await?;
-    let renewed = scene.store.renew(&held.token, &["1"], LEASE).await?;
+async fn a_lease_can_be_renewed<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?, event("2")?], true).await?;
+    let held = ctx.claim(10).await?;
+    ctx.stage.pass(LEASE / 2).await?;
+    let renewed = ctx.store.renew(&held.token, &["1"], LEASE).await?;
     ensure!(renewed == 1, "{renewed} were renewed, not one");
-    scene.stage.pass(LEASE / 2 + SECOND).await?;
-    scene.claim(10).await?.expect(&["2"])
+    ctx.stage.pass(LEASE / 2 + SECOND).await?;
+    ctx.claim(10).await?.expect(&["2"])
 }
 
 /// The application's clock is minutes off, now this way and now that.
 async fn h08_what_is_written_within_a_second_is_due_at_once_and_in_order<S: OutboxStore>(
-    scene: Scene<S>,
-) -> Done {
+    ctx: TestContext<S>,
+) -> TestResult {
     let ids: Vec<_> = (0..10).map(|number| number.to_string()).collect();
     let ids: Vec<_> = ids.iter().map(String::as_str).collect();
     for (number, id) in ids.iter().enumerate() {
         let mut message = Message::new("{}").with_id((*id).to_owned());
         let off = time::Duration::minutes(if number % 2 == 0 { 5 } else { -5 });
         message.occurred_at = Some(time::OffsetDateTime::now_utc() + off);
-        scene.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
-        let held = scene.claim(10).await?;
+        ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
+        let held = ctx.claim(10).await?;
         held.expect(&ids[..=number])?;
-        scene.put_back(&held, Verdict::Unanswered { after: Duration::ZERO }).await?;
+        ctx.put_back(&held, Verdict::Unanswered { after: Duration::ZERO }).await?;
     }
     for id in ids {
-        scene.claim(1).await?.expect(&[id])?;
+        ctx.claim(1).await?.expect(&[id])?;
     }
     Ok(())
 }
 
 /// But for an aggregate's events behind one that is new, or due again.
-async fn who_wants_what_is_new_gets_that_alone<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[of("a", 1)?, of("a", 2)?, of("b", 1)?, of("b", 2)?], true).await?;
-    let held = scene.claim(10).await?;
-    scene.complete_some(&held, &["a1"]).await?;
+async fn who_wants_what_is_new_gets_that_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[of("a", 1)?, of("a", 2)?, of("b", 1)?, of("b", 2)?], true).await?;
+    let held = ctx.claim(10).await?;
+    ctx.complete_some(&held, &["a1"]).await?;
     let again = |id: &str, after| Unsent { id: id.into(), verdict: Verdict::Refused { after }, error: None };
     let put_back = [again("b1", 500 * SECOND), Unsent::behind("a2"), Unsent::behind("b2")];
-    scene.store.put_back(&held.token, &put_back).await?;
-    scene.stage.pass(600 * SECOND).await?;
-    scene.write(&[event("new")?], true).await?;
+    ctx.store.put_back(&held.token, &put_back).await?;
+    ctx.stage.pass(600 * SECOND).await?;
+    ctx.write(&[event("new")?], true).await?;
     let orders = Orders::default();
     let mut wanted = Wanted::new(10, &orders);
     wanted.newer_than = Some(300 * SECOND);
-    scene.claim_what(&wanted).await?.expect(&["b1", "b2", "new"])?;
+    ctx.claim_what(&wanted).await?.expect(&["b1", "b2", "new"])?;
     wanted.newer_than = None;
-    scene.claim_what(&wanted).await?.expect(&["a2"])
+    ctx.claim_what(&wanted).await?.expect(&["a2"])
 }
 
-async fn what_was_refused_is_left_out_or_asked_for_alone<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?, of("a", 1)?, of("a", 2)?, event("2")?], true).await?;
-    let held = scene.claim(10).await?;
+async fn what_was_refused_is_left_out_or_asked_for_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?, of("a", 1)?, of("a", 2)?, event("2")?], true).await?;
+    let held = ctx.claim(10).await?;
     let refused = |id: &str| {
         let verdict = Verdict::Refused { after: Duration::ZERO };
         Unsent { id: id.into(), verdict, error: None }
     };
     let put_back = [refused("1"), refused("a1"), Unsent::behind("a2"), Unsent::behind("2")];
-    scene.store.put_back(&held.token, &put_back).await?;
+    ctx.store.put_back(&held.token, &put_back).await?;
     let orders = Orders::default();
     let mut wanted = Wanted::new(10, &orders);
     wanted.refused = Some(false);
-    scene.claim_what(&wanted).await?.expect(&["2"])?;
+    ctx.claim_what(&wanted).await?.expect(&["2"])?;
     wanted.refused = Some(true);
-    scene.claim_what(&wanted).await?.expect(&["1", "a1", "a2"])
+    ctx.claim_what(&wanted).await?.expect(&["1", "a1", "a2"])
 }
 
 /// The first one always, and an aggregate's from its first on.
-async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut events = vec![of("a", 1)?, of("a", 2)?, of("b", 1)?, of("a", 3)?, of("b", 2)?];
     for event in &mut events {
         let mut message = event.message().clone();
@@ -150,63 +150,63 @@ async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(scene: Scene<S
         *event =
             Event::new(event.destination().clone(), message)?.with_sequence(event.sequence().unwrap_or(1))?;
     }
-    scene.write(&events, true).await?;
+    ctx.write(&events, true).await?;
     let orders = Orders::default();
     let mut wanted = Wanted::new(10, &orders);
     wanted.bytes = 3000;
-    let held = scene.claim_what(&wanted).await?;
+    let held = ctx.claim_what(&wanted).await?;
     ensure!(held.events.len() == 3, "3000 bytes are not {:?}", held.ids());
     ensure!(["a1", "b1"].iter().all(|first| held.ids().contains(first)), "{:?} were claimed", held.ids());
-    scene.complete(&held).await?;
+    ctx.complete(&held).await?;
     wanted.bytes = 1;
     for _ in 0..2 {
-        let held = scene.claim_what(&wanted).await?;
+        let held = ctx.claim_what(&wanted).await?;
         ensure!(held.events.len() == 1, "one comes however large it is, not {:?}", held.ids());
-        scene.complete(&held).await?;
+        ctx.complete(&held).await?;
     }
-    scene.claim_what(&wanted).await?.expect(&[])
+    ctx.claim_what(&wanted).await?.expect(&[])
 }
 
-async fn destinations_are_left_out_or_asked_for_alone<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn destinations_are_left_out_or_asked_for_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let to = |name: &str, key: &str| Destination::new(name).with_routing_key(key);
     let places = [to("a", "x"), to("a", "y"), to("b", "x"), to("", "it's"), to("a", "z")];
     for (number, place) in places.iter().enumerate() {
         let message = Message::new("{}").with_id(number.to_string());
-        scene.write(&[Event::new(place.clone(), message)?], true).await?;
+        ctx.write(&[Event::new(place.clone(), message)?], true).await?;
     }
     let orders = Orders::default();
     let mut wanted = Wanted::new(10, &orders);
     let places = places.map(Place::One);
     wanted.destinations = Destinations::Only(&places[1..2]);
-    scene.claim_what(&wanted).await?.expect(&["1"])?;
+    ctx.claim_what(&wanted).await?.expect(&["1"])?;
     let with_any_key = [places[3].clone(), Place::Named("a".to_owned())];
     wanted.destinations = Destinations::Except(&with_any_key);
-    scene.claim_what(&wanted).await?.expect(&["2"])?;
+    ctx.claim_what(&wanted).await?.expect(&["2"])?;
     wanted.destinations = Destinations::Only(&with_any_key[1..]);
-    scene.claim_what(&wanted).await?.expect(&["0", "4"])?;
+    ctx.claim_what(&wanted).await?.expect(&["0", "4"])?;
     wanted.destinations = Destinations::Except(&places[3..]);
-    scene.claim_what(&wanted).await?.expect(&[])?;
+    ctx.claim_what(&wanted).await?.expect(&[])?;
     wanted.destinations = Destinations::Only(&[]);
-    scene.claim_what(&wanted).await?.expect(&[])?;
-    scene.claim(10).await?.expect(&["3"])
+    ctx.claim_what(&wanted).await?.expect(&[])?;
+    ctx.claim(10).await?.expect(&["3"])
 }
 
-async fn whoever_was_taken_over_changes_nothing<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?, event("2")?], true).await?;
-    let zombie = scene.claim(10).await?;
-    scene.stage.pass(LEASE + SECOND).await?;
-    let heir = scene.claim(10).await?;
+async fn whoever_was_taken_over_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?, event("2")?], true).await?;
+    let zombie = ctx.claim(10).await?;
+    ctx.stage.pass(LEASE + SECOND).await?;
+    let heir = ctx.claim(10).await?;
     heir.expect(&["1", "2"])?;
-    let before = scene.stage.rows().await?;
-    let changed = scene.store.renew(&zombie.token, &zombie.ids(), LEASE).await?
-        + scene.complete(&zombie).await?
-        + scene.put_back(&zombie, Verdict::Failed).await?
-        + scene.put_back(&zombie, Verdict::Unanswered { after: Duration::ZERO }).await?;
+    let before = ctx.stage.rows().await?;
+    let changed = ctx.store.renew(&zombie.token, &zombie.ids(), LEASE).await?
+        + ctx.complete(&zombie).await?
+        + ctx.put_back(&zombie, Verdict::Failed).await?
+        + ctx.put_back(&zombie, Verdict::Unanswered { after: Duration::ZERO }).await?;
     ensure!(changed == 0, "the one before changed {changed} events");
-    ensure!(scene.stage.rows().await? == before, "the one before changed something");
-    let completed = scene.complete(&heir).await?;
+    ensure!(ctx.stage.rows().await? == before, "the one before changed something");
+    let completed = ctx.complete(&heir).await?;
     ensure!(completed == 2, "the heir could mark {completed} of 2");
-    let again = scene.complete(&heir).await?;
+    let again = ctx.complete(&heir).await?;
     ensure!(again == 0, "what is published was marked again");
     Ok(())
 }

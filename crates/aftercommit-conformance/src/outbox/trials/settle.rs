@@ -7,7 +7,7 @@ use aftercommit_outbox::{Backlog, Event, OutboxStore, Verdict};
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::outbox::context::{Done, LEASE, Scene, ensure, event};
+use crate::outbox::context::{LEASE, TestContext, TestResult, ensure, event};
 
 cases! { "settle":
     h15_a_refusal_counts_and_silence_does_not,
@@ -21,38 +21,38 @@ cases! { "settle":
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn h15_a_refusal_counts_and_silence_does_not<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?], true).await?;
+async fn h15_a_refusal_counts_and_silence_does_not<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?], true).await?;
     for (verdict, attempts) in [
         (Verdict::Unanswered { after: LEASE }, 0),
         (Verdict::Refused { after: LEASE }, 1),
         (Verdict::Refused { after: LEASE }, 2),
     ] {
-        scene.put_back(&scene.claim(1).await?, verdict).await?;
-        scene.claim(1).await?.expect(&[])?;
-        let row = scene.stage.rows().await?.remove(0);
+        ctx.put_back(&ctx.claim(1).await?, verdict).await?;
+        ctx.claim(1).await?.expect(&[])?;
+        let row = ctx.stage.rows().await?.remove(0);
         ensure!((&*row.status, row.attempts) == ("pending", attempts), "after {verdict:?} there is {row:?}");
-        scene.stage.pass(2 * LEASE).await?;
+        ctx.stage.pass(2 * LEASE).await?;
     }
-    let held = scene.claim(1).await?;
+    let held = ctx.claim(1).await?;
     ensure!(held.events[0].attempts == 2 && held.events[0].claims == 4, "claimed was {:?}", held.events);
     Ok(())
 }
 
-async fn silence_keeps_the_place<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?], true).await?;
-    scene.write(&[event("2")?], true).await?;
-    scene.put_back(&scene.claim(1).await?, Verdict::Unanswered { after: Duration::ZERO }).await?;
-    scene.claim(1).await?.expect(&["1"])
+async fn silence_keeps_the_place<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?], true).await?;
+    ctx.write(&[event("2")?], true).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Unanswered { after: Duration::ZERO }).await?;
+    ctx.claim(1).await?.expect(&["1"])
 }
 
-async fn h15_what_has_failed_stays<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?], true).await?;
-    scene.put_back(&scene.claim(1).await?, Verdict::Failed).await?;
-    scene.stage.pass(100 * HOUR).await?;
-    scene.claim(1).await?.expect(&[])?;
-    let deleted = scene.store.prune(HOUR, 10).await?;
-    let row = scene.stage.rows().await?.remove(0);
+async fn h15_what_has_failed_stays<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?], true).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    ctx.stage.pass(100 * HOUR).await?;
+    ctx.claim(1).await?.expect(&[])?;
+    let deleted = ctx.store.prune(HOUR, 10).await?;
+    let row = ctx.stage.rows().await?.remove(0);
     ensure!(
         deleted == 0 && row.status == "failed" && row.attempts == 1,
         "of a failed event there is {row:?}"
@@ -60,48 +60,48 @@ async fn h15_what_has_failed_stays<S: OutboxStore>(scene: Scene<S>) -> Done {
     Ok(())
 }
 
-async fn h12_any_text_is_an_error<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?], true).await?;
-    let back = scene.put_back(&scene.claim(1).await?, Verdict::Failed).await?;
-    let error = scene.stage.rows().await?.remove(0).last_error;
+async fn h12_any_text_is_an_error<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?], true).await?;
+    let back = ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    let error = ctx.stage.rows().await?.remove(0).last_error;
     ensure!(back == 1 && error.as_deref() == Some("no\\u{0} way"), "{back} was put back with {error:?}");
     Ok(())
 }
 
-async fn only_what_was_published_long_ago_is_deleted<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
-    scene.complete(&scene.claim(3).await?).await?;
-    let early = scene.store.prune(HOUR, 10).await?;
+async fn only_what_was_published_long_ago_is_deleted<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
+    ctx.complete(&ctx.claim(3).await?).await?;
+    let early = ctx.store.prune(HOUR, 10).await?;
     ensure!(early == 0, "{early} young ones were deleted");
-    scene.stage.pass(2 * HOUR).await?;
-    let deleted = [scene.store.prune(HOUR, 2).await?, scene.store.prune(HOUR, 2).await?];
+    ctx.stage.pass(2 * HOUR).await?;
+    let deleted = [ctx.store.prune(HOUR, 2).await?, ctx.store.prune(HOUR, 2).await?];
     ensure!(deleted == [2, 1], "deleted were {deleted:?}");
-    scene.claim(10).await?.expect(&["4"])
+    ctx.claim(10).await?.expect(&["4"])
 }
 
-async fn the_backlog_says_what_is_left<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let empty = scene.store.backlog().await?;
+async fn the_backlog_says_what_is_left<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let empty = ctx.store.backlog().await?;
     ensure!(empty == Backlog::default(), "of nothing there is {empty:?}");
-    scene.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
-    scene.complete(&scene.claim(1).await?).await?;
-    scene.put_back(&scene.claim(1).await?, Verdict::Failed).await?;
-    scene.stage.pass(HOUR).await?;
-    let found = scene.store.backlog().await?;
+    ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
+    ctx.complete(&ctx.claim(1).await?).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    ctx.stage.pass(HOUR).await?;
+    let found = ctx.store.backlog().await?;
     ensure!((found.pending, found.failed) == (2, 1), "there is {found:?}");
     ensure!(found.oldest >= HOUR && found.oldest < 2 * HOUR, "the oldest is {:?}", found.oldest);
-    let _held = scene.claim(10).await?;
-    let held = scene.store.backlog().await?;
+    let _held = ctx.claim(10).await?;
+    let held = ctx.store.backlog().await?;
     ensure!(held.pending == 2 && held.oldest.is_zero(), "while all are held there is {held:?}");
     Ok(())
 }
 
 /// Or nobody would be told of events that are refused again and again.
-async fn what_is_put_off_grows_old_all_the_same<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn what_is_put_off_grows_old_all_the_same<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut message = Message::new("{}").with_id("1");
     message.occurred_at = Some(OffsetDateTime::now_utc() - 2 * HOUR);
-    scene.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
-    scene.put_back(&scene.claim(1).await?, Verdict::Refused { after: HOUR }).await?;
-    let found = scene.store.backlog().await?;
+    ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: HOUR }).await?;
+    let found = ctx.store.backlog().await?;
     ensure!(found.pending == 1 && found.oldest > HOUR && found.oldest < 3 * HOUR, "there is {found:?}");
     Ok(())
 }

@@ -11,7 +11,7 @@ use aftercommit_outbox::{Event, Order, Orders, OutboxStore};
 use super::cases;
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::id;
-use crate::relay::context::{Done, Scene, ensure, event, quick};
+use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 
 cases! { "leaving":
     what_is_published_is_in_the_queue,
@@ -24,31 +24,31 @@ cases! { "leaving":
 /// A lease that does not end by itself while a busy machine takes its time.
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn what_is_published_is_in_the_queue<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write_ids(0..50).await?;
-    let player = scene.start(scene.relay().await?).await?;
-    scene.until_published().await?;
-    scene.write_ids(50..60).await?;
-    player.running.wake();
-    scene.until_published().await?;
-    scene.stop(player).await?;
-    let received = scene.expect_received(0..60).await?;
+async fn what_is_published_is_in_the_queue<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write_ids(0..50).await?;
+    let relay = ctx.start(ctx.relay().await?).await?;
+    ctx.until_published().await?;
+    ctx.write_ids(50..60).await?;
+    relay.running.wake();
+    ctx.until_published().await?;
+    ctx.stop(relay).await?;
+    let received = ctx.expect_received(0..60).await?;
     ensure!(received.len() == 60, "60 events became {} messages", received.len());
     Ok(())
 }
 
 /// Fifty writers hold their transactions open for as long as they like, some roll back, and a relay is replaced meanwhile.
-async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let first = scene.start(scene.relay().await?).await?;
-    let store = scene.database.store().await?;
+async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let first = ctx.start(ctx.relay().await?).await?;
+    let store = ctx.database.store().await?;
     let writers = (0..50_usize).map(|number| {
-        let (scene, store) = (&scene, &store);
+        let (ctx, store) = (&ctx, &store);
         async move {
-            let mut writer = scene.database.writer(true).await?;
+            let mut writer = ctx.database.writer(true).await?;
             // Every fifth is rolled back; what is written first mostly commits last.
             let kept = number % 5 != 4;
             let name = if kept { id(number / 5 * 4 + number % 5) } else { format!("undone-{number}") };
-            store.append(writer.connection(), &[event(&scene.to, &name)?]).await?;
+            store.append(writer.connection(), &[event(&ctx.to, &name)?]).await?;
             tokio::time::sleep(Duration::from_millis(500 - 10 * number as u64)).await;
             writer.end(kept).await
         }
@@ -56,34 +56,34 @@ async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(scene: Scene<S
     let writing = futures_util::future::try_join_all(writers);
     let replacing = async {
         tokio::time::sleep(Duration::from_millis(250)).await;
-        scene.stop(first).await?;
-        scene.start(scene.relay().await?).await
+        ctx.stop(first).await?;
+        ctx.start(ctx.relay().await?).await
     };
     let (_, second) = futures_util::future::try_join(writing, replacing).await?;
-    scene.until_published().await?;
-    scene.stop(second).await?;
-    scene.expect_received(0..40).await.map(drop)
+    ctx.until_published().await?;
+    ctx.stop(second).await?;
+    ctx.expect_received(0..40).await.map(drop)
 }
 
 /// Writes so many events of each of these aggregates, the last one first.
 pub(super) async fn write<S: OutboxStore>(
-    scene: &Scene<S>,
+    ctx: &TestContext<S>,
     aggregates: &[&str],
     numbers: RangeInclusive<i64>,
-) -> Done {
+) -> TestResult {
     let of = |aggregate: &str, sequence: i64| -> Result<Event, BoxError> {
         let mut message = Message::new("{}").with_id(format!("{aggregate}-{sequence}"));
         message.aggregate_id = Some(aggregate.to_owned());
-        Ok(Event::new(scene.to.clone(), message)?.with_sequence(sequence)?)
+        Ok(Event::new(ctx.to.clone(), message)?.with_sequence(sequence)?)
     };
     let events =
         numbers.rev().flat_map(|number| aggregates.iter().map(move |aggregate| of(aggregate, number)));
-    scene.write(&events.collect::<Result<Vec<_>, _>>()?).await
+    ctx.write(&events.collect::<Result<Vec<_>, _>>()?).await
 }
 
 /// Fails unless each of these aggregates has left from its first event to this one, in order. Some may come again: whoever has an
 /// inbox knows them.
-pub(super) fn left_in_order(received: &[String], aggregates: &[&str], last: i64) -> Done {
+pub(super) fn left_in_order(received: &[String], aggregates: &[&str], last: i64) -> TestResult {
     let mut newest: BTreeMap<&str, i64> = BTreeMap::new();
     for name in received {
         let (aggregate, number) = name.split_once('-').ok_or("a strange id")?;
@@ -96,71 +96,71 @@ pub(super) fn left_in_order(received: &[String], aggregates: &[&str], last: i64)
     Ok(())
 }
 
-async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let aggregates = ["K", "L", "M"];
-    write(&scene, &aggregates, 1..=8).await?;
+    write(&ctx, &aggregates, 1..=8).await?;
     // Small batches: with two that hold everything, claims that ignore the order could be published in order by chance.
-    let start = async || scene.start(scene.relay().await?.batch(6)).await;
-    let players = [start().await?, start().await?];
-    scene.until_published().await?;
-    for player in players {
-        scene.stop(player).await?;
+    let start = async || ctx.start(ctx.relay().await?.batch(6)).await;
+    let relays = [start().await?, start().await?];
+    ctx.until_published().await?;
+    for relay in relays {
+        ctx.stop(relay).await?;
     }
-    let received = scene.received(24).await?;
+    let received = ctx.received(24).await?;
     ensure!(received.len() == 24, "24 events became {} messages", received.len());
     left_in_order(&received, &aggregates, 8)
 }
 
 async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxStore>(
-    scene: Scene<S>,
-) -> Done {
-    write(&scene, &["K", "L"], 1..=60).await?;
-    let relay = scene.relay().await?.batch(120).order(Orders::all(Order::Partition));
-    let player = scene.start(relay).await?;
-    scene.until_published().await?;
-    scene.stop(player).await?;
-    let received = scene.received(120).await?;
+    ctx: TestContext<S>,
+) -> TestResult {
+    write(&ctx, &["K", "L"], 1..=60).await?;
+    let relay = ctx.relay().await?.batch(120).order(Orders::all(Order::Partition));
+    let relay = ctx.start(relay).await?;
+    ctx.until_published().await?;
+    ctx.stop(relay).await?;
+    let received = ctx.received(120).await?;
     ensure!(received.len() == 120, "120 events became {} messages", received.len());
     left_in_order(&received, &["K", "L"], 60)
 }
 
 /// It holds the first of K while another relay runs, has the third refused, and dies with the sixth, while its lease goes on.
 async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: OutboxStore>(
-    scene: Scene<S>,
-) -> Done {
-    write(&scene, &["K"], 1..=10).await?;
+    ctx: TestContext<S>,
+) -> TestResult {
+    write(&ctx, &["K"], 1..=10).await?;
     let script = Script::record()
         .at(Seam::Claim, Side::After, 0, Fault::Delay)
         .at_message("K-3", Seam::Publish, Side::Before, 0, Fault::Fail)
         .at_message("K-6", Seam::Publish, Side::After, 0, Fault::Crash);
-    let broker = Arc::new(FaultyBroker::new(scene.stage.connect().await?, script.clone()));
-    let store = FaultyOutbox::new(scene.database.store().await?, script.clone());
-    let mortal = scene.start_on(quick(store).lanes(1).batch(5).lease(HOUR), broker).await?;
-    scene.within("the relay stands still", script.delayed()).await?;
+    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
+    let mortal = ctx.start_on(fast_relay(store).lanes(1).batch(5).lease(HOUR), broker).await?;
+    ctx.within("the relay stands still", script.delayed()).await?;
 
-    let other = scene.start(scene.relay().await?.batch(5)).await?;
+    let other = ctx.start(ctx.relay().await?.batch(5)).await?;
     // Whoever is held up by K stays behind, and whoever passes it by has left too early.
     let only_k_waits = |row: &crate::outbox::Row| (row.status == "published") != row.id.starts_with('K');
-    write(&scene, &["L"], 1..=10).await?;
-    scene.until_all("L leaves beside K", only_k_waits).await?;
-    scene.stop(other).await?;
+    write(&ctx, &["L"], 1..=10).await?;
+    ctx.until_all("L leaves beside K", only_k_waits).await?;
+    ctx.stop(other).await?;
     script.release();
-    scene.within("the relay dies", script.crashed()).await?;
-    let third = scene.database.rows().await?.into_iter().find(|row| row.id == "K-3");
+    ctx.within("the relay dies", script.crashed()).await?;
+    let third = ctx.database.rows().await?.into_iter().find(|row| row.id == "K-3");
     ensure!(third.as_ref().is_some_and(|row| row.attempts == 1), "K-3 was not refused once: {third:?}");
     drop(mortal);
 
-    let heir = scene.start(scene.relay().await?.batch(5)).await?;
-    write(&scene, &["M"], 1..=10).await?;
+    let heir = ctx.start(ctx.relay().await?.batch(5)).await?;
+    write(&ctx, &["M"], 1..=10).await?;
     // The third to the fifth have left, and may be marked or not.
     let k_waits = |row: &crate::outbox::Row| match row.id.as_str() {
         "K-3" | "K-4" | "K-5" => true,
         "K-6" | "K-7" | "K-8" | "K-9" | "K-10" => row.status != "published",
         _ => row.status == "published",
     };
-    scene.until_all("M leaves while the lease of the dead goes on", k_waits).await?;
-    scene.database.pass(HOUR + Duration::from_secs(1)).await?;
-    scene.until_published().await?;
-    scene.stop(heir).await?;
-    left_in_order(&scene.received(31).await?, &["K", "L", "M"], 10)
+    ctx.until_all("M leaves while the lease of the dead goes on", k_waits).await?;
+    ctx.database.pass(HOUR + Duration::from_secs(1)).await?;
+    ctx.until_published().await?;
+    ctx.stop(heir).await?;
+    left_in_order(&ctx.received(31).await?, &["K", "L", "M"], 10)
 }

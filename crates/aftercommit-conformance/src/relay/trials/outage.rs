@@ -10,7 +10,7 @@ use super::order::{left_in_order, write};
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::{id, until};
 use crate::outbox::Row;
-use crate::relay::context::{Done, Scene, ensure, event, quick};
+use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 
 /// Of one publish.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -27,79 +27,81 @@ cases! { "outage":
     events_are_held_for_as_long_as_an_answer_is_waited_for,
 }
 
-async fn h15_an_outage_costs_no_attempt<S: OutboxStore>(scene: Scene<S>) -> Done {
-    let player = scene.start(scene.relay().await?).await?;
-    scene.stage.take_down().await?;
-    scene.write_ids(0..30).await?;
+async fn h15_an_outage_costs_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let relay = ctx.start(ctx.relay().await?).await?;
+    ctx.stage.take_down().await?;
+    ctx.write_ids(0..30).await?;
     let is_up =
-        |part: &str| player.running.signals().iter().all(|signal| signal.part() != part || signal.is_up());
-    scene.within("the relay sees that the broker is away", until(|| !is_up("broker"))).await?;
+        |part: &str| relay.running.signals().iter().all(|signal| signal.part() != part || signal.is_up());
+    ctx.within("the relay sees that the broker is away", until(|| !is_up("broker"))).await?;
     ensure!(is_up("database"), "the database is blamed for the broker");
-    scene.stage.bring_up().await?;
-    scene.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
-    scene.within("the relay sees that the broker is back", until(|| is_up("broker"))).await?;
-    scene.stop(player).await?;
-    scene.expect_received(0..30).await.map(drop)
+    ctx.stage.bring_up().await?;
+    ctx.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.within("the relay sees that the broker is back", until(|| is_up("broker"))).await?;
+    ctx.stop(relay).await?;
+    ctx.expect_received(0..30).await.map(drop)
 }
 
 /// As a queue without a majority of its nodes: each publish there takes its whole deadline.
-async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.broker.declare(&scene.stage.subscription("billing", "silent")?).await?;
+async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.broker.declare(&ctx.stage.subscription("billing", "silent")?).await?;
     let silent: Vec<_> = (0..30).map(|number| format!("silent-{number}")).collect();
-    let to = scene.stage.destination("silent");
+    let to = ctx.stage.destination("silent");
     let events: Result<Vec<_>, _> = silent.iter().map(|id| event(&to, id)).collect();
-    scene.write(&events?).await?;
-    scene.write_ids(0..30).await?;
+    ctx.write(&events?).await?;
+    ctx.write_ids(0..30).await?;
     let calls = silent.iter().flat_map(|id| (0..100).map(move |nth| (id, nth)));
     let script = calls.fold(Script::record(), |script, (id, nth)| {
         script.at_message(id, Seam::Publish, Side::Before, nth, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(scene.stage.connect().await?, script.clone()));
-    let player = scene.start_on(scene.relay().await?.publish_within(DEADLINE), broker).await?;
+    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let relay = ctx.start_on(ctx.relay().await?.publish_within(DEADLINE), broker).await?;
     let others_alone = |row: &Row| row.id.starts_with("silent") != (row.status == "published");
-    scene.until_all("all others are published, and they alone", others_alone).await?;
-    scene.write_ids(30..40).await?;
-    scene.until_all("later ones are, too", others_alone).await?;
+    ctx.until_all("all others are published, and they alone", others_alone).await?;
+    ctx.write_ids(30..40).await?;
+    ctx.until_all("later ones are, too", others_alone).await?;
     script.release();
-    scene.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
-    scene.stop(player).await?;
-    scene.expect_received(0..40).await.map(drop)
+    ctx.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.stop(relay).await?;
+    ctx.expect_received(0..40).await.map(drop)
 }
 
 /// As a topic of which one partition has no leader. What waits behind such an event in its aggregate waits with it.
 async fn events_without_an_answer_hold_up_no_others_of_their_destination<S: OutboxStore>(
-    scene: Scene<S>,
-) -> Done {
-    write(&scene, &["K"], 1..=5).await?;
+    ctx: TestContext<S>,
+) -> TestResult {
+    write(&ctx, &["K"], 1..=5).await?;
     let stuck: Vec<_> = (3..90).step_by(10).map(id).chain(["K-1".to_owned()]).collect();
     let script = stuck.iter().fold(Script::record(), |script, id| {
         script.at_message(id, Seam::Publish, Side::Before, 0, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(scene.stage.connect().await?, script.clone()));
-    let relay = scene.relay().await?.publish_within(2 * NEVER).lease(3 * NEVER);
-    let player = scene.start_on(relay, broker).await?;
+    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let relay = ctx.relay().await?.publish_within(2 * NEVER).lease(3 * NEVER);
+    let relay = ctx.start_on(relay, broker).await?;
     let waits = |row: &Row| row.id.starts_with('K') || stuck.contains(&row.id);
     for begin in [0, 30, 60] {
-        scene.write_ids(begin..begin + 30).await?;
-        scene.until_all("only these wait", |row| waits(row) != (row.status == "published")).await?;
+        ctx.write_ids(begin..begin + 30).await?;
+        ctx.until_all("only these wait", |row| waits(row) != (row.status == "published")).await?;
     }
     script.release();
-    scene.until_published().await?;
-    scene.stop(player).await?;
+    ctx.until_published().await?;
+    ctx.stop(relay).await?;
     let (of_k, others): (Vec<_>, Vec<_>) =
-        scene.received(95).await?.into_iter().partition(|id| id.starts_with('K'));
+        ctx.received(95).await?.into_iter().partition(|id| id.starts_with('K'));
     ensure!(others.len() == 90, "90 events became {} messages", others.len());
     left_in_order(&of_k, &["K"], 5)
 }
 
-async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write_ids(0..10).await?;
+async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    ctx.write_ids(0..10).await?;
     let script = Script::record().at(Seam::Publish, Side::After, 3, Fault::LoseAnswer);
-    let broker = Arc::new(FaultyBroker::new(scene.stage.connect().await?, script));
-    let player = scene.start_on(scene.relay().await?, broker).await?;
-    scene.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
-    scene.stop(player).await?;
-    let mut received = scene.expect_received(0..10).await?;
+    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script));
+    let relay = ctx.start_on(ctx.relay().await?, broker).await?;
+    ctx.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.stop(relay).await?;
+    let mut received = ctx.expect_received(0..10).await?;
     for number in 0..10 {
         let first = received.iter().position(|found| *found == id(number));
         first.map(|at| received.remove(at));
@@ -108,37 +110,39 @@ async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(scene
     Ok(())
 }
 
-async fn a_database_that_fails_for_a_while_loses_nothing<S: OutboxStore>(scene: Scene<S>) -> Done {
-    scene.write_ids(0..10).await?;
+async fn a_database_that_fails_for_a_while_loses_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write_ids(0..10).await?;
     let script = Script::record()
         .at(Seam::Claim, Side::Before, 0, Fault::Fail)
         .at(Seam::Complete, Side::Before, 0, Fault::Fail)
         .at(Seam::Complete, Side::After, 1, Fault::LoseAnswer);
-    let player = scene.start(quick(FaultyOutbox::new(scene.database.store().await?, script))).await?;
-    scene.until_published().await?;
-    let taken_over = player.tally.count(metric::TAKEN_OVER, "");
-    scene.stop(player).await?;
+    let relay = ctx.start(fast_relay(FaultyOutbox::new(ctx.database.store().await?, script))).await?;
+    ctx.until_published().await?;
+    let taken_over = relay.metrics.count(metric::TAKEN_OVER, "");
+    ctx.stop(relay).await?;
     ensure!(taken_over == 0, "{taken_over} events count as taken over, and nobody was there");
-    let received = scene.expect_received(0..10).await?;
+    let received = ctx.expect_received(0..10).await?;
     ensure!(received.len() == 10, "10 events became {} messages", received.len());
     Ok(())
 }
 
-async fn events_are_held_for_as_long_as_an_answer_is_waited_for<S: OutboxStore>(scene: Scene<S>) -> Done {
+async fn events_are_held_for_as_long_as_an_answer_is_waited_for<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     // The shortest lease, which is renewed when a third of it has passed.
     let (deadline, lease) = (Duration::from_secs(8), Duration::from_secs(18));
-    scene.write_ids(0..1).await?;
+    ctx.write_ids(0..1).await?;
     let script = (0..100).fold(Script::record(), |script, nth| {
         script.at_message(&id(0), Seam::Publish, Side::Before, nth, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(scene.stage.connect().await?, script.clone()));
-    let relay = quick(FaultyOutbox::new(scene.database.store().await?, script.clone()));
-    let player = scene.start_on(relay.publish_within(deadline).lease(lease), broker).await?;
+    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let relay = fast_relay(FaultyOutbox::new(ctx.database.store().await?, script.clone()));
+    let relay = ctx.start_on(relay.publish_within(deadline).lease(lease), broker).await?;
     let is_renewed =
         || script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Renew, Side::After));
-    scene.within("the lease is renewed", until(is_renewed)).await?;
+    ctx.within("the lease is renewed", until(is_renewed)).await?;
     script.release();
-    scene.until_published().await?;
-    scene.stop(player).await?;
-    scene.expect_received(0..1).await.map(drop)
+    ctx.until_published().await?;
+    ctx.stop(relay).await?;
+    ctx.expect_received(0..1).await.map(drop)
 }

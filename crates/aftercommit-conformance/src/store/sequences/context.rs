@@ -8,19 +8,19 @@ use aftercommit_inbox::{Fault, Handled, Handler, InboxStore, SequenceStore, Sequ
 use async_trait::async_trait;
 
 use crate::store::context::{self, CONSUMER, ids};
-pub(super) use crate::store::context::{Done, ensure};
+pub(super) use crate::store::context::{TestResult, ensure};
 use crate::store::stage::{Act, StoreStage};
 
 /// A store over fresh tables, and what was written on them.
-pub(super) struct Scene<S: SequenceStore> {
+pub(super) struct TestContext<S: SequenceStore> {
     pub(super) stage: Arc<dyn StoreStage<S>>,
     pub(super) store: S,
     pub(super) consumer: ConsumerName,
 }
 
-impl<S: SequenceStore> Scene<S> {
+impl<S: SequenceStore> TestContext<S> {
     pub(super) async fn open(stage: Arc<dyn StoreStage<S>>) -> Result<Self, BoxError> {
-        let context::Scene { stage, store, consumer } = context::Scene::open(stage).await?;
+        let context::TestContext { stage, store, consumer } = context::TestContext::open(stage).await?;
         Ok(Self { stage, store, consumer })
     }
 
@@ -76,7 +76,7 @@ impl<S: SequenceStore> Scene<S> {
         handler: &impl Handler<S>,
         event: &Message,
         expected: Expected,
-    ) -> Done {
+    ) -> TestResult {
         let found = self.deliver(handler, event).await?;
         let is_right = match (&found, expected) {
             (Ok(found), Expected::Handled(expected)) => *found == expected,

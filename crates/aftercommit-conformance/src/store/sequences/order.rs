@@ -6,7 +6,7 @@ use aftercommit_core::{Broker, Message};
 use aftercommit_inbox::{Handled, SequenceStore};
 
 use super::cases;
-use super::context::{Done, Expected, Scene, ensure, event, in_text};
+use super::context::{Expected, TestContext, TestResult, ensure, event, in_text};
 
 cases! { "sequence":
     an_event_is_applied_when_it_is_the_next,
@@ -19,10 +19,10 @@ const APPLIED: Expected = Expected::Handled(Handled::Applied);
 const DUPLICATE: Expected = Expected::Handled(Handled::Duplicate);
 
 async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(
-    scene: Scene<S>,
+    ctx: TestContext<S>,
     _: Arc<dyn Broker>,
-) -> Done {
-    let handler = scene.guarded().await?;
+) -> TestResult {
+    let handler = ctx.guarded().await?;
     let mut failing = event("f", "K", 2);
     failing.body = Some("fail".into());
     for (event, expected) in [
@@ -40,20 +40,20 @@ async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(
         (event("g", "k", 1), APPLIED),
         (Message::new("").with_id("h"), APPLIED),
     ] {
-        scene.expect(&handler, &event, expected).await?;
+        ctx.expect(&handler, &event, expected).await?;
     }
-    let another = scene.guarded_as("Billing").await?;
-    scene.expect(&another, &event("i", "k", 1), APPLIED).await?;
-    let effects = scene.stage.effects().await?;
+    let another = ctx.guarded_as("Billing").await?;
+    ctx.expect(&another, &event("i", "k", 1), APPLIED).await?;
+    let effects = ctx.stage.effects().await?;
     ensure!(effects == ["--", "K1", "K2", "K3", "k1", "k1"], "effects are {effects:?}");
     Ok(())
 }
 
 async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: SequenceStore>(
-    scene: Scene<S>,
+    ctx: TestContext<S>,
     _: Arc<dyn Broker>,
-) -> Done {
-    let handler = scene.guarded().await?.reject_ahead().reject_unnumbered();
+) -> TestResult {
+    let handler = ctx.guarded().await?.reject_ahead().reject_unnumbered();
     let nameless = "poison: the event has no aggregate id or no number in a sequence";
     let too_long = event("d", &"K".repeat(256), 1);
     for (event, expected) in [
@@ -62,26 +62,26 @@ async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: Seque
         (event("c", "K", 0), Expected::Failed("poison: the header aggregateSequence is no number from 1 on")),
         (too_long, Expected::Failed("poison: the aggregate id must have 1 to 255 bytes, none of them NUL")),
     ] {
-        scene.expect(&handler, &event, expected).await?;
+        ctx.expect(&handler, &event, expected).await?;
     }
-    let effects = scene.stage.effects().await?;
+    let effects = ctx.stage.effects().await?;
     ensure!(effects.is_empty(), "effects are {effects:?}");
     Ok(())
 }
 
 async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chosen<S: SequenceStore>(
-    scene: Scene<S>,
+    ctx: TestContext<S>,
     _: Arc<dyn Broker>,
-) -> Done {
-    let handler = scene.guarded().await?;
-    scene.expect(&handler, &event("a", "K", 1), APPLIED).await?;
-    let skipped = scene.store.skip(&scene.consumer, "K", 4).await?;
-    let again = scene.store.skip(&scene.consumer, "K", 3).await?;
+) -> TestResult {
+    let handler = ctx.guarded().await?;
+    ctx.expect(&handler, &event("a", "K", 1), APPLIED).await?;
+    let skipped = ctx.store.skip(&ctx.consumer, "K", 4).await?;
+    let again = ctx.store.skip(&ctx.consumer, "K", 3).await?;
     ensure!((skipped, again) == (true, false), "skipping was answered {skipped}, then {again}");
-    scene.expect(&handler, &event("b", "K", 4), DUPLICATE).await?;
-    scene.expect(&handler, &event("c", "K", 5), APPLIED).await?;
+    ctx.expect(&handler, &event("b", "K", 4), DUPLICATE).await?;
+    ctx.expect(&handler, &event("c", "K", 5), APPLIED).await?;
 
-    let handler = scene.guarded().await?.begin_anywhere();
+    let handler = ctx.guarded().await?.begin_anywhere();
     let ahead = Expected::Failed("transient: event 9 of \"L\" is ahead: event 8 is missing");
     for (event, expected) in [
         (event("d", "L", 7), APPLIED),
@@ -90,19 +90,19 @@ async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chose
         (event("g", "L", 8), APPLIED),
         (event("h", "K", 6), APPLIED),
     ] {
-        scene.expect(&handler, &event, expected).await?;
+        ctx.expect(&handler, &event, expected).await?;
     }
     Ok(())
 }
 
 async fn of_one_event_at_the_same_time_one_is_applied<S: SequenceStore>(
-    scene: Scene<S>,
+    ctx: TestContext<S>,
     _: Arc<dyn Broker>,
-) -> Done {
-    let handler = scene.guarded().await?;
+) -> TestResult {
+    let handler = ctx.guarded().await?;
     for sequence in 1..=10 {
         let events = ["a", "b", "c", "d"].map(|copy| event(&format!("{copy}{sequence}"), "K", sequence));
-        let [one, two, three, four] = events.each_ref().map(|event| scene.deliver(&handler, event));
+        let [one, two, three, four] = events.each_ref().map(|event| ctx.deliver(&handler, event));
         let answers = tokio::try_join!(one, two, three, four)?;
         let answers = [answers.0, answers.1, answers.2, answers.3];
         let count =
@@ -110,7 +110,7 @@ async fn of_one_event_at_the_same_time_one_is_applied<S: SequenceStore>(
         let found = (count(Handled::Applied), count(Handled::Duplicate));
         ensure!(found == (1, 3), "four copies of event {sequence} were answered {answers:?}");
     }
-    let effects = scene.stage.effects().await?.len();
+    let effects = ctx.stage.effects().await?.len();
     ensure!(effects == 10, "{effects} effects of 10 events");
     Ok(())
 }

@@ -8,7 +8,7 @@ use aftercommit_core::{BoxError, Broker, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, SequenceStore, sequenced};
 
 use super::cases;
-use super::context::{Calls, Done, Scene, Writer, ensure, event, in_text};
+use super::context::{Calls, TestContext, TestResult, Writer, ensure, event, in_text};
 use crate::store::context::CONSUMER;
 
 cases! { "sequence":
@@ -20,9 +20,9 @@ const EVENTS: i64 = 5;
 
 /// The real consumer, whose batches hold events of several aggregates.
 async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: SequenceStore>(
-    scene: Scene<S>,
+    ctx: TestContext<S>,
     broker: Arc<dyn Broker>,
-) -> Done {
+) -> TestResult {
     let seed = RandomState::new().hash_one(0);
     // Enough of them for every order: each round applies at least one event.
     let often = RetryPolicy::new(vec![Duration::from_millis(50); 1000])?;
@@ -31,12 +31,12 @@ async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: Seq
     let ids = publish(&*broker, &subscription, seed).await?;
 
     let calls = Calls::default();
-    let writer = Writer { stage: Arc::clone(&scene.stage), calls: calls.clone() };
-    let handler = sequenced(scene.stage.store(3).await?, &subscription.consumer, writer);
+    let writer = Writer { stage: Arc::clone(&ctx.stage), calls: calls.clone() };
+    let handler = sequenced(ctx.stage.store(3).await?, &subscription.consumer, writer);
     let running =
-        Consumer::new(scene.stage.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
+        Consumer::new(ctx.stage.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
     let decided = async {
-        while scene.stage.claims().await?.len() < ids {
+        while ctx.stage.claims().await?.len() < ids {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         Ok::<_, BoxError>(())
@@ -50,7 +50,7 @@ async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: Seq
         .iter()
         .flat_map(|name| (1..=EVENTS).map(move |number| format!("{name}{number}")))
         .collect();
-    let effects = scene.stage.effects().await?;
+    let effects = ctx.stage.effects().await?;
     ensure!(effects == expected, "effects are {effects:?}, with the seed {seed}");
     // The last call for an event is the one that was committed.
     let calls = calls.all();

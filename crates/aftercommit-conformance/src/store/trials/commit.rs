@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use super::cases;
-use crate::store::context::{Done, Ids, Scene, ensure, expect_fault, ids};
+use crate::store::context::{Ids, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::stage::{Act, Lost, StoreStage};
 
 cases! { "commit":
@@ -16,32 +16,32 @@ cases! { "commit":
 
 type Stage<S> = Arc<dyn StoreStage<S>>;
 
-async fn a_refusal_is_said_and_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn a_refusal_is_said_and_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
-    let mut session = scene.claimed(&one).await?;
-    scene.act(&mut session, Act::Effect("1")).await?;
-    scene.act(&mut session, Act::RefuseAtCommit).await?;
-    session.prove(&scene.consumer, &one.refs()).await?;
+    let mut session = ctx.claimed(&one).await?;
+    ctx.act(&mut session, Act::Effect("1")).await?;
+    ctx.act(&mut session, Act::RefuseAtCommit).await?;
+    session.prove(&ctx.consumer, &one.refs()).await?;
     expect_fault("the commit", session.commit().await, Fault::Refused)?;
     session.rollback().await?;
-    scene.expect_effects(&[]).await?;
-    scene.expect_claims(&Ids(Vec::new())).await?;
-    scene.goes_on(&mut session).await
+    ctx.expect_effects(&[]).await?;
+    ctx.expect_claims(&Ids(Vec::new())).await?;
+    ctx.expect_usable(&mut session).await
 }
 
-async fn a_lost_request_is_unknown_and_claimed_again<S: InboxStore>(stage: Stage<S>) -> Done {
+async fn a_lost_request_is_unknown_and_claimed_again<S: InboxStore>(stage: Stage<S>) -> TestResult {
     lost(stage, Lost::Request).await
 }
 
-async fn a_lost_answer_is_unknown_and_a_duplicate<S: InboxStore>(stage: Stage<S>) -> Done {
+async fn a_lost_answer_is_unknown_and_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResult {
     lost(stage, Lost::Answer).await
 }
 
 /// Claiming again on a new connection says what became of it, and there is one effect either way.
-async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> Done {
-    let scene = Scene::open(Arc::clone(&stage)).await?;
-    let losing = Scene { store: stage.losing(lost).await?, stage, consumer: scene.consumer.clone() };
+async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> TestResult {
+    let ctx = TestContext::open(Arc::clone(&stage)).await?;
+    let losing = TestContext { store: stage.losing(lost).await?, stage, consumer: ctx.consumer.clone() };
     let one = ids(&["1"])?;
     let mut session = losing.claimed(&one).await?;
     losing.act(&mut session, Act::Effect("1")).await?;
@@ -49,10 +49,10 @@ async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> Done {
     let answer = losing.within("an answer to the commit, or its end", session.commit()).await?;
     expect_fault("the commit", answer, Fault::Unknown)?;
     session.discard();
-    let mut session = scene.store.open().await?;
-    let again = scene.within("the claim again", scene.handle(&mut session, &one)).await??;
+    let mut session = ctx.store.open().await?;
+    let again = ctx.within("the claim again", ctx.handle(&mut session, &one)).await??;
     let expected = usize::from(lost == Lost::Request);
     ensure!(again.new == expected, "after a lost {lost:?} the claim again found {} new", again.new);
-    scene.expect_effects(&["1"]).await?;
-    scene.until_none_is_open().await
+    ctx.expect_effects(&["1"]).await?;
+    ctx.until_none_is_open().await
 }

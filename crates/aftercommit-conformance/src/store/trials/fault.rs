@@ -8,7 +8,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use super::cases;
-use crate::store::context::{Done, Ids, Scene, ensure, fault, ids};
+use crate::store::context::{Ids, TestContext, TestResult, ensure, fault, ids};
 use crate::store::stage::{Act, StoreStage};
 
 cases! { "fault":
@@ -23,88 +23,88 @@ type Stage<S> = Arc<dyn StoreStage<S>>;
 
 /// An application's own error around another one.
 #[derive(Debug)]
-struct Around(BoxError);
+struct Wrapper(BoxError);
 
-impl fmt::Display for Around {
+impl fmt::Display for Wrapper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the reservation failed")
     }
 }
 
-impl Error for Around {
+impl Error for Wrapper {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         Some(self.0.as_ref())
     }
 }
 
 fn judge<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
-    store.classify(&Around(Box::new(Around(error))))
+    store.classify(&Wrapper(Box::new(Wrapper(error))))
 }
 
-async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::with_connections(stage, 1).await?;
-    let _held = scene.store.open().await?;
-    let Err(error) = scene.store.open().await else {
+async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::with_connections(stage, 1).await?;
+    let _held = ctx.store.open().await?;
+    let Err(error) = ctx.store.open().await else {
         return Err("a second of one connection was given out".into());
     };
-    let found = judge(&scene.store, Box::new(error));
+    let found = judge(&ctx.store, Box::new(error));
     ensure!(found == Some(Fault::Unavailable), "an empty pool behind two errors is {found:?}");
     Ok(())
 }
 
-async fn other_errors_are_the_handlers_own<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn other_errors_are_the_handlers_own<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let foreign = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
-    let found = judge(&scene.store, Box::new(foreign));
+    let found = judge(&ctx.store, Box::new(foreign));
     ensure!(found.is_none(), "an error that is not the database's is {found:?}");
-    let mut session = scene.claimed(&ids(&["1"])?).await?;
-    let Err(error) = scene.act(&mut session, Act::Fail).await else {
+    let mut session = ctx.claimed(&ids(&["1"])?).await?;
+    let Err(error) = ctx.act(&mut session, Act::Fail).await else {
         return Err("a statement that must fail did not".into());
     };
-    let found = judge(&scene.store, error);
+    let found = judge(&ctx.store, error);
     ensure!(found.is_none(), "a wrong statement is {found:?}");
     Ok(session.rollback().await?)
 }
 
-async fn h07_texts_mislead_nobody<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let mut session = scene.claimed(&ids(&["1"])?).await?;
-    let Err(error) = scene.act(&mut session, Act::Misleading).await else {
+async fn h07_texts_mislead_nobody<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let mut session = ctx.claimed(&ids(&["1"])?).await?;
+    let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
         return Err("an act that must fail did not".into());
     };
-    let found = judge(&scene.store, error);
+    let found = judge(&ctx.store, error);
     ensure!(found.is_none(), "an error that only speaks of conflicts is {found:?}");
     Ok(())
 }
 
-async fn h07_a_conflict_in_any_language_is_one<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let mut session = scene.claimed(&ids(&["1"])?).await?;
-    let Err(error) = scene.act(&mut session, Act::ForeignConflict).await else {
+async fn h07_a_conflict_in_any_language_is_one<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let mut session = ctx.claimed(&ids(&["1"])?).await?;
+    let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
         return Err("an act that must fail did not".into());
     };
-    let found = judge(&scene.store, error);
+    let found = judge(&ctx.store, error);
     ensure!(found == Some(Fault::Conflict), "a serialization failure is {found:?}");
     session.rollback().await?;
-    scene.goes_on(&mut session).await
+    ctx.expect_usable(&mut session).await
 }
 
-async fn an_ended_connection_is_unavailable<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn an_ended_connection_is_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
-    let mut session = scene.claimed(&one).await?;
-    scene.act(&mut session, Act::Effect("1")).await?;
-    scene.stage.kill().await?;
-    let Err(error) = scene.act(&mut session, Act::Effect("2")).await else {
+    let mut session = ctx.claimed(&one).await?;
+    ctx.act(&mut session, Act::Effect("1")).await?;
+    ctx.stage.kill().await?;
+    let Err(error) = ctx.act(&mut session, Act::Effect("2")).await else {
         return Err("a statement on an ended connection succeeded".into());
     };
-    let found = judge(&scene.store, error);
+    let found = judge(&ctx.store, error);
     ensure!(found == Some(Fault::Unavailable), "an ended connection is {found:?} to the handler");
-    let found = fault(session.prove(&scene.consumer, &one.refs()).await)?;
+    let found = fault(session.prove(&ctx.consumer, &one.refs()).await)?;
     ensure!(found == Fault::Unavailable, "an ended connection is {found:?} to the store");
     session.discard();
-    scene.expect_effects(&[]).await?;
-    scene.expect_claims(&Ids(Vec::new())).await?;
-    let mut session = scene.within("a new connection", scene.store.open()).await??;
-    scene.goes_on(&mut session).await
+    ctx.expect_effects(&[]).await?;
+    ctx.expect_claims(&Ids(Vec::new())).await?;
+    let mut session = ctx.within("a new connection", ctx.store.open()).await??;
+    ctx.expect_usable(&mut session).await
 }

@@ -6,7 +6,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore};
 
 use super::cases;
-use crate::store::context::{Done, Scene, ensure, expect_fault, ids};
+use crate::store::context::{TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::stage::StoreStage;
 
 cases! { "setup":
@@ -20,17 +20,17 @@ cases! { "setup":
 
 type Stage<S> = Arc<dyn StoreStage<S>>;
 
-async fn a_migrated_store_passes_its_check<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
-    Ok(scene.store.check().await?)
+async fn a_migrated_store_passes_its_check<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    Ok(ctx.store.check().await?)
 }
 
-async fn missing_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> Done {
+async fn missing_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let store = stage.store(3).await?;
     expect_fault("the check without tables", store.check().await, Fault::Schema)
 }
 
-async fn many_may_migrate_at_once<S: InboxStore>(stage: Stage<S>) -> Done {
+async fn many_may_migrate_at_once<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let one = async || {
         let store = stage.store(1).await?;
         stage.migrate(&store).await?;
@@ -38,32 +38,32 @@ async fn many_may_migrate_at_once<S: InboxStore>(stage: Stage<S>) -> Done {
         Ok::<_, BoxError>(())
     };
     tokio::try_join!(one(), one(), one(), one(), one(), one(), one(), one())?;
-    let scene = Scene::open(stage).await?;
-    let mut session = scene.store.open().await?;
-    scene.goes_on(&mut session).await
+    let ctx = TestContext::open(stage).await?;
+    let mut session = ctx.store.open().await?;
+    ctx.expect_usable(&mut session).await
 }
 
-async fn migrating_again_keeps_what_is_there<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
+async fn migrating_again_keeps_what_is_there<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
-    let mut session = scene.store.open().await?;
-    scene.handle(&mut session, &one).await?;
+    let mut session = ctx.store.open().await?;
+    ctx.handle(&mut session, &one).await?;
     drop(session);
-    scene.stage.migrate(&scene.store).await?;
-    scene.expect_claims(&one).await
+    ctx.stage.migrate(&ctx.store).await?;
+    ctx.expect_claims(&one).await
 }
 
-async fn newer_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
-    scene.stage.pretend_newer().await?;
-    expect_fault("the check of newer tables", scene.store.check().await, Fault::Schema)?;
-    ensure!(scene.stage.migrate(&scene.store).await.is_err(), "newer tables were migrated");
+async fn newer_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    ctx.stage.pretend_newer().await?;
+    expect_fault("the check of newer tables", ctx.store.check().await, Fault::Schema)?;
+    ensure!(ctx.stage.migrate(&ctx.store).await.is_err(), "newer tables were migrated");
     Ok(())
 }
 
-async fn a_commit_that_can_vanish_is_refused<S: InboxStore>(stage: Stage<S>) -> Done {
-    let scene = Scene::open(stage).await?;
-    let unsafe_stores = scene.stage.unsafe_stores().await?;
+async fn a_commit_that_can_vanish_is_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let unsafe_stores = ctx.stage.unsafe_stores().await?;
     ensure!(!unsafe_stores.is_empty(), "the stage knows no setting under which a COMMIT vanishes");
     for (setting, store) in unsafe_stores {
         let checked = store.check().await;
