@@ -62,9 +62,11 @@ mod row;
 mod url;
 
 #[cfg(feature = "postgres")]
-pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgSession};
+pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
 #[cfg(feature = "sqlite")]
-pub use dialect::sqlite::{SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteSession};
+pub use dialect::sqlite::{
+    SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession,
+};
 /// The driver, in the version whose connections handlers get.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sqlx;

@@ -6,6 +6,7 @@ mod database;
 
 mod leases;
 mod postgres;
+mod producer;
 mod retention;
 mod sqlite;
 mod sqlite_files;

@@ -21,7 +21,7 @@ mod short;
 mod statements;
 mod store;
 
-pub use options::PgInboxOptions;
+pub use options::{PgInboxOptions, PgOutboxOptions};
 pub use outbox::PgOutbox;
 pub use session::PgSession;
 pub use store::PgInbox;

@@ -17,6 +17,9 @@ pub struct PgInboxOptions {
     pub(super) named_statements: bool,
 }
 
+/// Options for a [`PgOutbox`](crate::PgOutbox). An inbox and an outbox with the same schema and prefix share their tables.
+pub type PgOutboxOptions = PgInboxOptions;
+
 impl Default for PgInboxOptions {
     /// The schema of the `search_path`, no prefix; a statement may take 30 seconds, wait 10 seconds for a lock, and
     /// a transaction may do nothing for 60 seconds.

@@ -14,10 +14,11 @@ use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Backlog, Claimed, Event, OutboxStore, Token, Unsent, Wanted};
 use async_trait::async_trait;
-use sqlx::postgres::{PgArguments, PgConnection, PgRow, Postgres};
+use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
 
 use super::check::Part;
+use super::options::PgOutboxOptions;
 use super::statements::Sql;
 use super::store::PgInbox;
 use super::{fault, short};
@@ -26,9 +27,29 @@ use pruned::Pruned;
 use reach::{Place, Reach};
 pub(super) use statements::Statements;
 
-/// An outbox in PostgreSQL. Cheap to clone. See [`PgInbox::outbox`].
+/// A transactional outbox in PostgreSQL. Cheap to clone.
 ///
-/// A relay may use a pool of its own: it needs as many connections as lanes and four more.
+/// A producer or relay opens it directly; a consumer gets it from [`PgInbox::outbox`]. A relay needs a pool of at least
+/// one connection per lane plus four.
+///
+/// ```no_run
+/// use aftercommit_core::{BoxError, Destination, Message};
+/// use aftercommit_outbox::{Event, OutboxStore};
+/// use aftercommit_sql::PgOutbox;
+///
+/// # async fn example() -> Result<(), BoxError> {
+/// let outbox = PgOutbox::connect("postgres://app@localhost/shop").await?;
+/// outbox.migrate().await?;
+///
+/// let message = Message::new(r#"{"order":7}"#).with_id("order-7-created");
+/// let event = Event::new(Destination::new("orders"), message)?;
+///
+/// let mut tx = outbox.pool().begin().await?;
+/// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
+/// outbox.append(&mut tx, &[event]).await?;
+/// tx.commit().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct PgOutbox {
     inbox: PgInbox,
@@ -37,7 +58,59 @@ pub struct PgOutbox {
 }
 
 impl PgOutbox {
-    pub(super) fn new(inbox: PgInbox) -> Self {
+    /// Creates an outbox on an existing pool, with default options.
+    #[must_use]
+    pub fn new(pool: PgPool) -> Self {
+        PgInbox::new(pool).outbox()
+    }
+
+    /// Creates an outbox on an existing pool.
+    #[must_use]
+    pub fn with_options(pool: PgPool, options: PgOutboxOptions) -> Self {
+        PgInbox::with_options(pool, options).outbox()
+    }
+
+    /// Connects with a new pool of ten connections and default options.
+    ///
+    /// # Errors
+    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`](crate::postgres_server)), [`Fault::Unavailable`]
+    /// if the server is unreachable. Neither error contains the URL.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future leaves no connection open.
+    pub async fn connect(url: &str) -> Result<Self, StoreError> {
+        Ok(PgInbox::connect(url).await?.outbox())
+    }
+
+    /// Connects with a new pool of ten connections.
+    ///
+    /// # Errors
+    /// As for [`connect`](Self::connect).
+    ///
+    /// # Cancel safety
+    /// As for [`connect`](Self::connect).
+    pub async fn connect_with(url: &str, options: PgOutboxOptions) -> Result<Self, StoreError> {
+        Ok(PgInbox::connect_with(url, options).await?.outbox())
+    }
+
+    /// Creates or upgrades the tables. Inbox and outbox share one schema version, so this is [`PgInbox::migrate`].
+    ///
+    /// # Errors
+    /// As for [`PgInbox::migrate`].
+    ///
+    /// # Cancel safety
+    /// A dropped future has applied either all migrations or none.
+    pub async fn migrate(&self) -> Result<(), StoreError> {
+        self.inbox.migrate().await
+    }
+
+    /// Returns the connection pool.
+    #[must_use]
+    pub fn pool(&self) -> &PgPool {
+        self.inbox.pool()
+    }
+
+    pub(super) fn from_inbox(inbox: PgInbox) -> Self {
         Self { inbox, reach: Arc::default(), pruned: Arc::default() }
     }
 

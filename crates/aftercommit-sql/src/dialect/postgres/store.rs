@@ -21,7 +21,18 @@ use super::{check, fault, migrate, pooler};
 use crate::fault::along;
 use crate::url::postgres_server;
 
-/// An inbox in PostgreSQL. Cheap to clone.
+/// A transactional inbox in PostgreSQL. Cheap to clone.
+///
+/// ```no_run
+/// use aftercommit_sql::{PgInbox, PgInboxOptions};
+///
+/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
+/// let options = PgInboxOptions::default().schema("billing")?;
+/// let inbox = PgInbox::connect_with("postgres://app@localhost/shop", options).await?;
+/// inbox.migrate().await?;
+/// let outbox = inbox.outbox(); // for handlers that publish events
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct PgInbox(Arc<Shared>);
 
@@ -132,7 +143,7 @@ impl PgInbox {
     /// The outbox beside it: the same pool, schema, prefix and limits. [`migrate`](Self::migrate) makes the tables of both.
     #[must_use]
     pub fn outbox(&self) -> PgOutbox {
-        PgOutbox::new(self.clone())
+        PgOutbox::from_inbox(self.clone())
     }
 
     /// The pool.

@@ -18,7 +18,7 @@ mod statements;
 mod store;
 mod writer;
 
-pub use options::SqliteInboxOptions;
+pub use options::{SqliteInboxOptions, SqliteOutboxOptions};
 pub use outbox::SqliteOutbox;
 pub use session::SqliteSession;
 pub use store::SqliteInbox;

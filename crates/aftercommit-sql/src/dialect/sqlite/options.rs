@@ -17,6 +17,9 @@ pub struct SqliteInboxOptions {
     pub(super) allow_unsafe_commit: bool,
 }
 
+/// Options for an [`SqliteOutbox`](crate::SqliteOutbox). An inbox and an outbox with the same prefix share their tables.
+pub type SqliteOutboxOptions = SqliteInboxOptions;
+
 impl Default for SqliteInboxOptions {
     /// No prefix; waits 5 seconds for another process's write.
     fn default() -> Self {

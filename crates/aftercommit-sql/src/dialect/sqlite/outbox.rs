@@ -5,6 +5,7 @@ mod append;
 mod row;
 mod statements;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +15,36 @@ use aftercommit_outbox::{Backlog, Claimed, Event, OutboxStore, Token, Unsent, Wa
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
-use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqliteRow};
+use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, SqliteRow};
 
+use super::options::SqliteOutboxOptions;
 use super::store::SqliteInbox;
 use super::{fault, short};
 use crate::row::Ending;
 use statements::Statements;
 
-/// An outbox in an SQLite file. Cheap to clone. See [`SqliteInbox::outbox`].
+/// A transactional outbox in an SQLite file. Cheap to clone.
+///
+/// A producer or relay opens it directly; a consumer gets it from [`SqliteInbox::outbox`].
+///
+/// ```no_run
+/// use aftercommit_core::{BoxError, Destination, Message};
+/// use aftercommit_outbox::{Event, OutboxStore};
+/// use aftercommit_sql::{SqliteOutbox, SqliteOutboxOptions};
+///
+/// # async fn example() -> Result<(), BoxError> {
+/// let outbox = SqliteOutbox::open("shop.db", SqliteOutboxOptions::default()).await?;
+/// outbox.migrate().await?;
+///
+/// let message = Message::new(r#"{"order":7}"#).with_id("order-7-created");
+/// let event = Event::new(Destination::new("orders"), message)?;
+///
+/// let mut tx = outbox.pool().begin().await?;
+/// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
+/// outbox.append(&mut tx, &[event]).await?;
+/// tx.commit().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct SqliteOutbox {
     inbox: SqliteInbox,
@@ -29,7 +52,51 @@ pub struct SqliteOutbox {
 }
 
 impl SqliteOutbox {
-    pub(super) fn new(inbox: SqliteInbox) -> Self {
+    /// Opens or creates a database file, in WAL mode and synced at every commit.
+    ///
+    /// # Errors
+    /// [`Fault::Unavailable`] if the file cannot be opened.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future leaves no connection open, but may have created the file.
+    pub async fn open(
+        path: impl AsRef<Path> + Send,
+        options: SqliteOutboxOptions,
+    ) -> Result<Self, StoreError> {
+        Ok(SqliteInbox::open(path, options).await?.outbox())
+    }
+
+    /// Creates an outbox on an existing pool, with default options. The pool needs the settings listed at
+    /// [`SqliteInbox::new`].
+    #[must_use]
+    pub fn new(pool: SqlitePool) -> Self {
+        SqliteInbox::new(pool).outbox()
+    }
+
+    /// Creates an outbox on an existing pool.
+    #[must_use]
+    pub fn with_options(pool: SqlitePool, options: SqliteOutboxOptions) -> Self {
+        SqliteInbox::with_options(pool, options).outbox()
+    }
+
+    /// Creates or upgrades the tables. Inbox and outbox share one schema version, so this is [`SqliteInbox::migrate`].
+    ///
+    /// # Errors
+    /// As for [`SqliteInbox::migrate`].
+    ///
+    /// # Cancel safety
+    /// A dropped future has applied either all migrations or none.
+    pub async fn migrate(&self) -> Result<(), StoreError> {
+        self.inbox.migrate().await
+    }
+
+    /// Returns the connection pool.
+    #[must_use]
+    pub fn pool(&self) -> &SqlitePool {
+        self.inbox.pool()
+    }
+
+    pub(super) fn from_inbox(inbox: SqliteInbox) -> Self {
         let sql = Arc::new(Statements::new(inbox.options()));
         Self { inbox, sql }
     }

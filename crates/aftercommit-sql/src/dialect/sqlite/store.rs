@@ -26,10 +26,19 @@ use crate::names::Tables;
 
 pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
 
-/// An inbox in an SQLite file. Cheap to clone.
+/// A transactional inbox in an SQLite file. Cheap to clone.
 ///
-/// All stores of one process on one file share one writer: a transaction waits until the one before
-/// it has ended.
+/// All stores that one process opens on a file share a write lock, so their transactions run one at a time.
+///
+/// ```no_run
+/// use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
+///
+/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
+/// let inbox = SqliteInbox::open("shop.db", SqliteInboxOptions::default()).await?;
+/// inbox.migrate().await?;
+/// let outbox = inbox.outbox(); // for handlers that publish events
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct SqliteInbox(Arc<Shared>);
 
@@ -167,7 +176,7 @@ impl SqliteInbox {
     /// The outbox beside it: the same file and prefix. [`migrate`](Self::migrate) makes the tables of both.
     #[must_use]
     pub fn outbox(&self) -> SqliteOutbox {
-        SqliteOutbox::new(self.clone())
+        SqliteOutbox::from_inbox(self.clone())
     }
 
     pub(super) fn options(&self) -> &SqliteInboxOptions {

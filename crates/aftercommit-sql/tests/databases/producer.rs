@@ -1,0 +1,64 @@
+//! An outbox that is opened without an inbox.
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::{Destination, Fault, Message};
+use aftercommit_inbox::InboxStore;
+use aftercommit_outbox::{Event, Orders, OutboxStore, Token, Wanted};
+use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, SqliteOutboxOptions};
+use sqlx::{Database, Pool};
+
+use crate::database::HOUR;
+use crate::stage::postgres::Stage;
+
+/// Appends three events, each in its own transaction, and rolls the second back.
+async fn produce<D: Database>(outbox: &impl OutboxStore<Connection = D::Connection>, pool: &Pool<D>) {
+    outbox.check().await.unwrap();
+    for id in ["first", "rolled back", "last"] {
+        let event = Event::new(Destination::new("orders"), Message::new("{}").with_id(id)).unwrap();
+        let mut tx = pool.begin().await.unwrap();
+        outbox.append(&mut *tx, &[event]).await.unwrap();
+        if id == "rolled back" { tx.rollback().await } else { tx.commit().await }.unwrap();
+    }
+}
+
+async fn claim(outbox: &impl OutboxStore, limit: usize) -> Vec<String> {
+    let claimed = outbox.claim(&Token::new("relay", 1), HOUR, &Wanted::new(limit, &Orders::default())).await;
+    claimed.unwrap().into_iter().map(|event| event.id).collect()
+}
+
+#[tokio::test]
+async fn a_postgres_outbox_opens_without_an_inbox() {
+    let url = xtask::services::postgres::url().unwrap();
+    let stage = Stage::new(&url).await.unwrap();
+    let options = stage.options().table_prefix("shop_").unwrap();
+    let outbox = PgOutbox::connect_with(&url, options.clone()).await.unwrap();
+    assert_eq!(outbox.check().await.unwrap_err().fault(), Fault::Schema);
+    outbox.migrate().await.unwrap();
+    produce(&outbox, outbox.pool()).await;
+    assert_eq!(claim(&outbox, 1).await, ["first"]);
+
+    let unprefixed = PgOutbox::with_options(outbox.pool().clone(), stage.options());
+    assert_eq!(unprefixed.check().await.unwrap_err().fault(), Fault::Schema);
+    let inbox = PgInbox::connect_with(&url, options).await.unwrap();
+    inbox.check().await.unwrap();
+    assert_eq!(claim(&inbox.outbox(), 10).await, ["last"]);
+    stage.strike().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_sqlite_outbox_opens_without_an_inbox() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("shop.db");
+    let options = SqliteOutboxOptions::default().table_prefix("shop_").unwrap();
+    let outbox = SqliteOutbox::open(&file, options.clone()).await.unwrap();
+    assert_eq!(outbox.check().await.unwrap_err().fault(), Fault::Schema);
+    outbox.migrate().await.unwrap();
+    produce(&outbox, outbox.pool()).await;
+    assert_eq!(claim(&outbox, 1).await, ["first"]);
+
+    let unprefixed = SqliteOutbox::new(outbox.pool().clone());
+    assert_eq!(unprefixed.check().await.unwrap_err().fault(), Fault::Schema);
+    let inbox = SqliteInbox::open(&file, options).await.unwrap();
+    inbox.check().await.unwrap();
+    assert_eq!(claim(&inbox.outbox(), 10).await, ["last"]);
+}
