@@ -11,7 +11,8 @@ use aftercommit::outbox::OutboxAdmin;
 use aftercommit::sql::{PgInbox, PgInboxOptions};
 #[cfg(feature = "sqlite")]
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
-use aftercommit_lab::LabError;
+
+use crate::error::CliError;
 
 /// Whoever looks at millions of rows waits for the answer, and can end it.
 #[cfg(feature = "postgres")]
@@ -33,7 +34,7 @@ pub(crate) struct Owner {
 }
 
 impl Database {
-    pub(crate) async fn open(url: &str, schema: Option<&str>, owner: Owner) -> Result<Self, LabError> {
+    pub(crate) async fn open(url: &str, schema: Option<&str>, owner: Owner) -> Result<Self, CliError> {
         if url.starts_with("sqlite:") {
             sqlite(url, schema, owner).await
         } else {
@@ -71,25 +72,25 @@ impl Database {
 }
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
-pub(crate) fn file_is_there(path: &Path) -> Result<(), LabError> {
+pub(crate) fn file_is_there(path: &Path) -> Result<(), CliError> {
     if path.exists() {
         return Ok(());
     }
     let what = format!("there is no file {}", path.display());
-    Err(LabError::Advised { what, remedy: "see to the path behind the URL's colon", source: None })
+    Err(CliError::failed(what, "see to the path behind the URL's colon"))
 }
 
 #[cfg(feature = "sqlite")]
-pub(crate) fn has_no_schemas(schema: Option<&str>) -> Result<(), LabError> {
+pub(crate) fn has_no_schemas(schema: Option<&str>) -> Result<(), CliError> {
     match schema {
-        Some(_) => Err(LabError::Usage("SQLite has no schemas: leave --schema out".to_owned())),
+        Some(_) => Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned())),
         None => Ok(()),
     }
 }
 
 /// The default options, with the schema of `--schema` if that is given.
 #[cfg(feature = "postgres")]
-pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, LabError> {
+pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, CliError> {
     Ok(match schema {
         Some(schema) => PgInboxOptions::default().schema(schema)?,
         None => PgInboxOptions::default(),
@@ -97,29 +98,29 @@ pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, L
 }
 
 #[cfg(feature = "postgres")]
-async fn postgres(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, LabError> {
+async fn postgres(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, CliError> {
     let options = postgres_options(schema)?.allow_unsafe_commit(true).statement_timeout(PATIENCE)?;
     let inbox = PgInbox::connect_with(url, options).await;
     inbox
         .map(Database::Server)
-        .map_err(LabError::advised(format!("connecting to {}", owner.name), owner.remedy))
+        .map_err(CliError::context_or(format!("connecting to {}", owner.name), owner.remedy))
 }
 
 #[cfg(feature = "sqlite")]
-async fn sqlite(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, LabError> {
+async fn sqlite(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, CliError> {
     has_no_schemas(schema)?;
     let path = sqlite_file(url)?;
     file_is_there(&path)?;
     let inbox = SqliteInbox::open(path, SqliteInboxOptions::default().allow_unsafe_commit(true)).await;
-    inbox.map(Database::File).map_err(LabError::advised(format!("opening {}", owner.name), owner.remedy))
+    inbox.map(Database::File).map_err(CliError::context_or(format!("opening {}", owner.name), owner.remedy))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str, _: Option<&str>, _: Owner) -> Result<Database, LabError> {
-    Err(LabError::NotCompiled(vec!["postgres"]))
+async fn postgres(_: &str, _: Option<&str>, _: Owner) -> Result<Database, CliError> {
+    Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &str, _: Option<&str>, _: Owner) -> Result<Database, LabError> {
-    Err(LabError::NotCompiled(vec!["sqlite"]))
+async fn sqlite(_: &str, _: Option<&str>, _: Owner) -> Result<Database, CliError> {
+    Err(CliError::NotCompiled(vec!["sqlite"]))
 }

@@ -1,12 +1,13 @@
-use aftercommit_lab::{Demo, Figures, LabError, Program};
+use aftercommit_lab::{Demo, Figures, Program};
 
 use crate::args::{DemoArgs, Order};
+use crate::error::CliError;
 use crate::exit;
 use crate::interrupt::{REMOVING, interrupted};
-use crate::progress::Progress;
+use crate::lab::Progress;
 use crate::say;
 
-pub(crate) async fn run(args: DemoArgs) -> Result<u8, LabError> {
+pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
     let interrupted = interrupted(REMOVING)?;
     let (broker, database) = args.run.places(None)?;
     let demo = Demo {

@@ -9,16 +9,16 @@ mod look;
 use aftercommit::core::BrokerError;
 use aftercommit::inbox::letters::{DeadLetters, LettersError};
 use aftercommit::{RetryPolicy, Subscription};
-use aftercommit_lab::LabError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{DlqCommand, LettersArgs};
+use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 
 const FINISHING: &str = "finishing the letter in hand";
 const MISSING: &str = "there is no such dead letter";
 
-pub(crate) async fn run(command: DlqCommand) -> Result<u8, LabError> {
+pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
     // Ended at any point, it leaves letters where they are, at worst one whose message was sent.
     let doing = async |stop: &CancellationToken| match &command {
         DlqCommand::List(args) => look::list(args, stop).await,
@@ -31,23 +31,23 @@ pub(crate) async fn run(command: DlqCommand) -> Result<u8, LabError> {
 
 async fn unless_stopped<T>(
     stop: &CancellationToken,
-    doing: impl Future<Output = Result<T, LabError>>,
-) -> Result<T, LabError> {
+    doing: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
     interrupt::unless_stopped(stop, "the broker", doing).await
 }
 
-async fn open(args: &LettersArgs) -> Result<DeadLetters, LabError> {
+async fn open(args: &LettersArgs) -> Result<DeadLetters, CliError> {
     let url = args.broker()?;
     is_there(&url)?;
     // No tier is asked for: letters do not go there.
     let subscription = Subscription::new(&args.consumer, &args.source)?.with_retry(RetryPolicy::new([])?);
-    let broker = aftercommit::connect(&url).await.map_err(LabError::doing("connecting to the broker"))?;
+    let broker = aftercommit::connect(&url).await.map_err(CliError::context("connecting to the broker"))?;
     Ok(DeadLetters::new(broker, subscription).silence(args.wait).look_at(args.look_at))
 }
 
 /// A queue in a file would be made by whoever connects to it, also where its name is written wrong.
 #[cfg(feature = "sqlqueue")]
-fn is_there(url: &str) -> Result<(), LabError> {
+fn is_there(url: &str) -> Result<(), CliError> {
     if !url.starts_with("sqlqueue:") {
         return Ok(());
     }
@@ -56,7 +56,7 @@ fn is_there(url: &str) -> Result<(), LabError> {
 }
 
 #[cfg(not(feature = "sqlqueue"))]
-fn is_there(_: &str) -> Result<(), LabError> {
+fn is_there(_: &str) -> Result<(), CliError> {
     Ok(())
 }
 
@@ -68,12 +68,12 @@ const STALLED: &str = "nothing is lost: check for a quota on this client, anothe
 const AGAIN: &str = "nothing is lost: mend that, and run it again";
 
 /// For `map_err`.
-fn failed(error: LettersError) -> LabError {
+fn failed(error: LettersError) -> CliError {
     let remedy = match &error {
         LettersError::Broker(BrokerError::Topology { .. }) => NAMES,
         LettersError::Store(_) => TABLES,
         LettersError::Stalled { .. } => STALLED,
         _ => AGAIN,
     };
-    LabError::advised(error.to_string(), remedy)(error)
+    CliError::new(error, Some(remedy))
 }

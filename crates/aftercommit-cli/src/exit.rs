@@ -1,9 +1,6 @@
 //! Exit codes, as the help lists them.
 
-use std::error::Error;
-
-use aftercommit_lab::LabError;
-
+use crate::error::CliError;
 use crate::say;
 
 pub(crate) const OK: u8 = 0;
@@ -17,31 +14,31 @@ pub(crate) const BLIND: u8 = 4;
 pub(crate) const INTERRUPTED: u8 = 130;
 
 /// Says why something was not done, and what to do about it; the exit code. A reader of JSON gets one object in any case.
-pub(crate) fn tell(error: &LabError, json: bool, notes: &[String]) -> u8 {
+pub(crate) fn tell(error: &CliError, json: bool, notes: &[String]) -> u8 {
     let code = say(error, notes);
     if json {
-        say::out(object(&text(error), error.remedy().as_deref(), code));
+        say::out(object(&error.to_string(), error.advice().as_deref(), code));
     }
     code
 }
 
 /// The same on the standard error alone.
-pub(crate) fn say(error: &LabError, notes: &[String]) -> u8 {
-    say::err(format!("error: {}", text(error)));
+pub(crate) fn say(error: &CliError, notes: &[String]) -> u8 {
+    say::err(format!("error: {error}"));
     // What is wrong with a URL itself is said with where the URL is from.
-    if !matches!(error, LabError::Interrupted | LabError::Usage(_)) {
+    if !matches!(error, CliError::Interrupted | CliError::Usage(_)) {
         notes.iter().for_each(say::err);
     }
-    if let Some(remedy) = error.remedy() {
+    if let Some(remedy) = error.advice() {
         say::err(remedy);
     }
     code(error)
 }
 
-pub(crate) const fn code(error: &LabError) -> u8 {
+pub(crate) const fn code(error: &CliError) -> u8 {
     match error {
-        LabError::Usage(_) => USAGE,
-        LabError::Interrupted => INTERRUPTED,
+        CliError::Usage(_) => USAGE,
+        CliError::Interrupted => INTERRUPTED,
         _ => NOT_RUN,
     }
 }
@@ -49,39 +46,6 @@ pub(crate) const fn code(error: &LabError) -> u8 {
 /// What a reader of JSON gets where there is nothing else to tell.
 pub(crate) fn object(error: &str, remedy: Option<&str>, code: u8) -> serde_json::Value {
     serde_json::json!({ "error": error, "remedy": remedy, "exitCode": code })
-}
-
-/// As `chain`, without what was said already: products put the text of their client's error into their own.
-pub(crate) fn text(error: &LabError) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(error) = next {
-        let said = said(error);
-        if !text.contains(&said) {
-            text = format!("{text}: {said}");
-        }
-        next = error.source();
-    }
-    text
-}
-
-/// What one error says itself.
-#[cfg(feature = "postgres")]
-fn said(error: &(dyn Error + 'static)) -> String {
-    use aftercommit::sql::sqlx;
-    use sqlx::postgres::PgDatabaseError;
-
-    let said = error.to_string();
-    let by_driver = || error.downcast_ref::<sqlx::Error>()?.as_database_error()?.try_downcast_ref();
-    let line = error.downcast_ref().or_else(by_driver).and_then(PgDatabaseError::line);
-    // A line of the server's own source, which reads like one of the query.
-    let short = line.and_then(|line| said.strip_suffix(&format!(" at line {line}")));
-    short.map(str::to_owned).unwrap_or(said)
-}
-
-#[cfg(not(feature = "postgres"))]
-fn said(error: &(dyn Error + 'static)) -> String {
-    error.to_string()
 }
 
 /// A text that quotes what somebody typed, without what stands between user and host of a URL.

@@ -6,21 +6,20 @@ mod stats;
 
 use aftercommit::core::StoreError;
 use aftercommit::core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_lab::LabError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::inbox::RecordsCommand;
 use crate::database::{Database, Owner};
+use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
-use crate::migrate::check;
 
 const TABLES: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
 const OWNER: Owner = Owner { name: "the consumer's database", remedy: TABLES };
 
-pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, LabError> {
+pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
     stoppable("finishing the current batch", async |stop| {
         let records = command.records();
-        let url = records.database(check)?;
+        let url = records.database()?;
         let opened = Database::open(&url, records.schema.as_deref(), OWNER);
         let database = unless_stopped(stop, "the database", opened).await?;
         let inbox = database.inbox();
@@ -40,13 +39,13 @@ pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, LabError> {
 async fn read<T>(
     stop: &CancellationToken,
     query: impl Future<Output = Result<T, StoreError>>,
-) -> Result<T, LabError> {
+) -> Result<T, CliError> {
     unless_stopped(stop, "the database to read the inbox", async { query.await.map_err(failed) }).await
 }
 
-fn failed(error: StoreError) -> LabError {
+fn failed(error: StoreError) -> CliError {
     let remedy = if error.is_retryable() { "run the command again" } else { TABLES };
-    LabError::advised(error.to_string(), remedy)(error)
+    CliError::new(error, Some(remedy))
 }
 
 /// Stored text, without control characters that a terminal would obey.

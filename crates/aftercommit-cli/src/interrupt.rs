@@ -3,8 +3,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use aftercommit_lab::LabError;
-
+use crate::error::CliError;
 use crate::say;
 
 /// Signals so close to the first are the same wish: `timeout` signals the process and then its group.
@@ -18,8 +17,8 @@ pub(crate) const REMOVING: &str = "ending its processes and removing what it mad
 
 /// Ready at each Ctrl-C, Ctrl-\, SIGTERM or end of the terminal after this call. From then on those signals no longer end
 /// the process by themselves: it is cleaning up, which is said.
-pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), LabError> {
-    let wait = |kind| signal(kind).map_err(LabError::doing("waiting for signals"));
+pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), CliError> {
+    let wait = |kind| signal(kind).map_err(CliError::context("waiting for signals"));
     let mut int = wait(SignalKind::interrupt())?;
     let mut quit = wait(SignalKind::quit())?;
     let mut term = wait(SignalKind::terminate())?;
@@ -55,8 +54,8 @@ pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), LabE
 /// Does what can be ended at any point: the first signal asks it to stop, which `saying` describes, and the second one ends it.
 pub(crate) async fn stoppable(
     saying: &'static str,
-    doing: impl AsyncFnOnce(&CancellationToken) -> Result<u8, LabError>,
-) -> Result<u8, LabError> {
+    doing: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CliError>,
+) -> Result<u8, CliError> {
     let mut interrupted = interrupted(saying)?;
     let stop = CancellationToken::new();
     let twice = async {
@@ -66,7 +65,7 @@ pub(crate) async fn stoppable(
     };
     tokio::select! {
         done = doing(&stop) => done,
-        () = twice => Err(LabError::Interrupted),
+        () = twice => Err(CliError::Interrupted),
     }
 }
 
@@ -74,15 +73,15 @@ pub(crate) async fn stoppable(
 pub(crate) async fn unless_stopped<T>(
     stop: &CancellationToken,
     whom: &str,
-    doing: impl Future<Output = Result<T, LabError>>,
-) -> Result<T, LabError> {
+    doing: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
     let telling = async {
         tokio::time::sleep(LONG).await;
         say::err(format!("waiting for {whom}"));
         std::future::pending().await
     };
     tokio::select! {
-        done = stop.run_until_cancelled(doing) => done.unwrap_or(Err(LabError::Interrupted)),
+        done = stop.run_until_cancelled(doing) => done.unwrap_or(Err(CliError::Interrupted)),
         never = telling => never,
     }
 }

@@ -1,14 +1,16 @@
 use std::path::PathBuf;
 
-use aftercommit_lab::{Archive, Experiment, LabError, Program, Report, Verdict};
+use aftercommit_diagnostics::describe;
+pub(crate) use aftercommit_lab::role;
+use aftercommit_lab::{Archive, Experiment, LabError, LogLine, Program, Report, Verdict, Watch};
 
 use crate::args::{self, LabArgs};
+use crate::error::CliError;
 use crate::exit;
 use crate::interrupt::{REMOVING, interrupted};
-use crate::progress::Progress;
 use crate::say;
 
-pub(crate) async fn run(args: LabArgs) -> Result<u8, LabError> {
+pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     let interrupted = interrupted(REMOVING)?;
     let (broker, database) = args.run.places(Some(args.product))?;
     let counter = args.counter.map(Into::into);
@@ -25,7 +27,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, LabError> {
         args::Experiment::LeaseTakeover => experiment.lease_takeover(&progress, interrupted).await?,
     };
     // Before it is told, since there is one answer; but the answer is given even if no copy can be stored any more.
-    let stored = archive.store(&report);
+    let stored = archive.store(&report).map_err(CliError::from);
     if args.run.json {
         say::out(json(&report, stored.as_ref().err()))
     } else {
@@ -42,10 +44,10 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, LabError> {
     })
 }
 
-fn json(report: &Report, not_stored: Option<&LabError>) -> serde_json::Value {
+fn json(report: &Report, not_stored: Option<&CliError>) -> serde_json::Value {
     let mut object = report.card.to_json();
     if let Some(error) = not_stored {
-        object["error"] = exit::text(error).into();
+        object["error"] = error.to_string().into();
     }
     object
 }
@@ -58,9 +60,38 @@ fn print(report: &Report) {
 }
 
 /// As the XDG base directories have it: a relative path there does not count.
-fn data_folder() -> Result<PathBuf, LabError> {
+fn data_folder() -> Result<PathBuf, CliError> {
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let data = absolute("XDG_DATA_HOME").or_else(|| Some(absolute("HOME")?.join(".local/share")));
-    let data = data.ok_or_else(|| LabError::Usage("there is no home folder: say --out DIR".to_owned()))?;
+    let data = data.ok_or_else(|| CliError::Usage("there is no home folder: say --out DIR".to_owned()))?;
     Ok(data.join("aftercommit/lab"))
+}
+
+/// Prints steps to stderr and, if `lines` is set, log lines to stdout.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    pub(crate) lines: bool,
+}
+
+impl Watch for Progress {
+    fn step(&self, text: &str) {
+        say::err(text);
+    }
+
+    fn line(&self, line: &LogLine) {
+        if self.lines {
+            say::out(line);
+        }
+    }
+}
+
+impl From<LabError> for CliError {
+    fn from(error: LabError) -> Self {
+        match error {
+            LabError::Usage(message) => Self::Usage(message),
+            LabError::NotCompiled(features) => Self::NotCompiled(features),
+            LabError::Interrupted => Self::Interrupted,
+            error => Self::failed(describe(&error), error.remedy().unwrap_or_default()),
+        }
+    }
 }

@@ -5,6 +5,7 @@ mod args;
 mod database;
 mod demo;
 mod dlq;
+mod error;
 mod exit;
 mod inbox;
 mod interrupt;
@@ -12,7 +13,6 @@ mod lab;
 mod message;
 mod migrate;
 mod outbox;
-mod progress;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod reconcile;
 mod relay;
@@ -22,10 +22,10 @@ mod table;
 
 use std::process::ExitCode;
 
-use aftercommit_lab::LabError;
 use clap::{CommandFactory, Parser};
 
 use args::{Args, Command, InboxCommand};
+use error::{CliError, USAGE_ADVICE};
 
 fn main() -> ExitCode {
     let command = match Args::try_parse() {
@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            let error = LabError::doing("starting threads")(error);
+            let error = CliError::context("starting threads")(error);
             return ExitCode::from(exit::tell(&error, command.json(), &[]));
         }
     };
@@ -60,7 +60,7 @@ async fn run(command: Command) -> ExitCode {
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
             InboxCommand::Reconcile(args) => reconcile::run(&args).await,
             #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
-            InboxCommand::Reconcile(_) => Err(LabError::NotCompiled(vec!["postgres", "sqlite"])),
+            InboxCommand::Reconcile(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
         },
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -68,7 +68,7 @@ async fn run(command: Command) -> ExitCode {
             say::out(String::from_utf8_lossy(&script).trim_end());
             Ok(exit::OK)
         }
-        Command::Role => return aftercommit_lab::role().await,
+        Command::Role => return lab::role().await,
     };
     let code = done.unwrap_or_else(|error| exit::tell(&error, json, &notes));
     written(code)
@@ -101,11 +101,7 @@ fn not_understood(error: &clap::Error) -> ExitCode {
         // Its first paragraph; how it is used is for people.
         let said = quoted.split("\n\n").next().unwrap_or_default().split_whitespace();
         let said = said.collect::<Vec<_>>().join(" ");
-        say::out(exit::object(
-            said.trim_start_matches("error: "),
-            Some("`aftercommit --help` shows what can be said"),
-            code,
-        ));
+        say::out(exit::object(said.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
     }
     written(code)
 }

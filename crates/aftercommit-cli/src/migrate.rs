@@ -5,14 +5,12 @@ mod wait;
 use std::error::Error;
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-use aftercommit::core::chain;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 use aftercommit::inbox::{Fault, InboxStore as _, StoreError};
 #[cfg(feature = "postgres")]
 use aftercommit::outbox::OutboxStore as _;
-use aftercommit_lab::LabError;
 
 use crate::args::MigrateArgs;
+use crate::error::CliError;
 use crate::exit;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 use crate::say;
@@ -27,8 +25,8 @@ const FILE: &str = "run the program that made these tables, or a newer one; tabl
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 const AGAIN: &str = "mend that, and run it again: a migration is done as a whole or not at all";
 
-pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, LabError> {
-    let url = args.database(check)?;
+pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
+    let url = args.database()?;
     if url.starts_with("sqlite:") {
         sqlite(args, &url).await?
     } else {
@@ -37,26 +35,8 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, LabError> {
     Ok(exit::OK)
 }
 
-/// Whether this build knows the database of a URL, and every part of that.
-pub(crate) fn check(url: &str) -> Result<(), LabError> {
-    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
-    match scheme {
-        #[cfg(feature = "postgres")]
-        "postgres" | "postgresql" => Ok(aftercommit::sql::postgres_server(url).map(drop)?),
-        #[cfg(not(feature = "postgres"))]
-        "postgres" | "postgresql" => missing("postgres"),
-        #[cfg(feature = "sqlite")]
-        "sqlite" => Ok(aftercommit::sql::sqlite_file(url).map(drop)?),
-        #[cfg(not(feature = "sqlite"))]
-        "sqlite" => missing("sqlite"),
-        _ => Err(LabError::Usage(format!(
-            "no database has URLs with the scheme {scheme:?}; known are postgres, postgresql, sqlite"
-        ))),
-    }
-}
-
 #[cfg(feature = "postgres")]
-async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
+async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
     use aftercommit::sql::PgInbox;
     use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 
@@ -89,7 +69,7 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
             ));
             before.1.clear();
         }
-        Ok::<_, LabError>((before, version().await.map_err(asking)?))
+        Ok::<_, CliError>((before, version().await.map_err(asking)?))
     };
     let (before, after) = wait::telling(migrated, async || wait::holders(url).await).await?;
     let checked = async {
@@ -102,11 +82,11 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
 }
 
 #[cfg(feature = "sqlite")]
-async fn sqlite(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
+async fn sqlite(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
     use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 
     if args.schema.is_some() {
-        return Err(LabError::Usage("SQLite has no schemas: leave --schema out".to_owned()));
+        return Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned()));
     }
     let path = sqlite_file(url)?;
     let place = path.display().to_string();
@@ -119,7 +99,7 @@ async fn sqlite(args: &MigrateArgs, url: &str) -> Result<(), LabError> {
 }
 
 #[cfg(feature = "sqlite")]
-async fn in_file(store: &aftercommit::sql::SqliteInbox, place: &str) -> Result<(), LabError> {
+async fn in_file(store: &aftercommit::sql::SqliteInbox, place: &str) -> Result<(), CliError> {
     use aftercommit::sql::sqlx;
 
     let version = async || -> Result<Option<i32>, sqlx::Error> {
@@ -135,7 +115,7 @@ async fn in_file(store: &aftercommit::sql::SqliteInbox, place: &str) -> Result<(
         let failed = |error| failed(error, place, FILE);
         let before = (version().await.map_err(asking)?, store.pending_tables().await.map_err(failed)?);
         store.migrate().await.map_err(failed)?;
-        Ok::<_, LabError>((before, version().await.map_err(asking)?))
+        Ok::<_, CliError>((before, version().await.map_err(asking)?))
     };
     let holder = async || format!("another program has a transaction open in {place}: end it there");
     let (before, after) = wait::telling(migrated, holder).await?;
@@ -146,17 +126,20 @@ async fn in_file(store: &aftercommit::sql::SqliteInbox, place: &str) -> Result<(
 
 /// The versions are written down, so what somebody has dropped is not made again.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn complete(checked: Result<(), StoreError>, place: &str) -> Result<(), LabError> {
+fn complete(checked: Result<(), StoreError>, place: &str) -> Result<(), CliError> {
     const RESTORE: &str = "do what the error says. What was dropped or changed comes from a backup; or, if nothing in them is needed, drop all \
         tables that `migrate` makes, inbox_schema_versions among them, and run it again";
     match checked {
         Ok(()) => Ok(()),
-        Err(error) if error.fault() == Fault::Schema => Err(LabError::advised(
+        Err(error) if error.fault() == Fault::Schema => Err(CliError::context_or(
             format!("the tables in {place} cannot be used as they are"),
             RESTORE,
         )(error)),
         Err(error) => {
-            say::err(format!("consumers and relays will not start there: {}", chain(&error)));
+            say::err(format!(
+                "consumers and relays will not start there: {}",
+                aftercommit_diagnostics::describe(&error)
+            ));
             Ok(())
         }
     }
@@ -181,38 +164,35 @@ fn tell(place: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i3
 }
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn failed(error: StoreError, place: &str, tables: &'static str) -> LabError {
+fn failed(error: StoreError, place: &str, tables: &'static str) -> CliError {
     let what = format!("making the tables in {place}");
     let remedy = if error.fault() == Fault::Schema { tables } else { AGAIN };
     match error {
         // Its own text names settings that this command line does not have.
-        error if error.fault() == Fault::Schema && error.source().is_some() => LabError::Advised {
-            what: format!(
-                "{what}: some of these names are taken, or the tables were changed by somebody else"
-            ),
+        error if error.fault() == Fault::Schema && error.source().is_some() => CliError::failed(
+            format!("{what}: some of these names are taken, or the tables were changed by somebody else"),
             remedy,
-            source: None,
-        },
-        error => LabError::advised(what, remedy)(error),
+        ),
+        error => CliError::context_or(what, remedy)(error),
     }
 }
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn asking(error: aftercommit::sql::sqlx::Error, tables: &'static str) -> LabError {
-    LabError::advised("asking for the version of the tables", tables)(error)
+fn asking(error: aftercommit::sql::sqlx::Error, tables: &'static str) -> CliError {
+    CliError::context_or("asking for the version of the tables", tables)(error)
 }
 
 #[cfg(not(all(feature = "postgres", feature = "sqlite")))]
-fn missing(feature: &'static str) -> Result<(), LabError> {
-    Err(LabError::NotCompiled(vec![feature]))
+fn missing(feature: &'static str) -> Result<(), CliError> {
+    Err(CliError::NotCompiled(vec![feature]))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &MigrateArgs, _: &str) -> Result<(), LabError> {
+async fn postgres(_: &MigrateArgs, _: &str) -> Result<(), CliError> {
     missing("postgres")
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &MigrateArgs, _: &str) -> Result<(), LabError> {
+async fn sqlite(_: &MigrateArgs, _: &str) -> Result<(), CliError> {
     missing("sqlite")
 }

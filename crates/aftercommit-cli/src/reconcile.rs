@@ -7,12 +7,11 @@ mod tell;
 
 use std::time::Duration;
 
-use aftercommit_lab::LabError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::ReconcileArgs;
+use crate::error::CliError;
 use crate::interrupt::stoppable;
-use crate::migrate::check;
 use crate::say;
 use compare::{Findings, compare};
 use side::Side;
@@ -20,17 +19,17 @@ use side::Side;
 /// How often somebody who waits is told that it goes on.
 const EVERY: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, LabError> {
+pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CliError> {
     // It only reads.
     stoppable("ending", async |stop: &CancellationToken| {
         let done = stop.run_until_cancelled(reconcile(args)).await;
-        done.unwrap_or(Err(LabError::Interrupted))
+        done.unwrap_or(Err(CliError::Interrupted))
     })
     .await
 }
 
-async fn reconcile(args: &ReconcileArgs) -> Result<u8, LabError> {
-    let [first, second] = args.databases(check)?;
+async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
+    let [first, second] = args.databases()?;
     let mut findings = Findings::new(args.limit);
     {
         let mut left = Side::open(&first, "--keys", &args.keys).await?;

@@ -7,12 +7,12 @@ use aftercommit::Broker;
 use aftercommit::core::Signal;
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use aftercommit::outbox::{OutboxStore, Relay, RelayError};
-use aftercommit_lab::{LabError, word};
+use aftercommit_diagnostics::shell_quote;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::RelayArgs;
+use crate::error::CliError;
 use crate::interrupt::interrupted;
-use crate::migrate::check;
 use crate::{exit, say, shell};
 
 const FINISHING: &str = "claiming no more and finishing what is on its way";
@@ -20,8 +20,8 @@ const FINISHING: &str = "claiming no more and finishing what is on its way";
 pub(crate) const TABLES: &str = "do what the error says. Where tables are missing: is that the producing service's database, with the schema \
     that it uses (--schema NAME)? `aftercommit migrate` makes them";
 
-pub(crate) async fn run(args: &RelayArgs) -> Result<u8, LabError> {
-    let (broker, database) = (args.broker()?, args.database(check)?);
+pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
+    let (broker, database) = (args.broker()?, args.database()?);
     let mut interrupted = interrupted(FINISHING)?;
     let stop = CancellationToken::new();
     let twice = async {
@@ -31,7 +31,7 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, LabError> {
     };
     let relaying = async {
         let broker = aftercommit::connect(&broker).await;
-        let broker = broker.map_err(LabError::doing("connecting to the broker"))?;
+        let broker = broker.map_err(CliError::context("connecting to the broker"))?;
         if database.starts_with("sqlite:") {
             sqlite(args, &database, broker, &stop).await
         } else {
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, LabError> {
     // Ended at any point, it leaves events that another relay sends, or this one later.
     tokio::select! {
         done = relaying => done.map(|()| exit::OK),
-        () = twice => Err(LabError::Interrupted),
+        () = twice => Err(CliError::Interrupted),
     }
 }
 
@@ -50,7 +50,7 @@ async fn relay<S: OutboxStore>(
     outbox: S,
     broker: Arc<dyn Broker>,
     stop: &CancellationToken,
-) -> Result<(), LabError> {
+) -> Result<(), CliError> {
     let schema = args.schema.clone();
     let mut relay = args.told(Relay::new(outbox))?.on_failed(move |event| {
         say::err(format!(
@@ -81,7 +81,7 @@ fn mend(id: &str, schema: Option<&str>) -> String {
         return format!("{} has it", shell::outbox(schema, "list --status failed"));
     }
     let option = if id.starts_with('-') { "--id=" } else { "--id " };
-    let retry = shell::outbox(schema, &format!("retry {option}{}", word(id)));
+    let retry = shell::outbox(schema, &format!("retry {option}{}", shell_quote(id)));
     format!("{retry} sends it again once that is mended")
 }
 
@@ -104,13 +104,11 @@ async fn tell_changes(signals: &[Signal]) {
     }
 }
 
-fn failed(error: RelayError) -> LabError {
+fn failed(error: RelayError) -> CliError {
     match error {
         RelayError::Config(error) => error.into(),
-        RelayError::Store(ref store) if !store.is_retryable() => {
-            LabError::advised(error.to_string(), TABLES)(error)
-        }
-        _ => LabError::doing(error.to_string())(error),
+        RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES)),
+        _ => CliError::new(error, None),
     }
 }
 
@@ -120,11 +118,11 @@ async fn postgres(
     url: &str,
     broker: Arc<dyn Broker>,
     stop: &CancellationToken,
-) -> Result<(), LabError> {
+) -> Result<(), CliError> {
     use aftercommit::sql::PgInbox;
     let options = crate::database::postgres_options(args.schema.as_deref())?;
     let inbox = PgInbox::connect_with(url, options).await;
-    let inbox = inbox.map_err(LabError::doing("connecting to the database"))?;
+    let inbox = inbox.map_err(CliError::context("connecting to the database"))?;
     relay(args, inbox.outbox(), broker, stop).await
 }
 
@@ -134,18 +132,18 @@ async fn sqlite(
     url: &str,
     broker: Arc<dyn Broker>,
     stop: &CancellationToken,
-) -> Result<(), LabError> {
+) -> Result<(), CliError> {
     use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
     if args.schema.is_some() {
-        return Err(LabError::Usage("SQLite has no schemas: leave --schema out".to_owned()));
+        return Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned()));
     }
     let path = sqlite_file(url)?;
     if !path.exists() {
         let what = format!("there is no file {}", path.display());
-        return Err(LabError::Advised { what, remedy: TABLES, source: None });
+        return Err(CliError::failed(what, TABLES));
     }
     let inbox = SqliteInbox::open(path, SqliteInboxOptions::default()).await;
-    let inbox = inbox.map_err(LabError::doing("opening the database"))?;
+    let inbox = inbox.map_err(CliError::context("opening the database"))?;
     let done = relay(args, inbox.outbox(), broker, stop).await;
     // The last one to leave takes the write-ahead log along.
     inbox.pool().close().await;
@@ -153,13 +151,13 @@ async fn sqlite(
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &RelayArgs, _: &str, _: Arc<dyn Broker>, _: &CancellationToken) -> Result<(), LabError> {
-    Err(LabError::NotCompiled(vec!["postgres"]))
+async fn postgres(_: &RelayArgs, _: &str, _: Arc<dyn Broker>, _: &CancellationToken) -> Result<(), CliError> {
+    Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &RelayArgs, _: &str, _: Arc<dyn Broker>, _: &CancellationToken) -> Result<(), LabError> {
-    Err(LabError::NotCompiled(vec!["sqlite"]))
+async fn sqlite(_: &RelayArgs, _: &str, _: Arc<dyn Broker>, _: &CancellationToken) -> Result<(), CliError> {
+    Err(CliError::NotCompiled(vec!["sqlite"]))
 }
 
 #[cfg(test)]

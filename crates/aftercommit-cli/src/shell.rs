@@ -1,11 +1,11 @@
 //! Commands that somebody pastes into a shell.
 
-use aftercommit_lab::word;
+use aftercommit_diagnostics::shell_quote;
 
 /// `aftercommit outbox` with these words, for the outbox of this schema: without it the command would mean another service's events.
 pub(crate) fn outbox(schema: Option<&str>, words: &str) -> String {
     let (verb, rest) = words.split_once(' ').unwrap_or((words, ""));
-    let schema = schema.map(|name| format!(" --schema {}", word(name))).unwrap_or_default();
+    let schema = schema.map(|name| format!(" --schema {}", shell_quote(name))).unwrap_or_default();
     let space = if rest.is_empty() { "" } else { " " };
     format!("`aftercommit outbox {verb}{schema}{space}{rest}`")
 }

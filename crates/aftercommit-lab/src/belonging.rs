@@ -16,20 +16,5 @@ impl std::fmt::Display for Belonging {
 /// One word of a command, as a shell reads it.
 #[must_use]
 pub fn word(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@%+,".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_word_is_one_word_for_a_shell() {
-        assert_eq!(word("orders.demo"), "orders.demo");
-        assert_eq!((word(""), word("a b"), word("it's")), ("''".into(), "'a b'".into(), r"'it'\''s'".into()));
-    }
+    aftercommit_diagnostics::shell_quote(text)
 }

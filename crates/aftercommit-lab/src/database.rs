@@ -13,12 +13,13 @@ use std::sync::Arc;
 use aftercommit::inbox::{ConsumerError, InboxAdmin};
 use aftercommit::{Broker, Message, Running, Subscription};
 use aftercommit_conformance::faults::Script;
+use aftercommit_diagnostics::database_kind;
 use async_trait::async_trait;
 
+use crate::LabError;
 use crate::belonging::Belonging;
 use crate::role::{Holder, Journal};
 use crate::site::Site;
-use crate::{LabError, urls};
 
 /// A run's database: the inbox, and the effects, whose table has no unique key: it would hide an inbox that does not
 /// work.
@@ -82,7 +83,7 @@ pub(crate) trait Ledger: Send + Sync {
 
 /// Opens it. Nothing is made yet.
 pub(crate) async fn open(site: &Site) -> Result<Arc<dyn Ledger>, LabError> {
-    match urls::kind(&site.database)? {
+    match database_kind(&site.database)? {
         #[cfg(feature = "postgres")]
         "postgres" => Ok(Arc::new(postgres::open(site).await?)),
         #[cfg(feature = "sqlite")]

@@ -1,8 +1,8 @@
 use std::borrow::Cow;
+use std::io;
 
 use aftercommit::core::{BoxError, ConfigError};
-
-use crate::remedy;
+use aftercommit_diagnostics::{Advice, UrlError};
 
 /// Why an experiment or the demonstration could not be run. What it found out is never an error.
 #[derive(Debug, thiserror::Error)]
@@ -66,22 +66,23 @@ impl LabError {
     #[must_use]
     pub fn remedy(&self) -> Option<Cow<'static, str>> {
         match self {
-            Self::NotCompiled(features) => Some(
-                format!(
-                    "build it again with them: `cargo run -p aftercommit-cli --features {} -- …`",
-                    features.join(",")
-                )
-                .into(),
-            ),
-            _ => self.fixed_remedy().map(Cow::Borrowed),
+            Self::NotCompiled(features) => {
+                Some(format!("reinstall or rebuild with `--features {}`", features.join(",")).into())
+            }
+            _ => self.advice().map(|advice| advice.text.into()),
         }
     }
 
-    fn fixed_remedy(&self) -> Option<&'static str> {
+    fn advice(&self) -> Option<Advice> {
+        let source = std::error::Error::source(self);
+        #[cfg(feature = "pulsar")]
+        if let Some(error) = source.and_then(|source| source.downcast_ref::<crate::product::PulsarError>()) {
+            return Some(error.advice());
+        }
         match self {
-            Self::Failed { source, .. } => remedy::of(source.as_deref()),
-            Self::Advised { source, remedy, .. } => Some(remedy::known(source.as_deref()).unwrap_or(remedy)),
-            Self::Usage(_) => Some("`aftercommit --help` shows what can be said"),
+            Self::Failed { .. } => Some(Advice::of(source, None)),
+            Self::Advised { remedy, .. } => Some(Advice::of(source, Some(remedy))),
+            Self::Usage(_) => Some(Advice::new("run `aftercommit --help` for usage")),
             Self::NotCompiled(_) | Self::Interrupted => None,
         }
     }
@@ -89,7 +90,7 @@ impl LabError {
     /// Whether the same call may succeed later without anybody changing it: a server may be back.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Interrupted) || self.fixed_remedy().is_some_and(remedy::is_to_wait)
+        matches!(self, Self::Interrupted) || self.advice().is_some_and(|advice| advice.is_transient)
     }
 }
 
@@ -102,5 +103,39 @@ fn are(features: &[&str]) -> String {
 impl From<ConfigError> for LabError {
     fn from(error: ConfigError) -> Self {
         Self::Usage(error.to_string())
+    }
+}
+
+impl From<UrlError> for LabError {
+    fn from(error: UrlError) -> Self {
+        match error {
+            UrlError::NotCompiled(feature) => Self::NotCompiled(vec![feature]),
+            error => Self::Usage(error.to_string()),
+        }
+    }
+}
+
+/// The source of an error for a server that did not respond in time.
+pub(crate) fn timed_out() -> BoxError {
+    io::Error::from(io::ErrorKind::TimedOut).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_helps_only_where_nothing_must_be_changed() {
+        let refused = |kind: io::ErrorKind| LabError::doing("trying")(io::Error::from(kind)).is_retryable();
+        assert!(LabError::Interrupted.is_retryable() && refused(io::ErrorKind::TimedOut));
+        assert!(!refused(io::ErrorKind::PermissionDenied) && !LabError::Usage(String::new()).is_retryable());
+        assert!(LabError::failed("stuck").remedy().unwrap().contains("RUST_LOG"));
+    }
+
+    #[test]
+    fn who_was_asked_for_what_is_missing_is_told_all_of_it() {
+        let missing = LabError::NotCompiled(vec!["rabbitmq", "postgres"]);
+        assert_eq!(missing.to_string(), "rabbitmq and postgres are not in this build");
+        assert!(missing.remedy().unwrap().contains("--features rabbitmq,postgres"));
     }
 }

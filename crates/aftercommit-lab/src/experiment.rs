@@ -2,13 +2,15 @@
 
 use std::time::Instant;
 
+use aftercommit_diagnostics::database_kind;
+
 use crate::card::{Card, Components, ExitCodes};
 use crate::product;
 use crate::program::Component;
 use crate::role::{now, snapshot};
 use crate::stage::{Places, Stage};
 use crate::tally::Tally;
-use crate::{Assertion, Counter, LabError, LogLine, Program, Watch, urls};
+use crate::{Assertion, Counter, LabError, LogLine, Program, Watch};
 
 /// What an experiment is run on.
 #[derive(Clone)]
@@ -77,7 +79,7 @@ impl Experiment {
         let card = Card {
             experiment: name,
             product,
-            database: urls::kind(&self.database)?,
+            database: database_kind(&self.database)?,
             counter: self.counter.map(Counter::as_str),
             components,
             captured_at: now(),
@@ -97,7 +99,7 @@ impl Experiment {
             sha256: Some(self.program.digest()?),
         };
         let broker = Component::server(&stage.site.product, &stage.outside()?.version().await);
-        let name = urls::kind(&self.database)?;
+        let name = database_kind(&self.database)?;
         Ok(Components {
             program,
             broker_client: product::client(&stage.site.product),

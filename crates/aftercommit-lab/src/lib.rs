@@ -26,7 +26,6 @@ mod plan;
 mod process;
 mod product;
 mod program;
-mod remedy;
 mod role;
 mod site;
 mod stage;

@@ -13,7 +13,7 @@ mod source;
 use std::io::{BufRead, Read};
 use std::process::ExitCode;
 
-use aftercommit::core::chain;
+use aftercommit_diagnostics::describe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -37,7 +37,7 @@ pub async fn run() -> ExitCode {
     match play().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", chain(&error));
+            eprintln!("error: {}", describe(&error));
             if let Some(remedy) = error.remedy() {
                 eprintln!("{remedy}");
             }

@@ -17,8 +17,8 @@ use self::files::Files;
 use self::pulse::Pulse;
 use self::removal::Made;
 use crate::database::{self, Ledger};
+use crate::error::timed_out;
 use crate::product::{self, Outside};
-use crate::remedy::silent;
 use crate::site::Site;
 use crate::{Experiment, LabError, Program, Watch, urls};
 
@@ -111,7 +111,7 @@ impl<'a> Stage<'a> {
             self.ledger()?.create().await
         };
         let late = format!("queue and tables were not made within {MAKING:?}");
-        timeout(MAKING, making).await.unwrap_or_else(|_| Err(LabError::doing(late)(silent())))
+        timeout(MAKING, making).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
     }
 
     pub(crate) fn outside(&self) -> Result<&dyn Outside, LabError> {

@@ -1,6 +1,7 @@
 //! Which URLs a run can use. Nothing is connected.
 
-use aftercommit::{ConnectError, PRODUCTS, product_of};
+use aftercommit::PRODUCTS;
+use aftercommit_diagnostics::{check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;
 
@@ -23,11 +24,7 @@ pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
 /// # Errors
 /// As [`broker_of`].
 pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
-    // Those who have it in their build cannot use it here either.
-    if url.starts_with("memory:") {
-        return Err(LabError::Usage("a broker in memory ends with its process: name another one".to_owned()));
-    }
-    Ok(product_of(url).map_err(|error| refused(error, url))?.name)
+    Ok(check_broker_url(url)?)
 }
 
 /// What a run decides itself: which topic it makes, and who reads it from where. Each run has a topic and a group or
@@ -73,64 +70,15 @@ pub(crate) fn has_routes(name: &str) -> bool {
     PRODUCTS.iter().any(|product| product.name == name && product.routes)
 }
 
-fn refused(error: ConnectError, url: &str) -> LabError {
-    match error {
-        ConnectError::UnknownScheme { scheme } => LabError::Usage(format!(
-            "no broker has URLs with the scheme {scheme:?}; known are {}",
-            shared().join(", ")
-        )),
-        ConnectError::NotCompiled { feature, .. } => LabError::NotCompiled(vec![feature]),
-        explained @ ConnectError::Unencoded { .. } => LabError::Usage(explained.to_string()),
-        // Nothing was connected, so that it is a setting.
-        error => LabError::Usage(format!("{error}{}", encoding(url))),
-    }
-}
-
 /// The database that a URL names, if this build has it. Every part of the URL is looked at.
 ///
 /// # Errors
 /// [`LabError::Usage`] and [`LabError::NotCompiled`]; never with a password.
 pub fn database_of(url: &str) -> Result<&'static str, LabError> {
-    let name = kind(url)?;
-    match name {
-        #[cfg(feature = "postgres")]
-        "postgres" => aftercommit::sql::postgres_server(url).map(drop)?,
-        #[cfg(feature = "sqlite")]
-        "sqlite" => nothing_behind(url, "sqlite:")?,
-        _ => {}
+    match database_kind(url)? {
+        "sqlite" => nothing_behind(url, "sqlite:").map(|()| "sqlite"),
+        _ => Ok(check_database_url(url)?),
     }
-    Ok(name)
-}
-
-/// The kind of database that a URL names, by its scheme alone, if this build has it.
-pub(crate) fn kind(url: &str) -> Result<&'static str, LabError> {
-    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
-    let (name, compiled, feature) = match scheme {
-        "postgres" | "postgresql" => ("postgres", cfg!(feature = "postgres"), "postgres"),
-        "sqlite" => ("sqlite", cfg!(feature = "sqlite"), "sqlite"),
-        _ => {
-            return Err(LabError::Usage(format!(
-                "no database has URLs with the scheme {scheme:?}; known are postgres, postgresql, sqlite"
-            )));
-        }
-    };
-    if compiled { Ok(name) } else { Err(LabError::NotCompiled(vec![feature])) }
-}
-
-/// What to look at where the URL is none at all.
-fn encoding(url: &str) -> &'static str {
-    #[cfg(feature = "rabbitmq")]
-    if url.starts_with("amqp") && url::Url::parse(url).is_err() {
-        return "; in user and password / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
-    }
-    let _ = url;
-    ""
-}
-
-/// The schemes of brokers that several processes can share.
-fn shared() -> Vec<&'static str> {
-    let shared = PRODUCTS.iter().filter(|product| product.name != "memory");
-    shared.flat_map(|product| product.schemes).copied().collect()
 }
 
 /// A run makes a file of its own: one of somebody's would be left with what the run wrote.
@@ -151,7 +99,7 @@ mod tests {
     fn what_has_no_scheme_is_not_repeated() {
         let text = broker_of("secret").unwrap_err().to_string();
         assert!(text.contains("amqp") && !text.contains("secret"), "{text}");
-        assert!(broker_of("memory:").unwrap_err().to_string().contains("ends with its process"));
+        assert!(broker_of("memory:").unwrap_err().to_string().contains("cannot be shared between processes"));
         let text = database_of("secret").unwrap_err().to_string();
         assert!(text.contains("postgres") && !text.contains("secret"), "{text}");
     }

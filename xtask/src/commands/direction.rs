@@ -1,4 +1,4 @@
-//! Who may depend on whom, and which words the core crates may not know.
+//! Rules for dependencies between the workspace's crates, and for names that some code must not mention.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,35 +8,39 @@ use xtask::{Error, Result};
 use super::cargo::root;
 use super::metadata::Package;
 
-const PRODUCTS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
+const BROKERS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
 const CLIENTS: &[&str] = &["lapin", "rdkafka", "pulsar", "tonic", "rocketmq", "sqlx", "rusqlite"];
-/// What crates of the core may not mention, in code or prose.
-const WORDS: &[&str] = &["lapin", "rdkafka", "pulsar", "rocketmq"];
-const WORDLESS: &[&str] =
+/// Broker names that the core crates must not mention, in code or prose.
+const BROKER_WORDS: &[&str] = &["lapin", "rdkafka", "pulsar", "rocketmq"];
+const CORE_CRATES: &[&str] =
     &["crates/aftercommit-core", "crates/aftercommit-inbox", "crates/aftercommit-outbox"];
+/// The only files of the CLI, by name, that may use the lab.
+const LAB_USERS: &[&str] = &["demo.rs", "lab.rs"];
 
-/// The crates of ours (without the prefix) that a crate of ours may depend on; `None` without a rule.
+/// The workspace crates (without the prefix) that `name` may depend on; `None` if it has no rule.
 fn allowed(name: &str) -> Option<Vec<&'static str>> {
     let libraries = || {
         let own = ["", "core", "inbox", "outbox", "sql", "conformance"];
-        PRODUCTS.iter().copied().chain(own).collect::<Vec<_>>()
+        BROKERS.iter().copied().chain(own).collect::<Vec<_>>()
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
     match name {
         "core" => Some(vec![]),
         "inbox" | "outbox" => Some(vec!["core"]),
         "sql" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
-        product if PRODUCTS.contains(&product) => Some(vec!["core"]),
-        // The facade, and what stands on it.
+        broker if BROKERS.contains(&broker) => Some(vec!["core"]),
+        // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
-        "examples" | "bench" | "lab" | "console" => with(&[]),
+        "diagnostics" => Some(vec![""]),
+        "examples" | "bench" | "console" => with(&[]),
+        "lab" => with(&["diagnostics"]),
         "integration-tests" => with(&["lab"]),
-        "cli" => with(&["console", "lab", "bench"]),
+        "cli" => with(&["console", "diagnostics", "lab", "bench"]),
         _ => None,
     }
 }
 
-/// The clients of products and databases that a crate of ours may depend on; `None`: any.
+/// The broker and database clients that `name` may depend on; `None` allows any.
 fn allowed_clients(name: &str) -> Option<&'static [&'static str]> {
     Some(match name {
         "core" | "inbox" | "outbox" | "memory" => &[],
@@ -49,13 +53,13 @@ fn allowed_clients(name: &str) -> Option<&'static [&'static str]> {
     })
 }
 
-/// The part of a package's name after `aftercommit-`: empty for the facade, `None` for strangers.
+/// The part of a package's name after `aftercommit-`: empty for the facade, `None` for other packages.
 fn short(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("aftercommit")?;
     if rest.is_empty() { Some(rest) } else { rest.strip_prefix('-') }
 }
 
-/// All broken rules, a sentence each.
+/// One message for each broken dependency rule.
 pub(crate) fn violations(packages: &[Package]) -> Vec<String> {
     packages.iter().flat_map(violations_of).collect()
 }
@@ -68,33 +72,38 @@ fn violations_of(package: &Package) -> Vec<String> {
     };
     let Some(allowed) = allowed(this) else {
         return vec![format!(
-            "{name} has no rule: say in xtask/src/commands/direction.rs what it may depend on"
+            "{name} has no rule; list its allowed dependencies in xtask/src/commands/direction.rs"
         )];
     };
     let clients = allowed_clients(this);
-    let stranger_is_wrong =
+    let is_forbidden_client =
         |need: &str| CLIENTS.contains(&need) && clients.is_some_and(|c| !c.contains(&need));
     let wrong =
-        |need: &&String| short(need).map_or(stranger_is_wrong(need), |other| !allowed.contains(&other));
+        |need: &&String| short(need).map_or(is_forbidden_client(need), |other| !allowed.contains(&other));
     package.needs.iter().filter(wrong).map(|need| format!("{name} must not depend on {need}")).collect()
 }
 
-/// Mentions of products' clients where none may be, as `file:line: word`.
+/// Broker names in the core crates and uses of the lab in other CLI commands, as `file:line: mentions word`.
 pub(crate) fn mentions() -> Result<Vec<String>> {
+    let core = CORE_CRATES.iter().map(|folder| (*folder, BROKER_WORDS, &[][..]));
+    let cli = ("crates/aftercommit-cli/src", &["aftercommit_lab"][..], LAB_USERS);
     let mut found = Vec::new();
-    for folder in WORDLESS {
+    for (folder, words, exempt) in core.chain([cli]) {
         for file in files(&root().join(folder))? {
+            if exempt.iter().any(|name| file.ends_with(name)) {
+                continue;
+            }
             let text = fs::read(&file).map_err(|e| Error::new(format!("reading {}: {e}", file.display())))?;
-            found.extend(mentions_in(&String::from_utf8_lossy(&text), &file));
+            found.extend(mentions_in(&String::from_utf8_lossy(&text), &file, words));
         }
     }
     Ok(found)
 }
 
-fn mentions_in(text: &str, file: &Path) -> Vec<String> {
+fn mentions_in(text: &str, file: &Path, words: &[&str]) -> Vec<String> {
     let in_line = |(n, line): (usize, &str)| {
         let line = line.to_lowercase();
-        let words = WORDS.iter().filter(move |word| line.contains(**word));
+        let words = words.iter().filter(move |word| line.contains(**word));
         words.map(move |word| format!("{}:{}: mentions {word}", file.display(), n + 1)).collect::<Vec<_>>()
     };
     text.lines().enumerate().flat_map(in_line).collect()
@@ -143,7 +152,7 @@ mod tests {
             ("aftercommit-sqlqueue", &["aftercommit-core", "sqlx"]),
             ("aftercommit-conformance", &["aftercommit-core", "aftercommit-inbox", "sqlx"]),
             ("aftercommit", &["aftercommit-inbox", "aftercommit-rabbitmq", "aftercommit-sql"]),
-            ("aftercommit-cli", &["aftercommit", "aftercommit-lab"]),
+            ("aftercommit-cli", &["aftercommit", "aftercommit-diagnostics", "aftercommit-lab"]),
             ("aftercommit-integration-tests", &["aftercommit", "aftercommit-conformance", "xtask", "lapin"]),
             ("xtask", &["serde_json"]),
         ] {
@@ -171,6 +180,7 @@ mod tests {
             ("aftercommit-conformance", "aftercommit-sql"),
             ("aftercommit", "aftercommit-conformance"),
             ("aftercommit", "aftercommit-cli"),
+            ("aftercommit-diagnostics", "aftercommit-lab"),
             ("aftercommit-integration-tests", "aftercommit-cli"),
             ("xtask", "aftercommit-core"),
         ] {
@@ -194,7 +204,7 @@ mod tests {
 
     #[test]
     fn words_are_found_in_any_case() {
-        let found = mentions_in("fine\n// as Pulsar does\nuse lapin;", Path::new("a.rs"));
+        let found = mentions_in("fine\n// as Pulsar does\nuse lapin;", Path::new("a.rs"), BROKER_WORDS);
         assert_eq!(found, ["a.rs:2: mentions pulsar", "a.rs:3: mentions lapin"]);
     }
 }

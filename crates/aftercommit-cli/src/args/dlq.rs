@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use aftercommit::FailureClass;
 use aftercommit::inbox::letters::Filter;
-use aftercommit_lab::{LabError, lasting_broker_of};
+use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use clap::{Subcommand, ValueEnum};
 
 use super::place;
 use super::span::span;
+use crate::error::CliError;
 
 pub(crate) const DLQ_EXAMPLES: &str = "\
 Examples:
@@ -145,8 +146,8 @@ impl From<Class> for FailureClass {
 
 impl LettersArgs {
     /// The broker's URL, every part of which was looked at.
-    pub(crate) fn broker(&self) -> Result<String, LabError> {
-        place::BROKER.needed(self.broker.as_deref(), "which broker?", lasting_broker_of)
+    pub(crate) fn broker(&self) -> Result<String, CliError> {
+        place::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
     }
 
     /// Whether one letter is meant, which must be there.
@@ -224,11 +225,11 @@ pub(crate) struct ActArgs {
 
 impl ActArgs {
     /// Which letters. All of them only if that was said.
-    pub(crate) fn filter(&self) -> Result<Filter, LabError> {
+    pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         let filter = self.letters.filter();
         if filter.is_all() && !self.all {
             let which = "which letters? say --id, --class, --type, --position, --older-than or --newer-than, or --all for all of them";
-            return Err(LabError::Usage(which.to_owned()));
+            return Err(CliError::Usage(which.to_owned()));
         }
         Ok(match self.limit {
             Some(limit) => filter.limit(limit),
@@ -261,11 +262,11 @@ pub(crate) struct ReplayArgs {
 
 impl ReplayArgs {
     /// The URL of the consumer's database, if somebody says it and a look at it finds nothing.
-    pub(crate) fn database<T>(
-        &self,
-        check: impl FnOnce(&str) -> Result<T, LabError>,
-    ) -> Result<Option<String>, LabError> {
-        place::DATABASE.given(self.database.as_deref())?.map(|given| given.checked(check)).transpose()
+    pub(crate) fn database(&self) -> Result<Option<String>, CliError> {
+        place::DATABASE
+            .given(self.database.as_deref())?
+            .map(|given| given.checked(check_database_url))
+            .transpose()
     }
 }
 

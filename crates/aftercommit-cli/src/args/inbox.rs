@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::admin::State;
-use aftercommit_lab::LabError;
+use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
 use super::place;
 use super::span::span;
+use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -102,11 +103,8 @@ pub(crate) struct RecordsArgs {
 }
 
 impl RecordsArgs {
-    pub(crate) fn database(
-        &self,
-        check: impl FnOnce(&str) -> Result<(), LabError>,
-    ) -> Result<String, LabError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check)
+    pub(crate) fn database(&self) -> Result<String, CliError> {
+        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 
     pub(crate) fn consumer(&self) -> Option<&str> {
@@ -220,12 +218,10 @@ pub(crate) struct ReconcileArgs {
 
 impl ReconcileArgs {
     /// The URLs of both, if a look at them finds nothing.
-    pub(crate) fn databases(
-        &self,
-        check: impl Fn(&str) -> Result<(), LabError>,
-    ) -> Result<[String; 2], LabError> {
-        let first = place::DATABASE.needed(self.database.as_deref(), "which database?", &check)?;
-        let second = place::WITH.needed(self.with.as_deref(), "with which database?", &check)?;
+    pub(crate) fn databases(&self) -> Result<[String; 2], CliError> {
+        let first =
+            place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)?;
+        let second = place::WITH.needed(self.with.as_deref(), "with which database?", check_database_url)?;
         Ok([first, second])
     }
 

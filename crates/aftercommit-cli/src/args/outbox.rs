@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use aftercommit::outbox::admin::{Filter, Status};
-use aftercommit_lab::LabError;
+use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
 use super::place;
 use super::span::span;
+use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -74,7 +75,7 @@ impl OutboxCommand {
     }
 
     /// Which events; an error where nobody says which are to be changed.
-    pub(crate) fn filter(&self) -> Result<Filter, LabError> {
+    pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         match self {
             Self::List(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Stats(args) => Ok(args.filter.filter(args.status.map(Into::into))),
@@ -105,11 +106,8 @@ pub(crate) struct EventsArgs {
 
 impl EventsArgs {
     /// The database's URL, if a look at it finds nothing.
-    pub(crate) fn database<T>(
-        &self,
-        check: impl FnOnce(&str) -> Result<T, LabError>,
-    ) -> Result<String, LabError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check)
+    pub(crate) fn database(&self) -> Result<String, CliError> {
+        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 }
 
@@ -237,11 +235,11 @@ pub(crate) struct ActArgs {
 
 impl ActArgs {
     /// Which events. All that failed only if that was said.
-    fn filter(&self, status: Option<Status>) -> Result<Filter, LabError> {
+    fn filter(&self, status: Option<Status>) -> Result<Filter, CliError> {
         let filter = self.filter.filter(status);
         if self.filter.filter(None) == Filter::default() && !self.all {
             let which = "which events? say --id, --destination, --type, --aggregate, --older-than or --newer-than, or --all for all of them";
-            return Err(LabError::Usage(which.to_owned()));
+            return Err(CliError::Usage(which.to_owned()));
         }
         Ok(filter)
     }

@@ -1,6 +1,6 @@
 //! URLs, and whether the command line or a variable has them.
 
-use aftercommit_lab::LabError;
+use crate::error::CliError;
 
 pub(crate) const BROKER: Named = Named { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
 pub(crate) const DATABASE: Named = Named { option: "--database", variable: "AFTERCOMMIT_DATABASE_URL" };
@@ -23,31 +23,31 @@ pub(crate) struct Place {
 
 impl Named {
     /// The URL that was given; an empty variable counts as none.
-    pub(crate) fn given(self, option: Option<&str>) -> Result<Option<Place>, LabError> {
+    pub(crate) fn given(self, option: Option<&str>) -> Result<Option<Place>, CliError> {
         let Some(url) = option else {
             return self.of_variable();
         };
         if url.is_empty() {
-            return Err(LabError::Usage(format!("{} is empty: write a URL, or leave it out", self.option)));
+            return Err(CliError::Usage(format!("{} is empty: write a URL, or leave it out", self.option)));
         }
         Ok(Some(Place { url: url.to_owned(), name: self.option }))
     }
 
-    fn of_variable(self) -> Result<Option<Place>, LabError> {
+    fn of_variable(self) -> Result<Option<Place>, CliError> {
         let Some(url) = std::env::var_os(self.variable).filter(|url| !url.is_empty()) else {
             return Ok(None);
         };
         let url = url.into_string();
-        let url = url.map_err(|_| LabError::Usage(format!("the variable {} is not UTF-8", self.variable)))?;
+        let url = url.map_err(|_| CliError::Usage(format!("the variable {} is not UTF-8", self.variable)))?;
         Ok(Some(Place { url, name: self.variable }))
     }
 
     /// For an error: that nobody has said it.
-    fn missing(self, which: &str) -> LabError {
-        LabError::Usage(format!("{which} say {} URL, or set the variable {}", self.option, self.variable))
+    fn missing(self, which: &str) -> CliError {
+        CliError::Usage(format!("{which} say {} URL, or set the variable {}", self.option, self.variable))
     }
 
-    pub(crate) fn or(self, option: Option<&str>, default: &str) -> Result<Place, LabError> {
+    pub(crate) fn or(self, option: Option<&str>, default: &str) -> Result<Place, CliError> {
         let given = self.given(option)?;
         Ok(given.unwrap_or_else(|| Place { url: default.to_owned(), name: self.option }))
     }
@@ -60,12 +60,12 @@ impl Named {
     }
 
     /// The URL, which must be given, if a look at it alone finds nothing; `which` asks for it.
-    pub(crate) fn needed<T>(
+    pub(crate) fn needed<T, E: Into<CliError>>(
         self,
         option: Option<&str>,
         which: &str,
-        check: impl FnOnce(&str) -> Result<T, LabError>,
-    ) -> Result<String, LabError> {
+        check: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<String, CliError> {
         self.given(option)?.ok_or_else(|| self.missing(which))?.checked(check)
     }
 }
@@ -73,13 +73,13 @@ impl Named {
 impl Place {
     /// The URL, if a look at it alone finds nothing; what is wrong with it is said with the name of what it is the value
     /// of.
-    pub(crate) fn checked<T>(
+    pub(crate) fn checked<T, E: Into<CliError>>(
         self,
-        check: impl FnOnce(&str) -> Result<T, LabError>,
-    ) -> Result<String, LabError> {
-        match check(&self.url) {
+        check: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<String, CliError> {
+        match check(&self.url).map_err(Into::into) {
             Ok(_) => Ok(self.url),
-            Err(LabError::Usage(what)) => Err(LabError::Usage(format!("{}: {what}", self.name))),
+            Err(CliError::Usage(what)) => Err(CliError::Usage(format!("{}: {what}", self.name))),
             Err(error) => Err(error),
         }
     }

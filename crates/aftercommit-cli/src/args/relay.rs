@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
 use aftercommit::{RetryPolicy, Subscription};
-use aftercommit_lab::{LabError, lasting_broker_of};
+use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
 use super::place;
 use super::span::span;
+use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,12 +55,12 @@ pub(crate) struct RelayArgs {
 
 impl RelayArgs {
     /// The relay with what was said of it.
-    pub(crate) fn told<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, LabError> {
+    pub(crate) fn told<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CliError> {
         let orders = self.order.iter().map(|said| match said.rsplit_once('=') {
             Some((name, order)) => Ok((Some(name), order_of(order)?)),
             None => Ok((None, order_of(said)?)),
         });
-        let orders = orders.collect::<Result<Vec<_>, LabError>>()?;
+        let orders = orders.collect::<Result<Vec<_>, CliError>>()?;
         let usual = orders.iter().rev().find(|(name, _)| name.is_none()).map(|(_, order)| *order);
         let all = Orders::all(usual.unwrap_or_default());
         let orders = orders.into_iter().filter_map(|(name, order)| Some((name?, order)));
@@ -68,9 +69,9 @@ impl RelayArgs {
     }
 
     /// The consumer that must get the events, if somebody named one.
-    pub(crate) fn reaching(&self) -> Result<Option<Subscription>, LabError> {
+    pub(crate) fn reaching(&self) -> Result<Option<Subscription>, CliError> {
         let (Some(consumer), Some(source)) = (&self.consumer, &self.source) else { return Ok(None) };
-        let wrong = |error: String| LabError::Usage(error);
+        let wrong = |error: String| CliError::Usage(error);
         // Its delays are its own affair, and so are the places where messages wait for them.
         let retry = RetryPolicy::new([]).map_err(|error| wrong(error.to_string()))?;
         let mut subscription =
@@ -85,16 +86,13 @@ impl RelayArgs {
     }
 
     /// The broker's URL, if a look at it finds nothing.
-    pub(crate) fn broker(&self) -> Result<String, LabError> {
-        place::BROKER.needed(self.broker.as_deref(), "which broker?", lasting_broker_of)
+    pub(crate) fn broker(&self) -> Result<String, CliError> {
+        place::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
     }
 
     /// The database's URL, if a look at it finds nothing.
-    pub(crate) fn database<T>(
-        &self,
-        check: impl FnOnce(&str) -> Result<T, LabError>,
-    ) -> Result<String, LabError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check)
+    pub(crate) fn database(&self) -> Result<String, CliError> {
+        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
@@ -103,12 +101,12 @@ impl RelayArgs {
     }
 }
 
-fn order_of(said: &str) -> Result<Order, LabError> {
+fn order_of(said: &str) -> Result<Order, CliError> {
     match said {
         "strict" => Ok(Order::Strict),
         "partition" => Ok(Order::Partition),
         "none" => Ok(Order::None),
-        _ => Err(LabError::Usage(format!("--order {said:?} is none: write strict, partition or none"))),
+        _ => Err(CliError::Usage(format!("--order {said:?} is none: write strict, partition or none"))),
     }
 }
 

@@ -3,11 +3,11 @@
 mod tally;
 
 use aftercommit::inbox::letters::{DeadLetters, Letter, LettersError, Objection, Replayed, Taken, Taking};
-use aftercommit_lab::LabError;
 use tokio_util::sync::CancellationToken;
 
 use super::{failed, inbox, open, unless_stopped};
 use crate::args::{ActArgs, ReplayArgs};
+use crate::error::CliError;
 use crate::say;
 use tally::Tally;
 
@@ -25,11 +25,11 @@ enum Handled {
     IsReplayed,
 }
 
-pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Result<u8, LabError> {
+pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     args.act.filter()?;
     let opened = async {
         // Both are looked at before the first is connected to.
-        args.database(crate::migrate::check)?;
+        args.database()?;
         inbox::with(open(&args.act.letters).await?, args).await
     };
     let (letters, asked) = unless_stopped(stop, opened).await?;
@@ -48,7 +48,7 @@ pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Resul
     done
 }
 
-pub(super) async fn discard(args: &ActArgs, stop: &CancellationToken) -> Result<u8, LabError> {
+pub(super) async fn discard(args: &ActArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     args.filter()?;
     let letters = unless_stopped(stop, open(&args.letters)).await?;
     run(args, &letters, Act::Discard, stop).await
@@ -59,7 +59,7 @@ async fn run(
     letters: &DeadLetters,
     act: Act,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let filter = args.filter()?;
     let mut taking = unless_stopped(stop, async { letters.take(&filter).await.map_err(failed) }).await?;
     let mut tally = Tally::new(args, act);
@@ -76,7 +76,7 @@ async fn each(
     act: Act,
     tally: &mut Tally<'_>,
     stop: &CancellationToken,
-) -> Result<(), LabError> {
+) -> Result<(), CliError> {
     while let Some(taken) = unless_stopped(stop, async { taking.next().await.map_err(failed) }).await? {
         let letter = taken.letter.clone();
         let done = if dry_run { would(taken, act).await } else { does(taken, act).await };

@@ -1,11 +1,10 @@
 //! The consumer's database, which says what was handled.
 
 use aftercommit::inbox::letters::DeadLetters;
-use aftercommit_lab::LabError;
 
 use crate::args::ReplayArgs;
 use crate::database::{Database, Owner};
-use crate::migrate::check;
+use crate::error::CliError;
 
 const OWNER: Owner = Owner { name: "the consumer's database", remedy: super::TABLES };
 
@@ -13,8 +12,8 @@ const OWNER: Owner = Owner { name: "the consumer's database", remedy: super::TAB
 pub(super) async fn with(
     letters: DeadLetters,
     args: &ReplayArgs,
-) -> Result<(DeadLetters, Option<Database>), LabError> {
-    let Some(url) = args.database(check)? else { return Ok((letters, None)) };
+) -> Result<(DeadLetters, Option<Database>), CliError> {
+    let Some(url) = args.database()? else { return Ok((letters, None)) };
     let letters = letters.retention(args.retention);
     let database = Database::open(&url, args.schema.as_deref(), OWNER).await?;
     let letters = match database {

@@ -2,15 +2,15 @@
 
 use aftercommit::core::dead_letter::HEADER_PREFIX;
 use aftercommit::inbox::letters::{Browsing, End, Filter, Letter, Seen};
-use aftercommit_lab::LabError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::{MISSING, ending, failed, line, open, unless_stopped};
 use crate::args::{LettersArgs, ListArgs, ShowArgs};
+use crate::error::CliError;
 use crate::{exit, message, say};
 
-pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8, LabError> {
+pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     let filter = args.letters.filter().limit(args.limit);
     let mut letters = Vec::new();
     let end = look(&args.letters, &filter, stop, |seen| letters.push(seen.letter)).await?;
@@ -34,7 +34,7 @@ fn counted(letters: &[Letter]) -> String {
     }
 }
 
-pub(super) async fn show(args: &ShowArgs, stop: &CancellationToken) -> Result<u8, LabError> {
+pub(super) async fn show(args: &ShowArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     let mut found = None;
     let end = look(&args.letters, &args.letters.filter().limit(1), stop, |seen| found = Some(seen)).await?;
     let Some(seen) = found else {
@@ -61,7 +61,7 @@ async fn look(
     filter: &Filter,
     stop: &CancellationToken,
     mut with: impl FnMut(Seen),
-) -> Result<Option<End>, LabError> {
+) -> Result<Option<End>, CliError> {
     let letters = unless_stopped(stop, open(args)).await?;
     let opened = unless_stopped(stop, async { letters.browse(filter).await.map_err(failed) }).await;
     let mut browsing = opened?;
@@ -72,7 +72,7 @@ async fn look(
     read.and(closed).map(|()| end)
 }
 
-async fn read(browsing: &mut Browsing, with: &mut impl FnMut(Seen)) -> Result<(), LabError> {
+async fn read(browsing: &mut Browsing, with: &mut impl FnMut(Seen)) -> Result<(), CliError> {
     while let Some(seen) = browsing.next().await.map_err(failed)? {
         with(seen);
     }

@@ -3,12 +3,12 @@
 use aftercommit::core::dead_letter::readable;
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::{Entry, Filter, State};
-use aftercommit_lab::LabError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{printable, read};
 use crate::args::inbox::{ListArgs, ShowArgs};
+use crate::error::CliError;
 use crate::table::{SHORT, aligned, at, or_dash, to_the_second};
 use crate::{exit, say};
 
@@ -16,7 +16,7 @@ pub(super) async fn list(
     args: &ListArgs,
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let mut filter = Filter::default();
     filter.consumer = args.records.consumer().map(str::to_owned);
     (filter.state, filter.older_than, filter.newer_than) =
@@ -55,7 +55,7 @@ pub(super) async fn show(
     args: &ShowArgs,
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let mut filter = Filter::default();
     (filter.consumer, filter.id) = (args.records.consumer().map(str::to_owned), Some(args.id.clone()));
     let entries = read(stop, inbox.list(&filter, usize::MAX)).await?;

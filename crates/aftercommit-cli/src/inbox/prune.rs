@@ -6,7 +6,6 @@ use aftercommit::core::ConsumerName;
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::Summary;
 use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned};
-use aftercommit_lab::LabError;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -14,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::{failed, printable, read};
 use crate::args::inbox::PruneArgs;
 use crate::args::said;
+use crate::error::CliError;
 use crate::table::{at, or_dash, to_the_second};
 use crate::{exit, say};
 
@@ -23,7 +23,7 @@ pub(super) async fn run(
     args: &PruneArgs,
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let summaries = read(stop, inbox.stats(args.records.consumer())).await?;
     if summaries.is_empty() {
         say::err("no inbox records");
@@ -43,7 +43,7 @@ pub(super) async fn run(
     let code = result.as_ref().map_or_else(|error| exit::say(error, &[]), |()| exit::OK);
     if args.records.json {
         let failure =
-            result.err().map(|error| exit::object(&exit::text(&error), error.remedy().as_deref(), code));
+            result.err().map(|error| exit::object(&error.to_string(), error.advice().as_deref(), code));
         let mut object = failure.unwrap_or_else(|| json!({}));
         (object["dryRun"], object["consumers"]) = (args.dry_run.into(), consumers.into());
         say::out(object);
@@ -60,7 +60,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(&mut self, inbox: &dyn InboxAdmin, stop: &CancellationToken) -> Result<(), LabError> {
+    async fn run(&mut self, inbox: &dyn InboxAdmin, stop: &CancellationToken) -> Result<(), CliError> {
         let Some(cutoff) = self.cutoff else { return Ok(()) };
         let mut prune = Prune::new(ConsumerName::new(&self.summary.consumer)?, cutoff);
         (prune.archive, prune.dry_run) = (self.archives(), self.args.dry_run);
@@ -73,7 +73,7 @@ impl Job<'_> {
             }
         };
         self.pruned = prune.run(inbox, stop, progress).await.map_err(failed)?;
-        if stop.is_cancelled() { Err(LabError::Interrupted) } else { Ok(()) }
+        if stop.is_cancelled() { Err(CliError::Interrupted) } else { Ok(()) }
     }
 
     const fn archives(&self) -> bool {

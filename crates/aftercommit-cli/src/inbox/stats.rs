@@ -2,7 +2,6 @@
 
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::Summary;
-use aftercommit_lab::LabError;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -10,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{printable, read};
 use crate::args::inbox::RecordsArgs;
 use crate::args::{roughly, said};
+use crate::error::CliError;
 use crate::table::{aligned, at, or_dash, to_the_second};
 use crate::{exit, say};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(
     args: &RecordsArgs,
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let summaries = read(stop, inbox.stats(args.consumer())).await?;
     if args.json {
         say::out(json!({ "consumers": Value::from_iter(summaries.iter().map(object)) }));

@@ -4,11 +4,11 @@ mod tally;
 
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Batch, Entry, Filter, Status};
-use aftercommit_lab::LabError;
 use tokio_util::sync::CancellationToken;
 
 use super::{MISSING, failed};
 use crate::args::outbox::ActArgs;
+use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
 use tally::Tally;
 use time::OffsetDateTime;
@@ -38,7 +38,7 @@ pub(super) async fn run(
     filter: Filter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let mut tally = Tally::new(args, act);
     let batch = Batch { filter, after: 0, most: BATCH, dry_run: args.dry_run };
     let done = each(act, batch, outbox, &mut tally, stop).await;
@@ -55,14 +55,14 @@ async fn each(
     outbox: &dyn OutboxAdmin,
     tally: &mut Tally<'_>,
     stop: &CancellationToken,
-) -> Result<(), LabError> {
+) -> Result<(), CliError> {
     loop {
         batch.most = tally.room().min(BATCH);
         if batch.most == 0 {
             return Ok(());
         }
         if stop.is_cancelled() {
-            return Err(LabError::Interrupted);
+            return Err(CliError::Interrupted);
         }
         let changed = match act {
             Act::Retry => outbox.retry(&batch).await,

@@ -2,13 +2,13 @@
 
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Filter, Group, Status};
-use aftercommit_lab::LabError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{MISSING, failed, line, unless_stopped};
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
 use crate::args::roughly;
+use crate::error::CliError;
 use crate::table::aligned;
 use crate::{exit, message, say, shell};
 
@@ -17,7 +17,7 @@ pub(super) async fn list(
     filter: &Filter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     // One more tells whether there are more.
     let asked = async { outbox.list(filter, args.limit.saturating_add(1)).await.map_err(failed) };
     let mut entries = unless_stopped(stop, asked).await?;
@@ -57,7 +57,7 @@ pub(super) async fn show(
     args: &ShowArgs,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let asked = async { outbox.show(&args.id).await.map_err(failed) };
     let Some((entry, message)) = unless_stopped(stop, asked).await? else {
         const WHERE: &str =
@@ -85,7 +85,7 @@ pub(super) async fn stats(
     filter: &Filter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, LabError> {
+) -> Result<u8, CliError> {
     let groups = unless_stopped(stop, async { outbox.stats(filter).await.map_err(failed) }).await?;
     if args.events.json {
         say::out(json!({ "groups": groups.iter().map(object).collect::<Vec<_>>() }));

@@ -2,9 +2,8 @@
 
 use std::cmp::Ordering;
 
-use aftercommit_lab::LabError;
-
 use super::side::{Key, Keys};
+use crate::error::CliError;
 
 /// Keys that are as they should not be.
 #[derive(Default)]
@@ -70,7 +69,7 @@ pub(super) async fn compare(
     left: &mut Keys<'_>,
     right: &mut Keys<'_>,
     findings: &mut Findings,
-) -> Result<(), LabError> {
+) -> Result<(), CliError> {
     let (mut here, mut there) = (left.next().await?, right.next().await?);
     loop {
         let order = match (&here, &there) {

@@ -3,10 +3,10 @@
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Entry, Filter, Status};
-use aftercommit_lab::LabError;
 
 use super::compare::Findings;
-use crate::{exit, say};
+use crate::error::CliError;
+use crate::say;
 
 /// What the outbox says of it.
 #[derive(Default)]
@@ -27,12 +27,12 @@ pub(super) async fn ask(url: &str, schema: Option<&str>, findings: &Findings) ->
         look(&*outbox, findings).await.map_err(|error| match error.fault() {
             // Whoever names a schema means that there is one.
             Fault::Schema if schema.is_none() => None,
-            _ => Some(LabError::doing("asking the first one's outbox")(error)),
+            _ => Some(CliError::context("asking the first one's outbox")(error)),
         })
     };
-    asked.await.unwrap_or_else(|error: Option<LabError>| {
+    asked.await.unwrap_or_else(|error: Option<CliError>| {
         if let Some(error) = error {
-            say::err(exit::text(&error));
+            say::err(error.to_string());
         }
         Reasons::default()
     })
@@ -63,12 +63,12 @@ async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<Entry>, 
     Ok(outbox.list(&filter, 1).await?.pop())
 }
 
-async fn open(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<LabError>> {
+async fn open(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     if url.starts_with("sqlite:") { file(url) } else { server(url, schema).await }
 }
 
 #[cfg(feature = "postgres")]
-async fn server(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<LabError>> {
+async fn server(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use crate::database::{Database, Owner};
     const OWNER: Owner = Owner { name: "the first one's outbox", remedy: crate::relay::TABLES };
     Ok(Database::open(url, schema, OWNER).await?.outbox())
@@ -76,21 +76,21 @@ async fn server(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>,
 
 /// On connections that can only read.
 #[cfg(feature = "sqlite")]
-fn file(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<LabError>> {
+fn file(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use aftercommit::sql::SqliteInbox;
     use aftercommit::sql::sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
-    let path = aftercommit::sql::sqlite_file(url).map_err(LabError::from)?;
+    let path = aftercommit::sql::sqlite_file(url).map_err(CliError::from)?;
     let file = SqliteConnectOptions::new().filename(path).read_only(true);
     let pool = SqlitePoolOptions::new().max_connections(1).connect_lazy_with(file);
     Ok(Box::new(SqliteInbox::new(pool).outbox()))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn server(_: &str, _: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<LabError>> {
+async fn server(_: &str, _: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     Err(None)
 }
 
 #[cfg(not(feature = "sqlite"))]
-fn file(_: &str) -> Result<Box<dyn OutboxAdmin>, Option<LabError>> {
+fn file(_: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     Err(None)
 }

@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, Executor, SqlSafeStr, Statement};
-use aftercommit_lab::LabError;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
+
+use crate::error::CliError;
 
 const QUERY: &str =
     "write a query of one column that this database understands, such as \"SELECT id FROM orders\"";
@@ -48,13 +49,14 @@ pub(super) struct Keys<'c> {
 
 impl Side {
     /// `option` says where the query is from.
-    pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, LabError> {
+    pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, CliError> {
         let query = query.trim().trim_end_matches(';');
         let opened = if url.starts_with("sqlite:") { file(url).await } else { server(url).await };
-        let mut connection = opened?.map_err(LabError::doing(format!("opening the database of {option}")))?;
+        let mut connection =
+            opened?.map_err(CliError::context(format!("opening the database of {option}")))?;
         let columns = connection.columns(query).await.map_err(asking(option))?;
         if columns != 1 {
-            return Err(LabError::Usage(format!(
+            return Err(CliError::Usage(format!(
                 "{option}: the query has {columns} columns, and must have one"
             )));
         }
@@ -74,7 +76,7 @@ impl Keys<'_> {
         Rc::clone(&self.read)
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<Key>, LabError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Key>, CliError> {
         let first = match self.next.take() {
             Some(first) => Some(first),
             None => self.row().await?,
@@ -91,7 +93,7 @@ impl Keys<'_> {
         Ok(Some(Key { bytes, times }))
     }
 
-    async fn row(&mut self) -> Result<Option<Vec<u8>>, LabError> {
+    async fn row(&mut self) -> Result<Option<Vec<u8>>, CliError> {
         while let Some(row) = self.rows.try_next().await.map_err(asking(self.option))? {
             self.read.set(self.read.get() + 1);
             // The driver does not, as long as there is something to read, and others want to say or hear something.
@@ -142,12 +144,12 @@ impl Reader {
 }
 
 /// For `map_err`.
-fn asking(option: &'static str) -> impl FnOnce(sqlx::Error) -> LabError {
-    LabError::advised(format!("running the query of {option}"), QUERY)
+fn asking(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
+    CliError::context_or(format!("running the query of {option}"), QUERY)
 }
 
 #[cfg(feature = "postgres")]
-async fn server(url: &str) -> Result<Result<Reader, sqlx::Error>, LabError> {
+async fn server(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
     let server = aftercommit::sql::postgres_server(url)?;
     let opened = async {
         let mut connection = sqlx::PgConnection::connect_with(&server).await?;
@@ -158,7 +160,7 @@ async fn server(url: &str) -> Result<Result<Reader, sqlx::Error>, LabError> {
 }
 
 #[cfg(feature = "sqlite")]
-async fn file(url: &str) -> Result<Result<Reader, sqlx::Error>, LabError> {
+async fn file(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
     let path = aftercommit::sql::sqlite_file(url)?;
     crate::database::file_is_there(&path)?;
     let file = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).read_only(true);
@@ -166,11 +168,11 @@ async fn file(url: &str) -> Result<Result<Reader, sqlx::Error>, LabError> {
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn server(_: &str) -> Result<Result<Reader, sqlx::Error>, LabError> {
-    Err(LabError::NotCompiled(vec!["postgres"]))
+async fn server(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+    Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn file(_: &str) -> Result<Result<Reader, sqlx::Error>, LabError> {
-    Err(LabError::NotCompiled(vec!["sqlite"]))
+async fn file(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+    Err(CliError::NotCompiled(vec!["sqlite"]))
 }

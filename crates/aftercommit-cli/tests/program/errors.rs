@@ -223,16 +223,19 @@ fn a_folder_that_cannot_be_made_is_found_before_the_run() {
     assert!(ended.out.is_empty() && ended.err.contains("file/runs"), "{}", ended.all());
 }
 
-/// The first command of a newcomer must need nothing but a C compiler.
+/// The first command of a newcomer must need nothing but a C compiler, and no test harness.
 #[test]
 fn the_default_build_has_no_client_of_a_server() {
     let mut cargo = std::process::Command::new(env!("CARGO"));
     cargo.args(["tree", "--package", "aftercommit-cli", "--edges", "normal,build", "--prefix", "none"]);
+    cargo.args(["--format", "{p} {f}"]);
     let tree = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
     let tree = String::from_utf8(tree.stdout).unwrap();
+    let conformance = tree.lines().find(|line| line.starts_with("aftercommit-conformance ")).unwrap();
+    assert!(!conformance.contains("suites"), "the conformance suites would be built: {conformance}");
     let packages: Vec<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     assert!(packages.contains(&"libsqlite3-sys"), "{tree}");
-    for client in ["lapin", "rdkafka", "pulsar", "sqlx-postgres", "sqlx-mysql", "ring"] {
+    for client in ["lapin", "rdkafka", "pulsar", "sqlx-postgres", "sqlx-mysql", "ring", "libtest-mimic"] {
         assert!(!packages.contains(&client), "{client} would be built");
     }
 }

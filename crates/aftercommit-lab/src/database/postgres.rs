@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::ledger::ledger;
 use crate::LabError;
 use crate::belonging::{Belonging, word};
+use crate::error::timed_out;
 use crate::order::id_of;
-use crate::remedy::silent;
 use crate::role::Journal;
 use crate::site::{CONSUMER, Site};
 
@@ -35,7 +35,7 @@ pub(super) async fn open(site: &Site) -> Result<Postgres, LabError> {
     // A pool would try again and again, and in the end say only that it timed out.
     let late = format!("{place} does not answer within {CONNECT_WITHIN:?}");
     let first = timeout(CONNECT_WITHIN, PgConnection::connect_with(&server)).await;
-    let first = first.map_err(|_| LabError::doing(late)(silent()))?.map_err(|error| match error {
+    let first = first.map_err(|_| LabError::doing(late)(timed_out()))?.map_err(|error| match error {
         sqlx::Error::Database(said) => LabError::doing(format!("{place} refused access"))(said.into_error()),
         error => LabError::doing(format!("{place} cannot be reached"))(error),
     })?;

@@ -16,7 +16,7 @@ use self::server::Server;
 use super::{Outside, Sight};
 use crate::LabError;
 use crate::belonging::{Belonging, word};
-use crate::remedy::silent;
+use crate::error::timed_out;
 use crate::site::{CONSUMER, Site};
 
 /// How long the server may take for one answer.
@@ -65,7 +65,7 @@ async fn connect(server: &Server) -> Result<Connection, LabError> {
     let place = server.address();
     let Ok(connected) = timeout(PATIENCE, server.connect()).await else {
         return Err(LabError::doing(format!("RabbitMQ at {place} does not answer within {PATIENCE:?}"))(
-            silent(),
+            timed_out(),
         ));
     };
     connected.map_err(|error| {
@@ -80,7 +80,7 @@ async fn connect(server: &Server) -> Result<Connection, LabError> {
 async fn within<T>(what: &str, call: impl Future<Output = lapin::Result<T>>) -> Result<T, LabError> {
     match timeout(PATIENCE, call).await {
         Ok(answer) => answer.map_err(LabError::doing(what)),
-        Err(_) => Err(LabError::doing(format!("{what}: no answer within {PATIENCE:?}"))(silent())),
+        Err(_) => Err(LabError::doing(format!("{what}: no answer within {PATIENCE:?}"))(timed_out())),
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::Stage;
 use crate::LabError;
-use crate::remedy::silent;
+use crate::error::timed_out;
 
 /// How long one server may take to remove what is on it.
 const REMOVAL: Duration = Duration::from_secs(15);
@@ -44,7 +44,7 @@ impl Stage<'_> {
             return;
         };
         if !matches!(error, LabError::Interrupted) {
-            self.watch.step(&format!("not removed: {}", aftercommit::core::chain(error)));
+            self.watch.step(&format!("not removed: {}", aftercommit_diagnostics::describe(error)));
         }
         let left = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
         let queues = self.outside.as_ref().filter(|_| left(&self.made.queue));
@@ -77,7 +77,7 @@ async fn gone(
         return Ok(());
     }
     let what = || format!("removing what the run made took over {REMOVAL:?}");
-    timeout(REMOVAL, removing).await.unwrap_or_else(|_| Err(LabError::doing(what())(silent())))?;
+    timeout(REMOVAL, removing).await.unwrap_or_else(|_| Err(LabError::doing(what())(timed_out())))?;
     made.store(false, Ordering::Relaxed);
     Ok(())
 }

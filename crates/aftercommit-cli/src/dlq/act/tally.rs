@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use aftercommit::inbox::letters::{End, Letter, Objection};
-use aftercommit_lab::LabError;
 use serde_json::{Value, json};
 
 use super::{Act, advice, named};
 use crate::args::ActArgs;
 use crate::dlq::{MISSING, ending, line};
+use crate::error::CliError;
 use crate::{exit, say};
 
 /// How often somebody who waits is told that it goes on.
@@ -57,9 +57,9 @@ impl<'a> Tally<'a> {
         self.line(letter, why, || format!("kept, {}:", advice(objection)));
     }
 
-    pub(super) fn failed(&mut self, letter: &Letter, error: &LabError) {
+    pub(super) fn failed(&mut self, letter: &Letter, error: &CliError) {
         self.left += 1;
-        let text = exit::text(error);
+        let text = error.to_string();
         self.line(letter, json!({ "error": &text }), || format!("failed, {text}:"));
     }
 
@@ -91,7 +91,7 @@ impl<'a> Tally<'a> {
     }
 
     /// The end of it; the exit code.
-    pub(super) fn tell(self, end: Option<End>, error: Option<&LabError>) -> u8 {
+    pub(super) fn tell(self, end: Option<End>, error: Option<&CliError>) -> u8 {
         let letters = &self.args.letters;
         let is_missing =
             error.is_none() && letters.is_of_one() && self.done + self.discarded + self.left == 0;
@@ -110,8 +110,8 @@ impl<'a> Tally<'a> {
                 "dryRun": self.args.dry_run,
                 "letters": self.letters,
                 "end": ending::name(end),
-                "error": error.map(exit::text).or(missing.map(str::to_owned)),
-                "remedy": error.and_then(|error| Some(error.remedy()?.into_owned())),
+                "error": error.map(CliError::to_string).or(missing.map(str::to_owned)),
+                "remedy": error.and_then(CliError::advice),
                 "exitCode": code,
             }));
         } else {

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::Entry;
-use aftercommit_lab::LabError;
 use serde_json::{Value, json};
 
 use super::Act;
 use crate::args::outbox::ActArgs;
+use crate::error::CliError;
 use crate::outbox::line;
 use crate::{exit, say, shell};
 
@@ -86,7 +86,7 @@ impl<'a> Tally<'a> {
     }
 
     /// The end of it; the exit code. `nothing` says why the one that was named was left.
-    pub(super) fn tell(self, error: Option<&LabError>, nothing: Option<String>) -> u8 {
+    pub(super) fn tell(self, error: Option<&CliError>, nothing: Option<String>) -> u8 {
         let code = match (error, &nothing) {
             (Some(error), _) => exit::code(error),
             (None, Some(_)) => exit::BROKEN,
@@ -100,8 +100,8 @@ impl<'a> Tally<'a> {
                 "events": self.events,
                 "aggregatesAhead": self.ahead.len(),
                 "end": is_at_limit.then_some("limit"),
-                "error": error.map(exit::text).or(nothing),
-                "remedy": error.and_then(|error| Some(error.remedy()?.into_owned())),
+                "error": error.map(CliError::to_string).or(nothing),
+                "remedy": error.and_then(CliError::advice),
                 "exitCode": code,
             }));
         } else {

@@ -1,6 +1,7 @@
 use std::io;
 use std::time::Duration;
 
+use aftercommit_diagnostics::Advice;
 use futures_util::future::select_ok;
 use percent_encoding::percent_decode_str;
 use rdkafka::config::ClientConfig;
@@ -8,7 +9,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::LabError;
-use crate::remedy::NotReached;
 
 /// Where Kafka is and how it is talked to, as its URL says. The facade has looked at every part of the URL.
 pub(super) struct Server {
@@ -89,7 +89,7 @@ impl Server {
         let tried = timeout(patience, select_ok(tries)).await;
         let tried = tried.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let what = format!("Kafka at {} cannot be reached", self.address());
-        tried.map(drop).map_err(NotReached).map_err(LabError::doing(what))
+        tried.map(drop).map_err(LabError::advised(what, Advice::UNKNOWN_HOST.text))
     }
 
     /// Without TLS: host and port of the first.

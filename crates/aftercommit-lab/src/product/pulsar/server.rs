@@ -1,5 +1,7 @@
+use std::io::ErrorKind;
 use std::path::Path;
 
+use aftercommit_diagnostics::Advice;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use ureq::http::{Method, Request, Response, header};
@@ -42,6 +44,35 @@ pub(crate) enum Error {
     /// Something else is there.
     #[error("what answers there does not talk as Pulsar does")]
     Strange,
+}
+
+impl Error {
+    pub(crate) fn advice(&self) -> Advice {
+        const DENIED: Advice = Advice::new(
+            "check the token (`tokenfile=…` or `token=…` in the URL): its role must be allowed to create and delete \
+             topics, produce and consume (`pulsar-admin namespaces permissions TENANT/NAMESPACE`)",
+        );
+        const ADMIN: Advice = Advice::new(
+            "check the REST API's address in the URL (`admin=http://HOST:8080`, or `admin=https://HOST:8443` with a \
+             trusted certificate; default: the first host), and the tenant and namespace: `pulsar-admin namespaces list \
+             TENANT`",
+        );
+        match self {
+            Self::Answered { status: 401 | 403, .. } => DENIED,
+            Self::Answered { status: 500..=599, .. } => Advice::BUSY,
+            Self::Http(ureq::Error::Io(error)) => match error.kind() {
+                ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
+                    Advice::NOT_LISTENING
+                }
+                ErrorKind::TimedOut | ErrorKind::WouldBlock => Advice::TIMED_OUT,
+                _ => ADMIN,
+            },
+            Self::Http(ureq::Error::Timeout(_)) => Advice::TIMED_OUT,
+            Self::Http(ureq::Error::HostNotFound) => Advice::UNKNOWN_HOST,
+            Self::Http(ureq::Error::ConnectionFailed) => Advice::NOT_LISTENING,
+            Self::Answered { .. } | Self::Strange | Self::Http(_) => ADMIN,
+        }
+    }
 }
 
 impl Server {

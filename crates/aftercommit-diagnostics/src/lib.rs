@@ -1,0 +1,10 @@
+//! URL validation, error formatting and troubleshooting advice, shared by `aftercommit-cli` and `aftercommit-lab`.
+//! Applications do not need this crate.
+
+mod advice;
+mod text;
+mod urls;
+
+pub use advice::Advice;
+pub use text::{describe, shell_quote};
+pub use urls::{UrlError, check_broker_url, check_database_url, database_kind};

@@ -1,0 +1,78 @@
+//! Validates URLs without connecting.
+
+use aftercommit::{ConnectError, PRODUCTS, product_of};
+
+/// Why a URL cannot be used. The text never contains a password.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum UrlError {
+    /// The URL is malformed, or has an unsupported scheme or setting.
+    #[error("{0}")]
+    Invalid(String),
+    /// The URL needs this Cargo feature, which is not enabled.
+    #[error("{0} is not in this build")]
+    NotCompiled(&'static str),
+}
+
+/// Validates the URL of a broker that several processes can share, and returns the broker's name.
+///
+/// # Errors
+/// If any part of the URL is invalid, it is `memory:`, or the broker is not in this build.
+pub fn check_broker_url(url: &str) -> Result<&'static str, UrlError> {
+    if url.starts_with("memory:") {
+        let reason = "the in-memory broker cannot be shared between processes; use another broker";
+        return Err(UrlError::Invalid(reason.to_owned()));
+    }
+    product_of(url).map(|broker| broker.name).map_err(|error| match error {
+        ConnectError::UnknownScheme { scheme } => {
+            let shared = PRODUCTS.iter().filter(|broker| broker.name != "memory");
+            let schemes: Vec<_> = shared.flat_map(|broker| broker.schemes).copied().collect();
+            unsupported("broker", &scheme, &schemes)
+        }
+        ConnectError::NotCompiled { feature, .. } => UrlError::NotCompiled(feature),
+        ConnectError::Unencoded { .. } => UrlError::Invalid(error.to_string()),
+        #[cfg(feature = "rabbitmq")]
+        _ if url.starts_with("amqp") && url::Url::parse(url).is_err() => UrlError::Invalid(format!(
+            "{error}; in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25"
+        )),
+        _ => UrlError::Invalid(error.to_string()),
+    })
+}
+
+/// Validates a database URL, and returns `"postgres"` or `"sqlite"`.
+///
+/// # Errors
+/// If any part of the URL is invalid, or the database is not in this build.
+pub fn check_database_url(url: &str) -> Result<&'static str, UrlError> {
+    let kind = database_kind(url)?;
+    let checked: Result<(), aftercommit::core::ConfigError> = match kind {
+        #[cfg(feature = "postgres")]
+        "postgres" => aftercommit::sql::postgres_server(url).map(drop),
+        #[cfg(feature = "sqlite")]
+        "sqlite" => aftercommit::sql::sqlite_file(url).map(drop),
+        _ => Ok(()),
+    };
+    checked.map(|()| kind).map_err(|error| UrlError::Invalid(error.to_string()))
+}
+
+/// Returns `"postgres"` or `"sqlite"`, judging by the scheme alone.
+///
+/// # Errors
+/// If the scheme is unsupported, or the database is not in this build.
+pub fn database_kind(url: &str) -> Result<&'static str, UrlError> {
+    // Text without a colon may be a password, so it is not quoted.
+    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+    let (kind, compiled) = match scheme {
+        "postgres" | "postgresql" => ("postgres", cfg!(feature = "postgres")),
+        "sqlite" => ("sqlite", cfg!(feature = "sqlite")),
+        _ => return Err(unsupported("database", scheme, &["postgres", "postgresql", "sqlite"])),
+    };
+    if compiled { Ok(kind) } else { Err(UrlError::NotCompiled(kind)) }
+}
+
+fn unsupported(what: &str, scheme: &str, known: &[&str]) -> UrlError {
+    UrlError::Invalid(format!(
+        "unsupported {what} URL scheme {scheme:?}; expected one of {}",
+        known.join(", ")
+    ))
+}
