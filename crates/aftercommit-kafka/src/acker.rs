@@ -6,7 +6,9 @@ use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
 use crate::error::PRODUCT;
-use crate::source::{Assigned, Item, Shelf};
+use crate::source::buffer::Shelf;
+use crate::source::partition::Item;
+use crate::source::partition::assignment::Assigned;
 
 /// The right to settle one delivery.
 pub(crate) struct KafkaAcker {

@@ -6,12 +6,13 @@ use aftercommit_core::{
 };
 use async_trait::async_trait;
 
+use crate::client::link::with_link;
 use crate::config::{Config, Start};
+use crate::dead_letters::Snapshot;
 use crate::error::PRODUCT;
-use crate::letters::Snapshot;
-use crate::link::with_link;
 use crate::publisher::KafkaPublisher;
-use crate::source::{KafkaSource, Topics};
+use crate::source::KafkaSource;
+use crate::source::topics::Topics;
 use crate::topology;
 
 /// Kafka, reached with one configuration.

@@ -1,5 +1,7 @@
 //! What every client of this crate has in common.
 
+pub(crate) mod link;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,11 +1,11 @@
 //! How to reach a cluster and how to behave towards it.
 
-mod choice;
 mod consuming;
-mod contradiction;
+mod options;
 mod publishing;
 mod topics;
 mod url;
+mod validate;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use aftercommit_core::settings::between;
 use aftercommit_core::{ConfigError, Secret};
 
-pub use choice::{Assignor, Compression, Sasl, Start};
+pub use options::{Assignor, Compression, Sasl, Start};
 
 /// Settings of a connection to Kafka. Secrets are shown by neither `Debug` nor any error.
 #[derive(Clone, Debug)]
@@ -164,8 +164,8 @@ impl Config {
 
     /// Fails where settings contradict each other. Each of them was looked at when it was set.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        contradiction::times(self)?;
-        contradiction::access(self)
+        validate::times(self)?;
+        validate::access(self)
     }
 }
 

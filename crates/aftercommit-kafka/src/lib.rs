@@ -4,15 +4,10 @@ mod acker;
 mod broker;
 mod client;
 mod config;
-mod context;
+mod dead_letters;
 mod error;
-mod letters;
-mod link;
 mod message;
-mod offsets;
 mod publisher;
-mod rebalance;
-mod reservation;
 mod source;
 mod topology;
 

@@ -10,8 +10,8 @@ use aftercommit_core::{BrokerError, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
+use crate::client::link::with_link;
 use crate::config::Config;
-use crate::link::with_link;
 use crate::message::prepare;
 use crate::topology::is_retry_or_dead_letter;
 use lane::{Batches, Lane};

@@ -1,26 +1,12 @@
 //! A subscription that goes on by itself.
 
-mod account;
-mod again;
-mod assigned;
-mod bell;
-mod commits;
-mod condition;
-mod corrupt;
-mod fetching;
-mod gaps;
-mod learn;
-mod membership;
-mod monitor;
-mod pacing;
-mod poller;
-mod queues;
-mod remembered;
-mod shelf;
-mod start;
-mod topics;
-mod unflushed;
-mod vanished;
+pub(crate) mod buffer;
+mod fetch;
+mod group;
+mod health;
+pub(crate) mod partition;
+pub(crate) mod topics;
+mod unparker;
 
 use aftercommit_core::{
     Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Settlement, Signal, Source, SourceError,
@@ -30,26 +16,10 @@ use tokio::task::JoinHandle;
 
 use crate::config::Config;
 use crate::error::PRODUCT;
-use membership::Membership;
-
-pub(crate) use account::Item;
-pub(crate) use assigned::Assigned;
-pub(crate) use bell::Bell;
-#[cfg(test)]
-pub(crate) use bell::Bells;
-pub(crate) use commits::{Commits, News};
-pub(crate) use condition::{Condition, Part};
-pub(crate) use corrupt::is_corrupt;
-pub(crate) use learn::learn;
-pub(crate) use membership::Terms;
-pub(crate) use monitor::Monitor;
-pub(crate) use poller::{Stopping, TIDY_WITHIN};
-pub(crate) use queues::Queues;
-pub(crate) use shelf::{End, Shelf};
-pub(crate) use start::Starts;
-pub(crate) use topics::{Partition, Topics};
-pub(crate) use unflushed::Unflushed;
-pub(crate) use vanished::Vanished;
+use buffer::End;
+use group::membership::{Membership, Terms};
+use group::rejoin;
+use topics::Topics;
 
 /// How many deliveries are out unsettled if nobody says.
 const PREFETCH: u16 = 200;
@@ -125,14 +95,14 @@ impl KafkaSource {
         let State::Member(before) = before else { return };
         self.state = match (end, terms.config.instance.clone()) {
             (End::Fenced(what), Some(instance)) => {
-                State::Away(Returning(tokio::spawn(again::again(before, terms, instance, signal, what))))
+                State::Away(Returning(tokio::spawn(rejoin::again(before, terms, instance, signal, what))))
             }
             (End::Stuck(_), _) => State::Away(Returning(tokio::spawn(async {
-                Ok(again::instead(before, terms, signal).await)
+                Ok(rejoin::instead(before, terms, signal).await)
             }))),
             (End::Mute(_), _) => {
                 before.forget();
-                State::Away(Returning(tokio::spawn(async move { Ok(again::anew(&terms, &signal).await) })))
+                State::Away(Returning(tokio::spawn(async move { Ok(rejoin::anew(&terms, &signal).await) })))
             }
             // Who has no name is not fenced.
             (End::Fenced(what) | End::Failed(what), _) => State::Over(what),

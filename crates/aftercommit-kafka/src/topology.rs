@@ -4,7 +4,7 @@ mod admin;
 mod check;
 mod declare;
 mod findings;
-mod look;
+mod inspect;
 mod replication;
 mod retries;
 mod settings;
@@ -16,7 +16,7 @@ use crate::config::Config;
 pub(crate) use admin::Admin;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
-pub(crate) use look::{exist, exists};
+pub(crate) use inspect::{exist, exists};
 pub(crate) use retries::{Retry, retry};
 
 /// Kafka's limit for the names of topics.

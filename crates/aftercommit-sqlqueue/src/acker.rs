@@ -5,11 +5,11 @@ use std::sync::Arc;
 use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
-use crate::clock::millis;
+use crate::client::File;
+use crate::client::clock::millis;
+use crate::client::table::{Ack, GiveBack};
 use crate::error::PRODUCT;
-use crate::file::File;
 use crate::source::{Held, LONGEST_DELAY, Shelf};
-use crate::table::{Ack, GiveBack};
 
 const LOST: &str = "its lease has ended";
 const CLOSED: &str = "its source was closed";

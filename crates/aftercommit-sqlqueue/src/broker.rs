@@ -6,12 +6,12 @@ use aftercommit_core::{
 };
 use async_trait::async_trait;
 
+use crate::client::File;
+use crate::client::table::{self, Declare, Depth};
 use crate::config::Config;
 use crate::error::PRODUCT;
-use crate::file::File;
 use crate::publisher::QueuePublisher;
 use crate::source::QueueSource;
-use crate::table::{self, Declare, Depth};
 use crate::topology;
 
 /// A queue in an SQLite file, opened with one configuration.

@@ -2,16 +2,14 @@
 
 mod acker;
 mod broker;
-mod clock;
+mod client;
 mod config;
 mod error;
-mod file;
 mod message;
 mod publisher;
 mod source;
-mod table;
 mod topology;
 
 pub use broker::{SqlQueue, connect};
+pub use client::table::Depth;
 pub use config::Config;
-pub use table::Depth;

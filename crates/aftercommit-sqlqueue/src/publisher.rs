@@ -6,11 +6,11 @@ use std::time::Duration;
 use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
 
+use crate::client::File;
+use crate::client::table::{Publish, Routed};
 use crate::config::Config;
 use crate::error::unanswered;
-use crate::file::File;
 use crate::message::{Envelope, TooDeep};
-use crate::table::{Publish, Routed};
 
 pub(crate) struct QueuePublisher {
     file: Arc<File>,

@@ -1,10 +1,10 @@
 //! A subscription that goes on by itself.
 
+mod backoff;
 mod fetch;
-mod keeper;
-mod pause;
-mod pulse;
-mod shelf;
+mod health;
+mod leases;
+mod renewer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use async_trait::async_trait;
 use tokio::task::JoinHandle;
 
 use crate::acker::QueueAcker;
+use crate::client::File;
+use crate::client::table::{Claimed, Release};
 use crate::config::Config;
 use crate::error::PRODUCT;
-use crate::file::File;
-use crate::table::{Claimed, Release};
+use backoff::Pause;
 use fetch::{Fetch, Fetched};
-use keeper::Keeper;
-use pause::Pause;
-use pulse::Pulse;
+use health::Pulse;
+use renewer::Keeper;
 
-pub(crate) use shelf::{Held, Shelf};
+pub(crate) use leases::{Held, Shelf};
 
 /// How many deliveries are out unsettled if nobody says.
 const PREFETCH: u16 = 200;

@@ -2,7 +2,7 @@
 
 use aftercommit_core::{Binding, Destination, Finding, Subscription};
 
-use crate::table::Found;
+use crate::client::table::Found;
 
 /// The queue of one consumer's dead letters. Each consumer has its own, since consumers of one queue give up on different
 /// messages.

@@ -4,7 +4,7 @@ mod query;
 
 use aftercommit_core::{ConfigError, Secret, settings};
 
-use super::{Config, contradiction};
+use super::{Config, validate};
 
 const PORT: u16 = 9092;
 const WHAT: &str = "the Kafka URL";
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         (config.user, config.password) = credentials(login)?;
     }
     let config = query::apply(config, query)?;
-    contradiction::times(&config)?;
+    validate::times(&config)?;
     Ok(config)
 }
 

@@ -10,7 +10,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 use tracing::debug;
 
-use super::look::place;
+use super::inspect::place;
 use super::settings::Settings;
 use crate::client::{Watch, base};
 use crate::config::Config;

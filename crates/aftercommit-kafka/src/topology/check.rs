@@ -4,13 +4,13 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::admin::Admin;
 use super::findings;
-use super::look::{look, place};
+use super::inspect::{look, place};
 use super::replication::Replication;
 use super::retries::{Retry, retries};
 use super::settings::Settings;
 use super::{check_names, dead_letter_topic};
+use crate::client::link::{Link, with_link};
 use crate::config::Config;
-use crate::link::{Link, with_link};
 
 pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     check_names(subscription)?;

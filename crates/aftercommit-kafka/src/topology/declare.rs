@@ -7,13 +7,13 @@ use tracing::warn;
 
 use super::admin::Admin;
 use super::findings::{self, millis, with_headers};
-use super::look::{Found, look, place};
+use super::inspect::{Found, look, place};
 use super::replication::Replication;
 use super::retries::retries;
 use super::settings::Settings;
 use super::{check_names, dead_letter_topic};
+use crate::client::link::{Link, with_link};
 use crate::config::Config;
-use crate::link::{Link, with_link};
 
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
 /// Between two looks for a topic that was just made.

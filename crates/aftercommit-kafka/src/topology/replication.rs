@@ -4,7 +4,7 @@
 use aftercommit_core::Finding;
 
 use super::findings::alter;
-use super::look::place;
+use super::inspect::place;
 use super::settings::Settings;
 
 /// The replication of one topic. `None`: the broker's default, or unknown.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use crate::clock::millis;
+use crate::client::File;
+use crate::client::clock::millis;
+use crate::client::table::{self, Claim, Claimed, Lease, Sight};
 use crate::error::FileError;
-use crate::file::File;
-use crate::table::{self, Claim, Claimed, Lease, Sight};
 
 /// What a fetch came back with.
 pub(super) enum Fetched {

@@ -1,0 +1,7 @@
+//! Reads the assigned partitions, and detects those that cannot be read.
+
+pub(super) mod corrupt;
+mod gaps;
+pub(super) mod monitor;
+pub(super) mod queues;
+mod state;

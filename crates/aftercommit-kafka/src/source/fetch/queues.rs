@@ -1,0 +1,231 @@
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use aftercommit_core::Message;
+use rdkafka::consumer::BaseConsumer;
+use rdkafka::consumer::base_consumer::PartitionQueue;
+use rdkafka::error::KafkaError;
+use rdkafka::message::{BorrowedMessage, Message as _};
+
+use super::monitor::Observed;
+use crate::message::incoming;
+use crate::source::buffer::Shelf;
+use crate::source::group::context::Context;
+use crate::source::topics::{Partition, Topics};
+use crate::source::unparker::Bell;
+
+/// How often queues are looked into that have not said that there is something.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// One queue of the client per partition. Reading stops where there is no room by leaving messages in
+/// it, which neither stops the polls nor throws away what was fetched, as pausing does.
+#[derive(Default)]
+pub(crate) struct Queues(Mutex<Open>);
+
+#[derive(Default)]
+struct Open {
+    queues: BTreeMap<Partition, Reading>,
+    /// The partition that was read last. Where there is room for one message at a time, the next partition
+    /// has it.
+    last: Option<Partition>,
+    looked: Option<Instant>,
+}
+
+/// What filling the shelf came upon.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// What came instead of messages.
+    pub(crate) errors: Vec<(Partition, KafkaError)>,
+    /// When the next message is due that has to wait.
+    pub(crate) due: Option<Instant>,
+}
+
+struct Reading {
+    /// `None`: its messages come by the client's common queue.
+    queue: Option<PartitionQueue<Context>>,
+    /// There may be something in the queue. Most partitions of most consumers are those of tiers, where nothing waits.
+    stirred: Arc<AtomicBool>,
+    /// Read before they were due. All of a topic wait equally long, so nothing behind them is due sooner: it is left where it
+    /// is, and this is one message, which takes no place of the prefetch.
+    early: VecDeque<Early>,
+    observed: Observed,
+}
+
+struct Early {
+    offset: i64,
+    message: Arc<Message>,
+    /// `None`: at once.
+    due: Option<Instant>,
+}
+
+/// What a partition has at the moment.
+enum Next {
+    Message(i64, Arc<Message>),
+    Early(Instant),
+    Error(KafkaError),
+    Nothing,
+}
+
+impl Reading {
+    fn next(&mut self, partition: Partition, topics: &Topics) -> Next {
+        // Taken back before the look: what comes after it says so again.
+        if self.early.is_empty() && !self.observed.is_stopped() && self.stirred.swap(false, Ordering::AcqRel)
+        {
+            let found = self.queue.as_ref().and_then(|queue| queue.poll(Duration::ZERO));
+            self.stirred.fetch_or(found.is_some(), Ordering::AcqRel);
+            match found {
+                Some(Ok(message)) => {
+                    self.observed.read(message.offset());
+                    self.early.push_back(Early::new(&message, partition, topics));
+                }
+                Some(Err(error)) => {
+                    self.observed.failed(&error);
+                    return Next::Error(error);
+                }
+                None => {}
+            }
+        }
+        let due = self.early.front().and_then(|early| early.due);
+        if let Some(due) = due.filter(|due| *due > Instant::now()) {
+            return Next::Early(due);
+        }
+        self.early.pop_front().map_or(Next::Nothing, |early| Next::Message(early.offset, early.message))
+    }
+}
+
+impl Early {
+    fn new(message: &BorrowedMessage<'_>, partition: Partition, topics: &Topics) -> Self {
+        let wait = topics.wait(partition, message.timestamp().to_millis());
+        let due = (!wait.is_zero()).then(|| Instant::now() + wait);
+        Self { offset: message.offset(), message: Arc::new(incoming(message)), due }
+    }
+}
+
+impl Queues {
+    /// Takes a partition's messages out of the client's common queue. To be called before the client
+    /// begins to fetch.
+    pub(crate) fn open(
+        &self,
+        client: &Arc<BaseConsumer<Context>>,
+        topics: &Topics,
+        partition: Partition,
+        bell: &Bell,
+    ) {
+        let queues = &mut self.lock().queues;
+        // Dropping the old one takes away the callback of the partition, so it must be gone before.
+        queues.remove(&partition);
+        let mut queue = client.split_partition_queue(topics.name(partition), partition.number);
+        let stirred = Arc::new(AtomicBool::new(true));
+        if let Some(queue) = &mut queue {
+            let (stirred, bell) = (Arc::clone(&stirred), bell.clone());
+            queue.set_nonempty_callback(move || {
+                stirred.store(true, Ordering::Release);
+                bell.ring();
+            });
+        }
+        queues.insert(
+            partition,
+            Reading { queue, stirred, early: VecDeque::new(), observed: Observed::default() },
+        );
+    }
+
+    pub(crate) fn close(&self, partitions: &[Partition]) {
+        self.lock().queues.retain(|partition, _| !partitions.contains(partition));
+    }
+
+    /// The queues hold the client alive, and the client its context with the queues.
+    pub(crate) fn clear(&self) {
+        self.lock().queues.clear();
+    }
+
+    /// Takes a message that came by the common queue.
+    pub(crate) fn lay(&self, topics: &Topics, message: &BorrowedMessage<'_>) {
+        let Some(partition) = topics.find(message.topic(), message.partition()) else { return };
+        if let Some(reading) = self.lock().queues.get_mut(&partition) {
+            reading.observed.read(message.offset());
+            reading.early.push_back(Early::new(message, partition, topics));
+        }
+    }
+
+    /// Notes the client's position. Returns it, or the offset of an earlier message that was read and is not due.
+    pub(crate) fn pass(&self, partition: Partition, position: i64) -> i64 {
+        let mut open = self.lock();
+        let Some(reading) = open.queues.get_mut(&partition) else { return position };
+        reading.observed.gaps.pass(position);
+        reading.early.front().map_or(position, |early| early.offset.min(position))
+    }
+
+    /// Notes that the client found a position out of range. It does not report the partition.
+    pub(crate) fn reset(&self) {
+        self.observe(|_, observed, _| observed.gaps.reset());
+    }
+
+    /// Those of the partitions that are paused at a corrupt batch.
+    pub(crate) fn stopped(&self, partitions: &[Partition]) -> Vec<Partition> {
+        let open = self.lock();
+        let is_stopped =
+            |partition: &_| open.queues.get(partition).is_some_and(|reading| reading.observed.is_stopped());
+        partitions.iter().copied().filter(is_stopped).collect()
+    }
+
+    /// Visits every partition, with the offset of its first message that was read and is not due.
+    pub(super) fn observe(&self, mut visit: impl FnMut(Partition, &mut Observed, Option<i64>)) {
+        for (partition, reading) in &mut self.lock().queues {
+            visit(*partition, &mut reading.observed, reading.early.front().map(|early| early.offset));
+        }
+    }
+
+    /// Fills the shelf, one message of each partition in turn.
+    pub(crate) fn fill(&self, shelf: &Shelf, topics: &Topics) -> Found {
+        let mut open = self.lock();
+        let Open { queues, last, looked } = &mut *open;
+        if looked.is_none_or(|looked| looked.elapsed() > LOOK) {
+            *looked = Some(Instant::now());
+            queues.values().for_each(|reading| reading.stirred.store(true, Ordering::Release));
+        }
+        let mut found = Found::default();
+        let mut room = shelf.room();
+        let (done, next): (Vec<_>, Vec<_>) = queues.iter_mut().partition(|(one, _)| Some(**one) <= *last);
+        let mut running: Vec<_> = next.into_iter().chain(done).collect();
+        while room > 0 && !running.is_empty() {
+            running.retain_mut(|(partition, reading)| {
+                if room == 0 || !shelf.may_run(**partition) {
+                    return false;
+                }
+                match reading.next(**partition, topics) {
+                    Next::Message(offset, message) => {
+                        shelf.put(**partition, offset, message);
+                        (room, *last) = (room - 1, Some(**partition));
+                        return true;
+                    }
+                    Next::Error(error) => {
+                        found.errors.push((**partition, error));
+                        return true;
+                    }
+                    Next::Early(due) => found.due = Some(found.due.map_or(due, |known| known.min(due))),
+                    Next::Nothing => {}
+                }
+                false
+            });
+            if room == 0 {
+                // Settlements may have made some; and if not, the next one rings.
+                room = shelf.room();
+            }
+        }
+        shelf.free_settled();
+        found
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Queues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.lock().queues.keys()).finish()
+    }
+}

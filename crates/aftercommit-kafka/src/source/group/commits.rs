@@ -1,0 +1,181 @@
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::{Offset, TopicPartitionList};
+
+use crate::error::reason;
+use crate::source::buffer::Shelf;
+use crate::source::group::context::Context;
+use crate::source::health::{Condition, Part};
+use crate::source::partition::Due;
+use crate::source::partition::assignment::Assigned;
+use crate::source::partition::reservation;
+use crate::source::topics::Topics;
+
+pub(crate) type News = Vec<(Arc<Assigned>, i64)>;
+
+/// Commits, one at a time: a second one on its way could be overtaken by an older one that the client
+/// sends again. What is settled meanwhile goes with the next.
+#[derive(Debug, Default)]
+pub(crate) struct Commits(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// When the one that waits for its answer was begun.
+    since: Option<Instant>,
+    /// Whether it may tell of something settled. If not, nobody needs to wait for its answer.
+    is_news: bool,
+    /// Why the last one failed, if it did.
+    failed: Option<String>,
+    /// The topic whose turn it was.
+    topic: usize,
+}
+
+impl Commits {
+    /// Commits what there is and waits for the broker's answer. `Ok(false)` if there was nothing.
+    pub(crate) fn make(
+        &self,
+        client: &BaseConsumer<Context>,
+        topics: &Topics,
+        shelf: &Shelf,
+        condition: &Condition,
+    ) -> Result<bool, KafkaError> {
+        // Before it is looked what there is: whoever finds nothing left to commit shall find this one under way.
+        let last = {
+            let mut state = self.state();
+            (state.since, state.is_news) = (Some(Instant::now()), true);
+            state.topic
+        };
+        let due = shelf.due(|due| choose(due, last));
+        let made = due.first().map(|first| {
+            let mut state = self.state();
+            state.is_news = due.iter().any(Due::is_news);
+            state.topic = first.assigned.partition().topic;
+            drop(state);
+            commit(client, topics, shelf, &due)
+        });
+        let mut state = self.state();
+        state.since = None;
+        if let Some(made) = &made {
+            state.failed = made.as_ref().err().map(reason);
+        }
+        drop(state);
+        match made {
+            // What could not be committed before is not ours any more.
+            None => {
+                condition.set_up(Part::Commit);
+                Ok(false)
+            }
+            Some(Ok(())) => {
+                condition.set_up(Part::Commit);
+                Ok(true)
+            }
+            Some(Err(error)) => {
+                failed(&error, condition);
+                Err(error)
+            }
+        }
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.waiting_since().is_some()
+    }
+
+    /// Whether one is under way that may tell of something settled.
+    pub(crate) fn is_telling(&self) -> bool {
+        let state = self.state();
+        state.since.is_some() && state.is_news
+    }
+
+    pub(crate) fn waiting_since(&self) -> Option<Instant> {
+        self.state().since
+    }
+
+    /// Why the last one failed, unless it succeeded.
+    pub(crate) fn failed(&self) -> Option<String> {
+        self.state().failed.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What goes into the next commit. The client reports success as soon as the broker took *one* of the
+/// partitions, and a partition that was just added may be unknown to the group's coordinator: so the first
+/// commit of each goes alone. Later errors concern the group or a topic: so those of one topic go together, and the topics
+/// take turns, that none holds up another.
+fn choose(due: Vec<Arc<Assigned>>, last: usize) -> Vec<Arc<Assigned>> {
+    let topics = due.iter().map(|assigned| assigned.partition().topic);
+    let Some(topic) = topics.min_by_key(|topic| (*topic <= last, *topic)) else { return Vec::new() };
+    let mut chosen = due;
+    chosen.retain(|assigned| assigned.partition().topic == topic);
+    match chosen.iter().position(|assigned| assigned.committed_times() == 0) {
+        Some(alone) => vec![chosen.swap_remove(alone)],
+        None => chosen,
+    }
+}
+
+fn commit(client: &BaseConsumer<Context>, topics: &Topics, shelf: &Shelf, all: &[Due]) -> KafkaResult<()> {
+    let mut positions = TopicPartitionList::with_capacity(all.len());
+    for Due { assigned, position, reserved } in all {
+        let partition = assigned.partition();
+        let mut place = positions.add_partition(topics.name(partition), partition.number);
+        place.set_offset(Offset::Offset(*position))?;
+        let initial = client.context().starts.initial_partitions().filter(|_| partition.is_own());
+        place.set_metadata(reservation::with_initial_partitions(
+            reservation::text(*position, *reserved),
+            initial,
+        ));
+    }
+    client.commit(&positions, CommitMode::Sync)?;
+    for due in all {
+        shelf.committed(due);
+    }
+    Ok(())
+}
+
+/// Nothing is lost: what is settled stays settled here and goes with the next commit.
+fn failed(error: &KafkaError, condition: &Condition) {
+    let reason = reason(error);
+    // The group is changing hands; its outcome decides whether these partitions are still ours.
+    let changing = [Code::RebalanceInProgress, Code::IllegalGeneration, Code::UnknownMemberId];
+    if error.rdkafka_error_code().is_some_and(|code| changing.contains(&code)) {
+        return tracing::debug!(error = %reason, "offsets not committed while the group rebalances");
+    }
+    tracing::warn!(error = %reason, "offsets not committed; trying again");
+    condition.set_down(Part::Commit, format!("offsets cannot be committed: {reason}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::source::topics::Partition;
+
+    fn assigned(partitions: &[(usize, i32)], times: usize) -> Vec<Arc<Assigned>> {
+        let assigned = |&(topic, number): &_| {
+            let assigned = Assigned::new(Partition { topic, number });
+            (0..times).for_each(|_| assigned.set_committed(1));
+            Arc::new(assigned)
+        };
+        partitions.iter().map(assigned).collect()
+    }
+
+    fn chosen(due: &[Arc<Assigned>], last: usize) -> Vec<(usize, i32)> {
+        let chosen = choose(due.to_vec(), last);
+        chosen.iter().map(|assigned| (assigned.partition().topic, assigned.partition().number)).collect()
+    }
+
+    #[test]
+    fn topics_take_turns_and_first_commits_go_alone() {
+        let due = assigned(&[(2, 0), (0, 0), (0, 1)], 1);
+        assert_eq!(chosen(&due, 2), [(0, 0), (0, 1)]);
+        assert_eq!(chosen(&due, 0), [(2, 0)]);
+        assert_eq!(chosen(&due, 1), [(2, 0)]);
+        let new = assigned(&[(0, 7)], 0);
+        assert_eq!(chosen(&[&due[..], &new].concat(), 2), [(0, 7)]);
+        assert_eq!(chosen(&[], 0), []);
+    }
+}

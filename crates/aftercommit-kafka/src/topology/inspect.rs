@@ -1,0 +1,92 @@
+use aftercommit_core::{BrokerError, ConfigError, Subscription};
+use rdkafka::error::KafkaError;
+use rdkafka::metadata::MetadataTopic;
+use rdkafka::types::RDKafkaErrorCode as Code;
+
+use super::is_topic;
+use super::retries::{Retry, former, retries};
+use crate::client::link::{Link, with_link};
+use crate::config::Config;
+use crate::error::touching;
+
+/// What the cluster says of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Found {
+    pub(super) partitions: i32,
+    /// How many copies the partition with the fewest has.
+    pub(super) copies: usize,
+    /// Whether every partition has a leader.
+    pub(super) is_led: bool,
+}
+
+/// Fails with [`BrokerError::Topology`] if the topic is missing. Makes nothing.
+///
+/// # Cancel safety
+/// Cancel safe.
+pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerError> {
+    if !is_topic(topic) {
+        let reason = "it is no topic's name".to_owned();
+        return Err(ConfigError::Invalid { what: "the topic's name", reason }.into());
+    }
+    let topic = topic.to_owned();
+    with_link(config, move |link| found(link, &topic)).await
+}
+
+/// The topics that lead back to a subscription's consumer. Fails with [`BrokerError::Topology`] if one is missing, or the
+/// subscription's own. Makes nothing.
+///
+/// # Cancel safety
+/// Cancel safe.
+pub(crate) async fn exist(config: &Config, subscription: &Subscription) -> Result<Vec<Retry>, BrokerError> {
+    let subscription = subscription.clone();
+    with_link(config, move |link| {
+        let mut known = retries(&subscription);
+        found(link, &subscription.source)?;
+        for retry in &known {
+            found(link, &retry.topic)?;
+        }
+        let all = link.metadata(None)?;
+        for former in all.topics().iter().filter_map(|topic| former(&subscription, topic.name())) {
+            if !known.contains(&former) {
+                known.push(former);
+            }
+        }
+        Ok(known)
+    })
+    .await
+}
+
+fn found(link: &Link, topic: &str) -> Result<(), BrokerError> {
+    let reason = "it does not exist: declare the subscription, or make it as your operators do";
+    let missing = || BrokerError::Topology { place: place(topic), reason: reason.to_owned(), source: None };
+    look(link, topic)?.map(drop).ok_or_else(missing)
+}
+
+pub(super) fn place(topic: &str) -> String {
+    format!("topic {topic}")
+}
+
+/// `None`: there is no such topic.
+pub(super) fn look(link: &Link, topic: &str) -> Result<Option<Found>, BrokerError> {
+    let metadata = link.metadata(Some(topic))?;
+    let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else { return Ok(None) };
+    match found.error().map(Code::from) {
+        None => Ok(Some(describe(found))),
+        // Between making it and electing leaders.
+        Some(Code::LeaderNotAvailable) => Ok(Some(Found { is_led: false, ..describe(found) })),
+        Some(Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownTopicId) => Ok(None),
+        Some(code) => {
+            let error = KafkaError::MetadataFetch(code);
+            Err(touching(&link.address(), &place(topic), "look at a topic", error))
+        }
+    }
+}
+
+fn describe(topic: &MetadataTopic) -> Found {
+    let partitions = topic.partitions();
+    Found {
+        partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
+        copies: partitions.iter().map(|partition| partition.replicas().len()).min().unwrap_or(0),
+        is_led: !partitions.is_empty() && partitions.iter().all(|partition| partition.leader() >= 0),
+    }
+}

@@ -1,0 +1,35 @@
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
+
+use super::*;
+
+async fn tables() -> sqlx::sqlite::SqliteConnection {
+    let mut conn = SqliteConnectOptions::new().filename(":memory:").connect().await.unwrap();
+    assert!(migrate(&mut conn).await.unwrap());
+    conn
+}
+
+/// Whatever waits in a queue: nothing that a consumer does all the time reads it through or sorts it.
+#[tokio::test]
+async fn every_statement_that_repeats_uses_an_index() {
+    let mut conn = tables().await;
+    let statements = [
+        inspect::LOOK,
+        inspect::FROM_THE_FUTURE,
+        claim::DUE,
+        claim::CLAIM,
+        claim::RENEW,
+        settle::ACK,
+        settle::GIVE_BACK,
+    ];
+    for sql in statements {
+        let plan = format!("EXPLAIN QUERY PLAN {sql}");
+        let rows = sqlx::raw_sql(AssertSqlSafe(plan)).fetch_all(&mut conn).await.unwrap();
+        let plan: Vec<String> = rows.iter().map(|row| row.get("detail")).collect();
+        assert!(plan.iter().any(|step| step.contains("USING")), "{sql}: {plan:?}");
+        assert!(
+            !plan.iter().any(|step| step.contains("SCAN aftercommit") || step.contains("TEMP B-TREE")),
+            "{sql}: {plan:?}"
+        );
+    }
+}
