@@ -1,12 +1,12 @@
 //! The command line.
 
 mod dlq;
+mod duration;
 pub(crate) mod inbox;
 mod lab;
 pub(crate) mod outbox;
-mod place;
 mod relay;
-mod span;
+mod url;
 
 use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
@@ -17,8 +17,8 @@ pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
 
 use crate::error::CliError;
+pub(crate) use duration::{roughly, said};
 pub(crate) use relay::RelayArgs;
-pub(crate) use span::{roughly, said};
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -89,7 +89,7 @@ impl Command {
         match self {
             Self::Demo(args) => args.run.notes(),
             Self::Lab(args) => args.run.notes(),
-            Self::Migrate(args) => place::DATABASE.note(args.database.as_deref()).into_iter().collect(),
+            Self::Migrate(args) => url::DATABASE.note(args.database.as_deref()).into_iter().collect(),
             Self::Relay(args) => args.notes(),
             Self::Dlq(args) => args.command.notes(),
             Self::Outbox(args) => args.command.notes(),
@@ -121,7 +121,7 @@ pub(crate) struct MigrateArgs {
 impl MigrateArgs {
     /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 }
 

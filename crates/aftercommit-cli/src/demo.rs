@@ -5,7 +5,7 @@ use crate::error::CliError;
 use crate::exit;
 use crate::interrupt::{REMOVING, interrupted};
 use crate::lab::Progress;
-use crate::say;
+use crate::output;
 
 pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
     let interrupted = interrupted(REMOVING)?;
@@ -19,7 +19,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
     };
     let figures = demo.run(&Progress { lines: false }, interrupted).await?;
     if args.run.json {
-        say::out(json(&figures))
+        output::out(json(&figures))
     } else {
         print(&figures)
     }
@@ -46,7 +46,7 @@ fn print(figures: &Figures) {
         ("left in queue", figures.queue_depth_after, ""),
     ];
     for (name, figure, what) in rows {
-        say::out(format!("{name:14} {figure:5}  {what}").trim_end());
+        output::out(format!("{name:14} {figure:5}  {what}").trim_end());
     }
-    say::out(format!("{} (seed {}, {} ms)", figures.verdict(), figures.seed, figures.duration_ms));
+    output::out(format!("{} (seed {}, {} ms)", figures.verdict(), figures.seed, figures.duration_ms));
 }

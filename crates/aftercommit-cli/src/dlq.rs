@@ -1,10 +1,11 @@
 //! Dead letters in an operator's hands.
 
-mod act;
-mod ending;
+mod action;
+mod end;
+mod format;
 mod inbox;
-mod line;
-mod look;
+mod inspect;
+mod report;
 
 use aftercommit::core::BrokerError;
 use aftercommit::inbox::letters::{DeadLetters, LettersError};
@@ -21,10 +22,10 @@ const MISSING: &str = "there is no such dead letter";
 pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
     // Ended at any point, it leaves letters where they are, at worst one whose message was sent.
     let doing = async |stop: &CancellationToken| match &command {
-        DlqCommand::List(args) => look::list(args, stop).await,
-        DlqCommand::Show(args) => look::show(args, stop).await,
-        DlqCommand::Replay(args) => act::replay(args, stop).await,
-        DlqCommand::Discard(args) => act::discard(args, stop).await,
+        DlqCommand::List(args) => inspect::list(args, stop).await,
+        DlqCommand::Show(args) => inspect::show(args, stop).await,
+        DlqCommand::Replay(args) => action::replay(args, stop).await,
+        DlqCommand::Discard(args) => action::discard(args, stop).await,
     };
     stoppable(FINISHING, doing).await
 }

@@ -1,7 +1,7 @@
 //! Exit codes, as the help lists them.
 
 use crate::error::CliError;
-use crate::say;
+use crate::output;
 
 pub(crate) const OK: u8 = 0;
 /// The promise was broken, or an assertion failed.
@@ -17,20 +17,20 @@ pub(crate) const INTERRUPTED: u8 = 130;
 pub(crate) fn tell(error: &CliError, json: bool, notes: &[String]) -> u8 {
     let code = say(error, notes);
     if json {
-        say::out(object(&error.to_string(), error.advice().as_deref(), code));
+        output::out(object(&error.to_string(), error.advice().as_deref(), code));
     }
     code
 }
 
 /// The same on the standard error alone.
 pub(crate) fn say(error: &CliError, notes: &[String]) -> u8 {
-    say::err(format!("error: {error}"));
+    output::err(format!("error: {error}"));
     // What is wrong with a URL itself is said with where the URL is from.
     if !matches!(error, CliError::Interrupted | CliError::Usage(_)) {
-        notes.iter().for_each(say::err);
+        notes.iter().for_each(output::err);
     }
     if let Some(remedy) = error.advice() {
-        say::err(remedy);
+        output::err(remedy);
     }
     code(error)
 }

@@ -4,7 +4,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::CliError;
-use crate::say;
+use crate::output;
 
 /// Signals so close to the first are the same wish: `timeout` signals the process and then its group.
 const SAME: Duration = Duration::from_secs(1);
@@ -38,13 +38,13 @@ pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), CliE
             }
             let Some(since) = since else {
                 heard = true;
-                say::err(format!(
+                output::err(format!(
                     "interrupted: {doing}; another Ctrl-C, a second or more after this one, ends it at once"
                 ));
                 return;
             };
             if since.elapsed() >= SAME {
-                say::err("interrupted again: ending at once");
+                output::err("interrupted again: ending at once");
                 return;
             }
         }
@@ -77,7 +77,7 @@ pub(crate) async fn unless_stopped<T>(
 ) -> Result<T, CliError> {
     let telling = async {
         tokio::time::sleep(LONG).await;
-        say::err(format!("waiting for {whom}"));
+        output::err(format!("waiting for {whom}"));
         std::future::pending().await
     };
     tokio::select! {

@@ -8,7 +8,7 @@ use crate::args::{self, LabArgs};
 use crate::error::CliError;
 use crate::exit;
 use crate::interrupt::{REMOVING, interrupted};
-use crate::say;
+use crate::output;
 
 pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     let interrupted = interrupted(REMOVING)?;
@@ -29,12 +29,12 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     // Before it is told, since there is one answer; but the answer is given even if no copy can be stored any more.
     let stored = archive.store(&report).map_err(CliError::from);
     if args.run.json {
-        say::out(json(&report, stored.as_ref().err()))
+        output::out(json(&report, stored.as_ref().err()))
     } else {
         print(&report)
     }
     match stored {
-        Ok(folder) => say::err(format!("stored in {}", folder.display())),
+        Ok(folder) => output::err(format!("stored in {}", folder.display())),
         Err(error) => return Ok(exit::say(&error, &[])),
     }
     Ok(match report.card.verdict() {
@@ -54,9 +54,9 @@ fn json(report: &Report, not_stored: Option<&CliError>) -> serde_json::Value {
 
 fn print(report: &Report) {
     for assertion in &report.card.assertions {
-        say::out(assertion);
+        output::out(assertion);
     }
-    say::out(format!("\n{}", report.card).trim_end());
+    output::out(format!("\n{}", report.card).trim_end());
 }
 
 /// As the XDG base directories have it: a relative path there does not count.
@@ -75,12 +75,12 @@ pub(crate) struct Progress {
 
 impl Watch for Progress {
     fn step(&self, text: &str) {
-        say::err(text);
+        output::err(text);
     }
 
     fn line(&self, line: &LogLine) {
         if self.lines {
-            say::out(line);
+            output::out(line);
         }
     }
 }

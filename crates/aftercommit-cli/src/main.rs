@@ -13,10 +13,10 @@ mod lab;
 mod message;
 mod migrate;
 mod outbox;
+mod output;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod reconcile;
 mod relay;
-mod say;
 mod shell;
 mod table;
 
@@ -65,7 +65,7 @@ async fn run(command: Command) -> ExitCode {
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "aftercommit", &mut script);
-            say::out(String::from_utf8_lossy(&script).trim_end());
+            output::out(String::from_utf8_lossy(&script).trim_end());
             Ok(exit::OK)
         }
         Command::Role => return lab::role().await,
@@ -76,10 +76,10 @@ async fn run(command: Command) -> ExitCode {
 
 /// The exit code, unless what was asked for could not be written.
 fn written(code: u8) -> ExitCode {
-    match say::unwritten() {
+    match output::unwritten() {
         Some(error) if code == exit::OK => {
-            say::err(format!("error: the standard output cannot be written: {error}"));
-            say::err("make room there, or send it somewhere else");
+            output::err(format!("error: the standard output cannot be written: {error}"));
+            output::err("make room there, or send it somewhere else");
             ExitCode::from(exit::NOT_RUN)
         }
         _ => ExitCode::from(code),
@@ -93,15 +93,15 @@ fn not_understood(error: &clap::Error) -> ExitCode {
     let quoted = exit::without_passwords(&text);
     // As it is, with its colours, unless it is an error that quotes what nobody shall see.
     if !error.use_stderr() || quoted == text {
-        say::printed(error.print());
+        output::printed(error.print());
     } else {
-        say::err(quoted.trim_end());
+        output::err(quoted.trim_end());
     }
     if error.use_stderr() && std::env::args_os().any(|word| word == "--json") {
         // Its first paragraph; how it is used is for people.
         let said = quoted.split("\n\n").next().unwrap_or_default().split_whitespace();
         let said = said.collect::<Vec<_>>().join(" ");
-        say::out(exit::object(said.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
+        output::out(exit::object(said.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
     }
     written(code)
 }
@@ -124,7 +124,7 @@ fn log_to_stderr(command: &Command) {
         // Its processes would say it again.
         Some(None) if matches!(command, Command::Role) => default(),
         Some(None) => {
-            say::err(
+            output::err(
                 "the variable RUST_LOG is not understood, and passed over: write RUST_LOG=info, or leave it out",
             );
             default()

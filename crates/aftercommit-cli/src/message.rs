@@ -7,7 +7,7 @@ use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::core::{HeaderValue, Headers};
 use serde_json::{Value, json};
 
-use crate::say;
+use crate::output;
 
 /// The most bytes of a body that are shown as text, and as numbers.
 const TEXT: usize = 16 * 1024;
@@ -18,7 +18,7 @@ pub(crate) type IsShown = fn(&str) -> bool;
 
 /// What is known of a message beside it, and then the message.
 pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_shown: IsShown) {
-    let print = |name: &str, value: &str| say::out(format!("{name:16} {value}"));
+    let print = |name: &str, value: &str| output::out(format!("{name:16} {value}"));
     for (name, value) in fields {
         print(name, &value);
     }
@@ -32,21 +32,21 @@ pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_s
         let mut lines =
             shown.map(|(name, value)| format!("  {}: {}", harmless(name), text(value))).peekable();
         if lines.peek().is_some() {
-            say::out(format!("{title}:"));
-            lines.for_each(say::out);
+            output::out(format!("{title}:"));
+            lines.for_each(output::out);
         }
     }
-    let Some(bytes) = &message.body else { return say::out("no body") };
+    let Some(bytes) = &message.body else { return output::out("no body") };
     let shown = shown(bytes);
     let more = if shown.is_cut { ", the beginning (--raw writes all)" } else { "" };
-    say::out(format!("body, {} bytes, as {}{more}:\n{}", bytes.len(), shown.form, harmless(&shown.text)));
+    output::out(format!("body, {} bytes, as {}{more}:\n{}", bytes.len(), shown.form, harmless(&shown.text)));
 }
 
 /// The bytes of the body, and nothing else.
 pub(crate) fn raw(message: &Message) {
     match &message.body {
-        Some(body) => say::raw(body),
-        None => say::err("this message has no body, which is not the same as an empty one"),
+        Some(body) => output::raw(body),
+        None => output::err("this message has no body, which is not the same as an empty one"),
     }
 }
 

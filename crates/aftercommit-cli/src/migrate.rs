@@ -13,7 +13,7 @@ use crate::args::MigrateArgs;
 use crate::error::CliError;
 use crate::exit;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-use crate::say;
+use crate::output;
 
 /// What to do about tables that are not ours, or not as this program knows them.
 #[cfg(feature = "postgres")]
@@ -64,7 +64,7 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
         let pending = store.pending_tables().await.map_err(failed)?;
         if !pending.is_empty() {
             let tables = pending.join(", ");
-            say::err(format!(
+            output::err(format!(
                 "this role may not create {tables}; for lease mode and retention, run it as the schema's owner"
             ));
             before.1.clear();
@@ -136,7 +136,7 @@ fn complete(checked: Result<(), StoreError>, place: &str) -> Result<(), CliError
             RESTORE,
         )(error)),
         Err(error) => {
-            say::err(format!(
+            output::err(format!(
                 "consumers and relays will not start there: {}",
                 aftercommit_diagnostics::describe(&error)
             ));
@@ -150,16 +150,16 @@ fn complete(checked: Result<(), StoreError>, place: &str) -> Result<(), CliError
 fn tell(place: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
     let (before, after, added) = (before.unwrap_or_default(), after.unwrap_or_default(), added.join(", "));
     if before == 0 {
-        say::out(format!(
+        output::out(format!(
             "made inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in {place}, version {after}"
         ));
     } else if before != after {
-        say::out(format!("brought the tables in {place} from version {before} to {after}"));
+        output::out(format!("brought the tables in {place} from version {before} to {after}"));
     } else if added.is_empty() {
-        say::out(format!("nothing to do: the tables in {place} are of version {after}"));
+        output::out(format!("nothing to do: the tables in {place} are of version {after}"));
     }
     if !added.is_empty() {
-        say::out(format!("added {added} in {place}, version {after}"));
+        output::out(format!("added {added} in {place}, version {after}"));
     }
 }
 

@@ -1,8 +1,9 @@
 //! The outbox in an operator's hands.
 
-mod act;
-mod line;
-mod look;
+mod action;
+mod format;
+mod inspect;
+mod report;
 
 use aftercommit::core::StoreError;
 use tokio_util::sync::CancellationToken;
@@ -26,11 +27,15 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
         let database = unless_stopped(stop, opened).await?;
         let outbox = &*database.outbox();
         let done = match command {
-            OutboxCommand::List(args) => look::list(args, &filter, outbox, stop).await,
-            OutboxCommand::Show(args) => look::show(args, outbox, stop).await,
-            OutboxCommand::Stats(args) => look::stats(args, &filter, outbox, stop).await,
-            OutboxCommand::Retry(args) => act::run(act::Act::Retry, &args.act, filter, outbox, stop).await,
-            OutboxCommand::Discard(args) => act::run(act::Act::Discard, args, filter, outbox, stop).await,
+            OutboxCommand::List(args) => inspect::list(args, &filter, outbox, stop).await,
+            OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
+            OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
+            OutboxCommand::Retry(args) => {
+                action::run(action::Act::Retry, &args.act, filter, outbox, stop).await
+            }
+            OutboxCommand::Discard(args) => {
+                action::run(action::Act::Discard, args, filter, outbox, stop).await
+            }
         };
         database.close().await;
         done

@@ -1,9 +1,9 @@
 //! Two services' databases, compared by a business key. They share no transaction, so nothing else says what got lost.
 
 mod compare;
+mod keys;
 mod outbox;
-mod side;
-mod tell;
+mod report;
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use tokio_util::sync::CancellationToken;
 use crate::args::ReconcileArgs;
 use crate::error::CliError;
 use crate::interrupt::stoppable;
-use crate::say;
+use crate::output;
 use compare::{Findings, compare};
-use side::Side;
+use keys::Side;
 
 /// How often somebody who waits is told that it goes on.
 const EVERY: Duration = Duration::from_secs(3);
@@ -40,7 +40,7 @@ async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
             loop {
                 tokio::time::sleep(EVERY).await;
                 let [first, second] = read.each_ref().map(|count| count.get());
-                say::err(format!("read {first} keys here and {second} there, and it goes on"));
+                output::err(format!("read {first} keys here and {second} there, and it goes on"));
             }
         };
         tokio::select! {
@@ -49,5 +49,5 @@ async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
         }
     }
     let reasons = outbox::ask(&first, args.schema.as_deref(), &findings).await;
-    Ok(tell::tell(&findings, &reasons, args))
+    Ok(report::tell(&findings, &reasons, args))
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::args::RelayArgs;
 use crate::error::CliError;
 use crate::interrupt::interrupted;
-use crate::{exit, say, shell};
+use crate::{exit, output, shell};
 
 const FINISHING: &str = "claiming no more and finishing what is on its way";
 /// What is wrong is in the error's text, with what to do; but that speaks to programs.
@@ -53,7 +53,7 @@ async fn relay<S: OutboxStore>(
 ) -> Result<(), CliError> {
     let schema = args.schema.clone();
     let mut relay = args.told(Relay::new(outbox))?.on_failed(move |event| {
-        say::err(format!(
+        output::err(format!(
             "the event {} failed and stays in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
             readable(&event.error, MAX_ERROR),
@@ -64,7 +64,7 @@ async fn relay<S: OutboxStore>(
         relay = relay.reaching(consumer);
     }
     let running = relay.start(broker).await.map_err(failed)?;
-    say::err("sending events; Ctrl-C ends it");
+    output::err("sending events; Ctrl-C ends it");
     let signals = running.signals().to_vec();
     let until = async {
         tokio::select! {
@@ -94,8 +94,10 @@ async fn tell_changes(signals: &[Signal]) {
             match &reason {
                 // Its words may change with each try.
                 Some(_) if known.is_some() => continue,
-                Some(reason) => say::err(format!("no events leave now: {}: {reason}", signal.part())),
-                None if known.is_some() => say::err(format!("events leave again: {} works", signal.part())),
+                Some(reason) => output::err(format!("no events leave now: {}: {reason}", signal.part())),
+                None if known.is_some() => {
+                    output::err(format!("events leave again: {} works", signal.part()))
+                }
                 None => {}
             }
             *known = reason;

@@ -7,8 +7,8 @@ use aftercommit::inbox::letters::Filter;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use clap::{Subcommand, ValueEnum};
 
-use super::place;
-use super::span::span;
+use super::duration::span;
+use super::url;
 use crate::error::CliError;
 
 pub(crate) const DLQ_EXAMPLES: &str = "\
@@ -70,9 +70,9 @@ impl DlqCommand {
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let broker = place::BROKER.note(self.letters().broker.as_deref());
+        let broker = url::BROKER.note(self.letters().broker.as_deref());
         let database = match self {
-            Self::Replay(args) => place::DATABASE.note(args.database.as_deref()),
+            Self::Replay(args) => url::DATABASE.note(args.database.as_deref()),
             _ => None,
         };
         broker.into_iter().chain(database).collect()
@@ -147,7 +147,7 @@ impl From<Class> for FailureClass {
 impl LettersArgs {
     /// The broker's URL, every part of which was looked at.
     pub(crate) fn broker(&self) -> Result<String, CliError> {
-        place::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
+        url::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
     }
 
     /// Whether one letter is meant, which must be there.
@@ -263,7 +263,7 @@ pub(crate) struct ReplayArgs {
 impl ReplayArgs {
     /// The URL of the consumer's database, if somebody says it and a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<Option<String>, CliError> {
-        place::DATABASE
+        url::DATABASE
             .given(self.database.as_deref())?
             .map(|given| given.checked(check_database_url))
             .transpose()

@@ -7,8 +7,8 @@ use aftercommit::inbox::admin::State;
 use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
-use super::place;
-use super::span::span;
+use super::duration::span;
+use super::url;
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -104,7 +104,7 @@ pub(crate) struct RecordsArgs {
 
 impl RecordsArgs {
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 
     pub(crate) fn consumer(&self) -> Option<&str> {
@@ -112,7 +112,7 @@ impl RecordsArgs {
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        place::DATABASE.note(self.database.as_deref()).into_iter().collect()
+        url::DATABASE.note(self.database.as_deref()).into_iter().collect()
     }
 }
 
@@ -219,15 +219,14 @@ pub(crate) struct ReconcileArgs {
 impl ReconcileArgs {
     /// The URLs of both, if a look at them finds nothing.
     pub(crate) fn databases(&self) -> Result<[String; 2], CliError> {
-        let first =
-            place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)?;
-        let second = place::WITH.needed(self.with.as_deref(), "with which database?", check_database_url)?;
+        let first = url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)?;
+        let second = url::WITH.needed(self.with.as_deref(), "with which database?", check_database_url)?;
         Ok([first, second])
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let first = place::DATABASE.note(self.database.as_deref());
-        first.into_iter().chain(place::WITH.note(self.with.as_deref())).collect()
+        let first = url::DATABASE.note(self.database.as_deref());
+        first.into_iter().chain(url::WITH.note(self.with.as_deref())).collect()
     }
 }
 

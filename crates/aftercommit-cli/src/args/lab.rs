@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use aftercommit_lab::{Counter, broker_of, database_of};
 use clap::ValueEnum;
 
-use super::place;
+use super::url;
 use crate::error::CliError;
 
 pub(crate) const DEMO_EXAMPLES: &str = "\
@@ -48,7 +48,7 @@ impl RunArgs {
     /// The broker's URL, which must be of a product.
     fn broker(&self, product: Option<Product>) -> Result<String, CliError> {
         let default = product.unwrap_or(Product::Sqlqueue).url();
-        place::BROKER.or(self.broker.as_deref(), default)?.checked(|url| {
+        url::BROKER.or(self.broker.as_deref(), default)?.checked(|url| {
             if let Some(product) = product {
                 product.has(url)?;
             }
@@ -57,12 +57,12 @@ impl RunArgs {
     }
 
     fn database(&self) -> Result<String, CliError> {
-        place::DATABASE.or(self.database.as_deref(), "sqlite:")?.checked(database_of)
+        url::DATABASE.or(self.database.as_deref(), "sqlite:")?.checked(database_of)
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let broker = place::BROKER.note(self.broker.as_deref());
-        broker.into_iter().chain(place::DATABASE.note(self.database.as_deref())).collect()
+        let broker = url::BROKER.note(self.broker.as_deref());
+        broker.into_iter().chain(url::DATABASE.note(self.database.as_deref())).collect()
     }
 }
 

@@ -6,8 +6,8 @@ use aftercommit::outbox::admin::{Filter, Status};
 use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
-use super::place;
-use super::span::span;
+use super::duration::span;
+use super::url;
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -86,7 +86,7 @@ impl OutboxCommand {
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        place::DATABASE.note(self.events().database.as_deref()).into_iter().collect()
+        url::DATABASE.note(self.events().database.as_deref()).into_iter().collect()
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct EventsArgs {
 impl EventsArgs {
     /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 }
 

@@ -6,8 +6,8 @@ use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
-use super::place;
-use super::span::span;
+use super::duration::span;
+use super::url;
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -87,17 +87,17 @@ impl RelayArgs {
 
     /// The broker's URL, if a look at it finds nothing.
     pub(crate) fn broker(&self) -> Result<String, CliError> {
-        place::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
+        url::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
     }
 
     /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        place::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let broker = place::BROKER.note(self.broker.as_deref());
-        broker.into_iter().chain(place::DATABASE.note(self.database.as_deref())).collect()
+        let broker = url::BROKER.note(self.broker.as_deref());
+        broker.into_iter().chain(url::DATABASE.note(self.database.as_deref())).collect()
     }
 }
 

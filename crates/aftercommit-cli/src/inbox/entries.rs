@@ -10,7 +10,7 @@ use super::{printable, read};
 use crate::args::inbox::{ListArgs, ShowArgs};
 use crate::error::CliError;
 use crate::table::{SHORT, aligned, at, or_dash, to_the_second};
-use crate::{exit, say};
+use crate::{exit, output};
 
 pub(super) async fn list(
     args: &ListArgs,
@@ -26,7 +26,7 @@ pub(super) async fn list(
     let is_cut = entries.len() > args.limit;
     entries.truncate(args.limit);
     if args.records.json {
-        say::out(
+        output::out(
             json!({ "messages": Value::from_iter(entries.iter().map(object)), "end": is_cut.then_some("limit") }),
         );
         return Ok(exit::OK);
@@ -43,11 +43,11 @@ pub(super) async fn list(
     };
     if !entries.is_empty() {
         let head = ["CONSUMER", "ID", "STATE", "SINCE", "FAILURES", "LAST ERROR"];
-        aligned(head, entries.iter().map(row)).iter().for_each(say::out);
+        aligned(head, entries.iter().map(row)).iter().for_each(output::out);
     }
     let plural = if entries.len() == 1 { "" } else { "s" };
     let more = if is_cut { "; there are more (--limit)" } else { "" };
-    say::err(format!("{} message{plural}{more}", entries.len()));
+    output::err(format!("{} message{plural}{more}", entries.len()));
     Ok(exit::OK)
 }
 
@@ -62,16 +62,16 @@ pub(super) async fn show(
     if entries.is_empty() {
         const MISSING: &str = "the inbox has no trace of this message";
         const CAUSES: &str = "it was not handled yet, was dead-lettered (`aftercommit dlq show`), or was pruned (`aftercommit inbox stats`)";
-        say::err(format!("{MISSING}: {CAUSES}"));
+        output::err(format!("{MISSING}: {CAUSES}"));
         if args.records.json {
-            say::out(exit::object(MISSING, Some(CAUSES), exit::BROKEN));
+            output::out(exit::object(MISSING, Some(CAUSES), exit::BROKEN));
         }
         return Ok(exit::BROKEN);
     }
     if args.records.json {
-        say::out(json!({ "messages": Value::from_iter(entries.iter().map(object)) }));
+        output::out(json!({ "messages": Value::from_iter(entries.iter().map(object)) }));
     } else {
-        say::out(entries.iter().map(details).collect::<Vec<_>>().join("\n\n"));
+        output::out(entries.iter().map(details).collect::<Vec<_>>().join("\n\n"));
     }
     Ok(exit::OK)
 }

@@ -15,7 +15,7 @@ use crate::args::inbox::PruneArgs;
 use crate::args::said;
 use crate::error::CliError;
 use crate::table::{at, or_dash, to_the_second};
-use crate::{exit, say};
+use crate::{exit, output};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -26,7 +26,7 @@ pub(super) async fn run(
 ) -> Result<u8, CliError> {
     let summaries = read(stop, inbox.stats(args.records.consumer())).await?;
     if summaries.is_empty() {
-        say::err("no inbox records");
+        output::err("no inbox records");
     }
     let (mut consumers, mut result) = (Vec::new(), Ok(()));
     for summary in &summaries {
@@ -46,7 +46,7 @@ pub(super) async fn run(
             result.err().map(|error| exit::object(&error.to_string(), error.advice().as_deref(), code));
         let mut object = failure.unwrap_or_else(|| json!({}));
         (object["dryRun"], object["consumers"]) = (args.dry_run.into(), consumers.into());
-        say::out(object);
+        output::out(object);
     }
     Ok(code)
 }
@@ -69,7 +69,7 @@ impl Job<'_> {
             self.pruned = pruned;
             if last_progress.elapsed() >= PROGRESS_INTERVAL {
                 last_progress = Instant::now();
-                say::err(format!("{} so far, of {}", self.counted(), self.summary.done));
+                output::err(format!("{} so far, of {}", self.counted(), self.summary.done));
             }
         };
         self.pruned = prune.run(inbox, stop, progress).await.map_err(failed)?;
@@ -96,11 +96,11 @@ impl Job<'_> {
         if !self.args.records.json {
             let (counted, attempts) = (self.counted(), self.pruned.attempts);
             let cutoff = or_dash(to_the_second(self.cutoff));
-            say::out(format!("{counted}; cutoff: {cutoff}; stale attempt counters: {attempts}"));
+            output::out(format!("{counted}; cutoff: {cutoff}; stale attempt counters: {attempts}"));
         }
         if let Some(reason) = &held_back {
             let consumer = printable(&self.summary.consumer);
-            say::err(format!(
+            output::err(format!(
                 "{consumer}: kept records that could be redelivered, because {reason}; --force deletes them"
             ));
         }

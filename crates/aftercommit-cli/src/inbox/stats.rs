@@ -11,7 +11,7 @@ use crate::args::inbox::RecordsArgs;
 use crate::args::{roughly, said};
 use crate::error::CliError;
 use crate::table::{aligned, at, or_dash, to_the_second};
-use crate::{exit, say};
+use crate::{exit, output};
 
 const HEAD: [&str; 9] = [
     "CONSUMER",
@@ -32,11 +32,11 @@ pub(super) async fn run(
 ) -> Result<u8, CliError> {
     let summaries = read(stop, inbox.stats(args.consumer())).await?;
     if args.json {
-        say::out(json!({ "consumers": Value::from_iter(summaries.iter().map(object)) }));
+        output::out(json!({ "consumers": Value::from_iter(summaries.iter().map(object)) }));
     } else if summaries.is_empty() {
-        say::err("no inbox records");
+        output::err("no inbox records");
     } else {
-        aligned(HEAD, summaries.iter().map(row)).iter().for_each(say::out);
+        aligned(HEAD, summaries.iter().map(row)).iter().for_each(output::out);
     }
     Ok(exit::OK)
 }

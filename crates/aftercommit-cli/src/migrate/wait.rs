@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::say;
+use crate::output;
 
 /// A migration that takes so long is waiting.
 const LONG: Duration = Duration::from_secs(2);
@@ -14,7 +14,7 @@ pub(super) async fn telling<T>(doing: impl Future<Output = T>, why: impl AsyncFn
         done = &mut doing => return done,
         () = tokio::time::sleep(LONG) => {}
     }
-    let saying = async { say::err(format!("waiting for a lock: {}", why().await)) };
+    let saying = async { output::err(format!("waiting for a lock: {}", why().await)) };
     // What is done meanwhile goes on, and whoever cannot be asked keeps nobody.
     tokio::select! {
         done = &mut doing => return done,

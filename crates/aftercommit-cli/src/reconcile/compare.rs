@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::side::{Key, Keys};
+use super::keys::{Key, Keys};
 use crate::error::CliError;
 
 /// Keys that are as they should not be.

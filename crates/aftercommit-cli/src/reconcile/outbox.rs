@@ -6,7 +6,7 @@ use aftercommit::outbox::admin::{Entry, Filter, Status};
 
 use super::compare::Findings;
 use crate::error::CliError;
-use crate::say;
+use crate::output;
 
 /// What the outbox says of it.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub(super) async fn ask(url: &str, schema: Option<&str>, findings: &Findings) ->
     };
     asked.await.unwrap_or_else(|error: Option<CliError>| {
         if let Some(error) = error {
-            say::err(error.to_string());
+            output::err(error.to_string());
         }
         Reasons::default()
     })

@@ -5,24 +5,24 @@ use aftercommit::inbox::letters::{Browsing, End, Filter, Letter, Seen};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::{MISSING, ending, failed, line, open, unless_stopped};
+use super::{MISSING, end, failed, format, open, unless_stopped};
 use crate::args::{LettersArgs, ListArgs, ShowArgs};
 use crate::error::CliError;
-use crate::{exit, message, say};
+use crate::{exit, message, output};
 
 pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     let filter = args.letters.filter().limit(args.limit);
     let mut letters = Vec::new();
     let end = look(&args.letters, &filter, stop, |seen| letters.push(seen.letter)).await?;
     if args.letters.json {
-        let all: Vec<_> = letters.iter().map(line::object).collect();
-        say::out(json!({ "letters": all, "end": ending::name(end) }));
+        let all: Vec<_> = letters.iter().map(format::object).collect();
+        output::out(json!({ "letters": all, "end": end::name(end) }));
         return Ok(exit::OK);
     }
     if !letters.is_empty() {
-        line::table(&letters).iter().for_each(say::out);
+        format::table(&letters).iter().for_each(output::out);
     }
-    say::err(format!("{}; {}", counted(&letters), ending::note(end, &args.letters)));
+    output::err(format!("{}; {}", counted(&letters), end::note(end, &args.letters)));
     Ok(exit::OK)
 }
 
@@ -38,19 +38,19 @@ pub(super) async fn show(args: &ShowArgs, stop: &CancellationToken) -> Result<u8
     let mut found = None;
     let end = look(&args.letters, &args.letters.filter().limit(1), stop, |seen| found = Some(seen)).await?;
     let Some(seen) = found else {
-        let note = ending::note(end, &args.letters);
-        say::err(format!("{MISSING}; {note}"));
+        let note = end::note(end, &args.letters);
+        output::err(format!("{MISSING}; {note}"));
         if args.letters.json {
-            say::out(exit::object(MISSING, Some(&note), exit::BROKEN));
+            output::out(exit::object(MISSING, Some(&note), exit::BROKEN));
         }
         return Ok(exit::BROKEN);
     };
     if args.raw {
         message::raw(&seen.message);
     } else if args.letters.json {
-        say::out(object(&seen));
+        output::out(object(&seen));
     } else {
-        message::print(line::fields(&seen.letter), &seen.message, is_foreign);
+        message::print(format::fields(&seen.letter), &seen.message, is_foreign);
     }
     Ok(exit::OK)
 }
@@ -85,7 +85,7 @@ fn is_foreign(name: &str) -> bool {
 }
 
 fn object(seen: &Seen) -> serde_json::Value {
-    let mut object = line::object(&seen.letter);
+    let mut object = format::object(&seen.letter);
     message::add(&seen.message, is_foreign, &mut object);
     object
 }

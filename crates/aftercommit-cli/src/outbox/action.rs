@@ -1,16 +1,14 @@
 //! `outbox retry` and `outbox discard`.
 
-mod tally;
-
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Batch, Entry, Filter, Status};
 use tokio_util::sync::CancellationToken;
 
+use super::report::Tally;
 use super::{MISSING, failed};
 use crate::args::outbox::ActArgs;
 use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
-use tally::Tally;
 use time::OffsetDateTime;
 
 /// Few enough that nobody notices their locks.
@@ -24,7 +22,7 @@ pub(super) enum Act {
 
 impl Act {
     /// What was done, what would be done.
-    const fn words(self) -> (&'static str, &'static str) {
+    pub(super) const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Retry => ("retried", "would retry"),
             Self::Discard => ("discarded", "would discard"),

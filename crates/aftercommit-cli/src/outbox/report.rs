@@ -7,11 +7,11 @@ use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::Entry;
 use serde_json::{Value, json};
 
-use super::Act;
+use super::action::Act;
 use crate::args::outbox::ActArgs;
 use crate::error::CliError;
-use crate::outbox::line;
-use crate::{exit, say, shell};
+use crate::outbox::format;
+use crate::{exit, output, shell};
 
 /// How often somebody who waits is told that it goes on.
 const EVERY: Duration = Duration::from_secs(3);
@@ -59,15 +59,15 @@ impl<'a> Tally<'a> {
         }
         if self.told.elapsed() >= EVERY {
             self.told = Instant::now();
-            say::err(format!("{}, and it goes on", self.counted()));
+            output::err(format!("{}, and it goes on", self.counted()));
         }
     }
 
     fn name(&mut self, entry: &Entry) {
         if self.args.events.json {
-            self.events.push(line::object(entry));
+            self.events.push(format::object(entry));
         } else {
-            say::out(format!("{} {}", self.word(), line::named(entry)));
+            output::out(format!("{} {}", self.word(), format::named(entry)));
         }
     }
 
@@ -94,7 +94,7 @@ impl<'a> Tally<'a> {
         };
         let is_at_limit = self.room() == 0;
         if self.args.events.json {
-            say::out(json!({
+            output::out(json!({
                 (self.act.words().0): self.done,
                 "dryRun": self.args.dry_run,
                 "events": self.events,
@@ -105,19 +105,19 @@ impl<'a> Tally<'a> {
                 "exitCode": code,
             }));
         } else {
-            say::out(self.counted());
-            nothing.into_iter().chain(self.follows()).for_each(say::err);
+            output::out(self.counted());
+            nothing.into_iter().chain(self.follows()).for_each(output::err);
             if code == exit::OK && self.is_empty() {
-                say::err(format!(
+                output::err(format!(
                     "none of those that are meant waits for that: {} says what became of them",
                     self.list()
                 ));
                 if self.act == Act::Retry {
-                    say::err(PENDING);
+                    output::err(PENDING);
                 }
             }
             if is_at_limit {
-                say::err("stopped at the limit: there may be more (--limit)");
+                output::err("stopped at the limit: there may be more (--limit)");
             }
         }
         if let Some(error) = error {

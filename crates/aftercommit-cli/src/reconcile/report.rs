@@ -8,13 +8,13 @@ use super::compare::{Findings, Found, Odd};
 use super::outbox::Reasons;
 use crate::args::ReconcileArgs;
 use crate::table::SHORT;
-use crate::{exit, say, shell};
+use crate::{exit, output, shell};
 
 /// The exit code.
 pub(super) fn tell(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs) -> u8 {
     let code = if findings.agree() { exit::OK } else { exit::BROKEN };
     if args.json {
-        say::out(json!({
+        output::out(json!({
             "agree": findings.agree(),
             "first": object(&findings.first, &reasons.events),
             "second": object(&findings.second, &[]),
@@ -30,17 +30,17 @@ pub(super) fn tell(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs)
         odd(&format!("only in {side}"), &found.alone, |index, _| events.get(index)?.as_ref().map(reason));
         odd(&format!("more than once in {side}"), &found.repeated, |_, times| Some(format!("{times} times")));
         if found.without > 0 {
-            say::out(format!("rows without a key in {side}: {}", found.without));
+            output::out(format!("rows without a key in {side}: {}", found.without));
         }
     }
     let (first, second) = (findings.first.keys, findings.second.keys);
     if findings.agree() {
-        say::out(format!("both agree: {first} keys"));
+        output::out(format!("both agree: {first} keys"));
         return code;
     }
-    say::out(format!("they differ: {first} keys in the first, {second} in the second"));
+    output::out(format!("they differ: {first} keys in the first, {second} in the second"));
     for line in advice(findings, reasons, args.schema.as_deref()) {
-        say::err(line);
+        output::err(line);
     }
     code
 }
@@ -49,14 +49,14 @@ fn odd(title: &str, odd: &Odd, more: impl Fn(usize, u64) -> Option<String>) {
     if odd.count == 0 {
         return;
     }
-    say::out(format!("{title}: {}", odd.count));
+    output::out(format!("{title}: {}", odd.count));
     for (index, (key, times)) in odd.first.iter().enumerate() {
         let more = more(index, *times).map(|more| format!("  {more}")).unwrap_or_default();
-        say::out(format!("  {}{more}", readable(key, MAX_FIELD)));
+        output::out(format!("  {}{more}", readable(key, MAX_FIELD)));
     }
     let left = odd.count.saturating_sub(odd.first.len() as u64);
     if left > 0 {
-        say::out(format!("  and {left} more (--limit)"));
+        output::out(format!("  and {left} more (--limit)"));
     }
 }
 

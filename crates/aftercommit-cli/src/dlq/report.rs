@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use aftercommit::inbox::letters::{End, Letter, Objection};
 use serde_json::{Value, json};
 
-use super::{Act, advice, named};
+use super::action::{Act, advice, named};
 use crate::args::ActArgs;
-use crate::dlq::{MISSING, ending, line};
+use crate::dlq::{MISSING, end, format};
 use crate::error::CliError;
-use crate::{exit, say};
+use crate::{exit, output};
 
 /// How often somebody who waits is told that it goes on.
 const EVERY: Duration = Duration::from_secs(3);
@@ -47,7 +47,7 @@ impl<'a> Tally<'a> {
         }
         if self.told.elapsed() >= EVERY {
             self.told = Instant::now();
-            say::err(format!("{}, and it goes on", self.counted()));
+            output::err(format!("{}, and it goes on", self.counted()));
         }
     }
 
@@ -71,9 +71,9 @@ impl<'a> Tally<'a> {
 
     fn line(&mut self, letter: &Letter, why: Value, text: impl FnOnce() -> String) {
         if !self.args.letters.json {
-            return say::out(format!("{} {}", text(), named(letter)));
+            return output::out(format!("{} {}", text(), named(letter)));
         }
-        let mut object = line::object(letter);
+        let mut object = format::object(letter);
         if let (Value::Object(object), Value::Object(why)) = (&mut object, why) {
             object.extend(why);
         }
@@ -102,22 +102,22 @@ impl<'a> Tally<'a> {
         };
         let missing = is_missing.then_some(MISSING);
         if letters.json {
-            say::out(json!({
+            output::out(json!({
                 // Told last where it is what was asked for.
                 "discarded": self.discarded,
                 (self.act.words().0): self.done,
                 "left": self.left,
                 "dryRun": self.args.dry_run,
                 "letters": self.letters,
-                "end": ending::name(end),
+                "end": end::name(end),
                 "error": error.map(CliError::to_string).or(missing.map(str::to_owned)),
                 "remedy": error.and_then(CliError::advice),
                 "exitCode": code,
             }));
         } else {
-            say::out(self.counted());
-            missing.into_iter().for_each(say::err);
-            say::err(ending::note(end, letters));
+            output::out(self.counted());
+            missing.into_iter().for_each(output::err);
+            output::err(end::note(end, letters));
         }
         if let Some(error) = error {
             exit::say(error, &[]);

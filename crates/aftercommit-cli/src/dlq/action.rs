@@ -1,25 +1,23 @@
 //! `dlq replay` and `dlq discard`.
 
-mod tally;
-
 use aftercommit::inbox::letters::{DeadLetters, Letter, LettersError, Objection, Replayed, Taken, Taking};
 use tokio_util::sync::CancellationToken;
 
+use super::report::Tally;
 use super::{failed, inbox, open, unless_stopped};
 use crate::args::{ActArgs, ReplayArgs};
 use crate::error::CliError;
-use crate::say;
-use tally::Tally;
+use crate::output;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Act {
+pub(super) enum Act {
     Replay(Handled),
     Discard,
 }
 
 /// What becomes of letters whose messages were handled meanwhile.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Handled {
+pub(super) enum Handled {
     Stays,
     Goes,
     IsReplayed,
@@ -34,7 +32,9 @@ pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Resul
     };
     let (letters, asked) = unless_stopped(stop, opened).await?;
     if asked.is_none() {
-        say::err("nobody is asked what was handled meanwhile: --database says where the consumer's inbox is");
+        output::err(
+            "nobody is asked what was handled meanwhile: --database says where the consumer's inbox is",
+        );
     }
     let handled = match (args.force, args.discard_handled) {
         (true, _) => Handled::IsReplayed,
@@ -135,7 +135,7 @@ async fn would(mut taken: Taken<'_>, act: Act) -> Result<Done, LettersError> {
 
 impl Act {
     /// What was done, what would be done.
-    const fn words(self) -> (&'static str, &'static str) {
+    pub(super) const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Replay(_) => ("replayed", "would replay"),
             Self::Discard => ("discarded", "would discard"),
@@ -144,7 +144,7 @@ impl Act {
 }
 
 /// What to do about it.
-const fn advice(objection: Objection) -> &'static str {
+pub(super) const fn advice(objection: Objection) -> &'static str {
     match objection {
         Objection::Applied => "its message was handled meanwhile: --discard-handled throws such letters away",
         Objection::Forgotten => {
@@ -158,7 +158,7 @@ const fn advice(objection: Objection) -> &'static str {
 }
 
 /// What a letter is called in a line.
-fn named(letter: &Letter) -> String {
+pub(super) fn named(letter: &Letter) -> String {
     let event_type = letter.event_type.as_deref().unwrap_or("-");
-    format!("{} ({event_type})", super::line::id(letter))
+    format!("{} ({event_type})", super::format::id(letter))
 }

@@ -5,12 +5,12 @@ use aftercommit::outbox::admin::{Filter, Group, Status};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::{MISSING, failed, line, unless_stopped};
+use super::{MISSING, failed, format, unless_stopped};
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
 use crate::args::roughly;
 use crate::error::CliError;
 use crate::table::aligned;
-use crate::{exit, message, say, shell};
+use crate::{exit, message, output, shell};
 
 pub(super) async fn list(
     args: &ListArgs,
@@ -24,19 +24,19 @@ pub(super) async fn list(
     let is_cut = entries.len() > args.limit;
     entries.truncate(args.limit);
     if args.events.json {
-        let all: Vec<_> = entries.iter().map(line::object).collect();
-        say::out(json!({ "events": all, "end": is_cut.then_some("limit") }));
+        let all: Vec<_> = entries.iter().map(format::object).collect();
+        output::out(json!({ "events": all, "end": is_cut.then_some("limit") }));
         return Ok(exit::OK);
     }
     if !entries.is_empty() {
-        line::table(&entries).iter().for_each(say::out);
+        format::table(&entries).iter().for_each(output::out);
     }
     let end = if is_cut { "; stopped at the limit: there are more (--limit)" } else { "" };
-    say::err(format!("{}{end}", counted(entries.len(), is_cut, filter)));
+    output::err(format!("{}{end}", counted(entries.len(), is_cut, filter)));
     if entries.iter().any(|entry| entry.status == Status::Failed) {
         let schema = args.events.schema.as_deref();
         let (retry, discard) = (shell::outbox(schema, "retry"), shell::outbox(schema, "discard"));
-        say::err(format!(
+        output::err(format!(
             "mend what the error names, then {retry} sends them again, by --id or with --all; {discard} throws them away"
         ));
     }
@@ -62,20 +62,20 @@ pub(super) async fn show(
     let Some((entry, message)) = unless_stopped(stop, asked).await? else {
         const WHERE: &str =
             "published events are deleted after some days; a transaction that was rolled back left none";
-        say::err(format!("{MISSING}: {WHERE}"));
+        output::err(format!("{MISSING}: {WHERE}"));
         if args.events.json {
-            say::out(exit::object(MISSING, Some(WHERE), exit::BROKEN));
+            output::out(exit::object(MISSING, Some(WHERE), exit::BROKEN));
         }
         return Ok(exit::BROKEN);
     };
     if args.raw {
         message::raw(&message);
     } else if args.events.json {
-        let mut object = line::object(&entry);
+        let mut object = format::object(&entry);
         message::add(&message, |_| true, &mut object);
-        say::out(object);
+        output::out(object);
     } else {
-        message::print(line::fields(&entry), &message, |_| true);
+        message::print(format::fields(&entry), &message, |_| true);
     }
     Ok(exit::OK)
 }
@@ -88,17 +88,17 @@ pub(super) async fn stats(
 ) -> Result<u8, CliError> {
     let groups = unless_stopped(stop, async { outbox.stats(filter).await.map_err(failed) }).await?;
     if args.events.json {
-        say::out(json!({ "groups": groups.iter().map(object).collect::<Vec<_>>() }));
+        output::out(json!({ "groups": groups.iter().map(object).collect::<Vec<_>>() }));
         return Ok(exit::OK);
     }
     if groups.is_empty() {
-        say::err(counted(0, false, filter));
+        output::err(counted(0, false, filter));
         return Ok(exit::OK);
     }
     let head = ["DESTINATION", "STATUS", "EVENTS", "OLDEST", "MOST ATTEMPTS", "AGGREGATES BEHIND"];
     let row = |group: &Group| {
         [
-            line::named_place(&group.destination),
+            format::named_place(&group.destination),
             group.status.as_str().to_owned(),
             group.events.to_string(),
             roughly(group.oldest),
@@ -106,10 +106,10 @@ pub(super) async fn stats(
             group.holds_up.to_string(),
         ]
     };
-    aligned(head, groups.iter().map(row)).iter().for_each(say::out);
+    aligned(head, groups.iter().map(row)).iter().for_each(output::out);
     if groups.iter().any(|group| group.status == Status::Failed) {
         let list = shell::outbox(args.events.schema.as_deref(), "list --status failed");
-        say::err(format!("{list} says why they failed"));
+        output::err(format!("{list} says why they failed"));
     }
     Ok(exit::OK)
 }
