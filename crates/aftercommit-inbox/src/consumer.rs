@@ -13,7 +13,7 @@ use aftercommit_core::{Broker, IdPolicy, Subscription};
 use self::running::Running;
 use self::settings::Settings;
 use crate::error::ConsumerError;
-use crate::handler::call::{Mode, Work};
+use crate::handler::call::{AnyHandler, Mode};
 use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::retention::{Retention, RetentionStore};
@@ -45,14 +45,14 @@ impl<S: InboxStore> Consumer<S> {
     /// A consumer that handles each message in its own transaction. See [`max_batch`](Self::max_batch) to share one.
     #[must_use]
     pub fn new(store: S, handler: impl Handler<S>) -> Self {
-        Self::with(store, Work::Single(Arc::new(handler)))
+        Self::with(store, AnyHandler::Single(Arc::new(handler)))
     }
 
     /// A consumer that handles up to 50 messages with one call, in one transaction. [`max_batch`](Self::max_batch) changes
     /// the number and describes what the messages share.
     #[must_use]
     pub fn batch(store: S, handler: impl BatchHandler<S>) -> Self {
-        Self::with(store, Work::Batch(Arc::new(handler))).max_batch(50)
+        Self::with(store, AnyHandler::Batch(Arc::new(handler))).max_batch(50)
     }
 
     /// A consumer in [lease mode](crate::lease), for a handler whose effect is outside the database. The handler runs at
@@ -92,8 +92,8 @@ impl<S: InboxStore> Consumer<S> {
         Self { store, mode, retention: None, settings, on_parked: None }
     }
 
-    fn with(store: S, work: Work<S>) -> Self {
-        let (mode, settings) = (Mode::Transactional(Arc::new(work)), Settings::default());
+    fn with(store: S, handler: AnyHandler<S>) -> Self {
+        let (mode, settings) = (Mode::Transactional(Arc::new(handler)), Settings::default());
         Self { store: Arc::new(store), mode, retention: None, settings, on_parked: None }
     }
 
@@ -193,8 +193,8 @@ impl<S: InboxStore> Consumer<S> {
     /// Called for each message that became a dead letter, once the broker has confirmed that: for a pager, or a ticket. It must
     /// not block; what it panics with is logged.
     #[must_use]
-    pub fn on_parked(mut self, tell: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
-        self.on_parked = Some(Arc::new(tell));
+    pub fn on_parked(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
+        self.on_parked = Some(Arc::new(callback));
         self
     }
 

@@ -14,8 +14,8 @@ use aftercommit_core::{Delivery, MessageId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::lane::job::Sorted;
-use blocked::{Blocked, Parking, Queue, Until};
+use crate::lane::job::PreparedBatch;
+use blocked::{Blocked, DeadLetterGuard, Queue, Until};
 use in_flight::InFlight;
 use owners::Owners;
 
@@ -79,35 +79,35 @@ impl Dispatch {
     pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) -> usize {
         let mut state = self.lock();
         let now = Instant::now();
-        let (mut void, mut woken) = (std::mem::take(&mut state.lost), Vec::new());
+        let (mut dropped, mut woken) = (std::mem::take(&mut state.lost), Vec::new());
         for delivery in deliveries {
             if let (Some(key), None) = (&delivery.message.key, &state.owners) {
                 let lane = lane_of(key, state.keyed.len());
-                void += state.push_keyed(lane, now, delivery);
+                dropped += state.push_keyed(lane, now, delivery);
                 woken.extend(state.wake(|idle| idle.lane == lane));
             } else {
-                void += forget_void(&mut state.shared);
+                dropped += drop_lost(&mut state.shared);
                 state.shared.push_back((now, delivery));
                 woken.extend(state.wake(|_| true));
             }
         }
         drop(state);
         self.wake_up(woken);
-        void
+        dropped
     }
 
     /// Waits for deliveries for a lane: at least one, at most `max`; a batch that is not full waits
     /// until its oldest delivery is `max_wait` old. `None` once closed, even if deliveries are left.
     pub(crate) async fn take(&self, lane: usize, max: usize, max_wait: Duration) -> Option<Vec<Delivery>> {
         loop {
-            let patience = {
+            let wake_at = {
                 let mut state = self.lock();
                 if state.closed {
                     return None;
                 }
                 let owners = state.assign_keys(lane);
                 self.wake_up(owners);
-                let look = state.go_on(lane);
+                let next_check = state.unblock(lane);
                 let waiting = state.keyed[lane].len() + state.shared.len();
                 let due = state.oldest(lane).map(|oldest| oldest + max_wait);
                 let is_due = due.is_some_and(|due| waiting >= max || due <= Instant::now());
@@ -119,11 +119,11 @@ impl Dispatch {
                     self.wake_up(woken);
                     return Some(taken);
                 }
-                state.rest(lane);
-                [due, look].into_iter().flatten().min()
+                state.mark_idle(lane);
+                [due, next_check].into_iter().flatten().min()
             };
             let woken = self.wake[lane].notified();
-            match patience {
+            match wake_at {
                 // Being woken early is fine: the loop looks again.
                 Some(due) => drop(tokio::time::timeout_at(due, woken).await),
                 None => woken.await,
@@ -140,8 +140,8 @@ impl Dispatch {
 
     /// A lane begins with a batch. What another lane is working on is taken out of it, and handed out again when that
     /// is done.
-    pub(crate) fn begin(&self, sorted: &mut Sorted) -> Vec<MessageId> {
-        self.lock().in_flight.enter(sorted)
+    pub(crate) fn begin(&self, batch: &mut PreparedBatch) -> Vec<MessageId> {
+        self.lock().in_flight.enter(batch)
     }
 
     /// The lane is done with what it began. Returns how many lost deliveries that dropped.
@@ -151,24 +151,24 @@ impl Dispatch {
     }
 
     /// A lane leaves keys blocked at the end of its batch. What is queued of them, and what comes, stands in line.
-    pub(crate) fn block(&self, lane: usize, lines: &mut Blocked) {
+    pub(crate) fn block(&self, lane: usize, blocked_keys: &mut Blocked) {
         let mut state = self.lock();
         let state = &mut *state;
-        state.blocked[lane].take_over(lines, &mut state.keyed[lane]);
+        state.blocked[lane].merge(blocked_keys, &mut state.keyed[lane]);
     }
 
     /// For a message of a lane that goes to the dead letters, with all of its key behind it.
-    pub(crate) fn parking(&self, lane: usize) -> (Arc<Parking>, Until) {
-        let parking = Arc::new(Parking(Arc::clone(&self.wake[lane])));
-        let until = Until::Parked(Arc::downgrade(&parking));
-        (parking, until)
+    pub(crate) fn dead_letter_guard(&self, lane: usize) -> (Arc<DeadLetterGuard>, Until) {
+        let key_guard = Arc::new(DeadLetterGuard(Arc::clone(&self.wake[lane])));
+        let until = Until::DeadLettered(Arc::downgrade(&key_guard));
+        (key_guard, until)
     }
 
     /// How many deliveries stand in line behind one that failed, that one included, and when the first key goes on.
-    pub(crate) fn in_line(&self) -> (usize, Option<Instant>) {
+    pub(crate) fn blocked_deliveries(&self) -> (usize, Option<Instant>) {
         let state = self.lock();
-        let places = state.blocked.iter().map(Blocked::places).sum();
-        (places, state.blocked.iter().filter_map(Blocked::next_due).min())
+        let delivery_count = state.blocked.iter().map(Blocked::delivery_count).sum();
+        (delivery_count, state.blocked.iter().filter_map(Blocked::next_due).min())
     }
 
     /// Ends every `take` and answers what nobody took. What lanes lay down after that is answered the next time.
@@ -203,28 +203,28 @@ impl State {
     /// Answers how many void ones went.
     fn push_keyed(&mut self, lane: usize, now: Instant, delivery: Delivery) -> usize {
         let (blocked, queue) = (&mut self.blocked[lane], &mut self.keyed[lane]);
-        let delivery = blocked.end_if_lost(delivery, queue);
-        let void = forget_void(queue) + usize::from(delivery.is_none());
-        if let Some(delivery) = delivery.and_then(|delivery| blocked.join(delivery)) {
+        let delivery = blocked.unblock_if_lost(delivery, queue);
+        let dropped = drop_lost(queue) + usize::from(delivery.is_none());
+        if let Some(delivery) = delivery.and_then(|delivery| blocked.hold(delivery)) {
             queue.push_back((now, delivery));
         }
-        void
+        dropped
     }
 
     /// Lets go of blocked keys whose time has come. Answers when to look again.
-    fn go_on(&mut self, lane: usize) -> Option<Instant> {
-        self.blocked[lane].go_on(&mut self.keyed[lane])
+    fn unblock(&mut self, lane: usize) -> Option<Instant> {
+        self.blocked[lane].unblock(&mut self.keyed[lane])
     }
 
-    /// Picks a lane to wake, if one that `may` take it waits and was not woken already.
-    fn wake(&mut self, may: impl Fn(Idle) -> bool) -> Option<usize> {
-        let idle = self.idle.iter_mut().find(|idle| !idle.woken && may(**idle))?;
+    /// Picks a lane to wake, if one that `is_eligible` take it waits and was not woken already.
+    fn wake(&mut self, is_eligible: impl Fn(Idle) -> bool) -> Option<usize> {
+        let idle = self.idle.iter_mut().find(|idle| !idle.woken && is_eligible(**idle))?;
         idle.woken = true;
         Some(idle.lane)
     }
 
     /// The lane found nothing to take.
-    fn rest(&mut self, lane: usize) {
+    fn mark_idle(&mut self, lane: usize) {
         match self.idle.iter_mut().find(|idle| idle.lane == lane) {
             Some(idle) => idle.woken = false,
             None => self.idle.push_back(Idle { lane, woken: false }),
@@ -267,7 +267,7 @@ impl State {
 }
 
 /// Deliveries of one connection end together and the oldest is in front: it tells of the others.
-fn forget_void(queue: &mut Queue) -> usize {
+fn drop_lost(queue: &mut Queue) -> usize {
     if !queue.front().is_some_and(|(_, delivery)| delivery.is_lost()) {
         return 0;
     }

@@ -75,10 +75,10 @@ mod tests {
 
     use super::*;
 
-    struct Noting(Arc<AtomicBool>);
+    struct RecordingAcker(Arc<AtomicBool>);
 
     #[async_trait]
-    impl Acker for Noting {
+    impl Acker for RecordingAcker {
         async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
             self.0.store(true, Ordering::SeqCst);
             Ok(Settled::Confirmed)
@@ -91,7 +91,7 @@ mod tests {
 
     fn delivery() -> (Delivery, Arc<AtomicBool>) {
         let acked = Arc::new(AtomicBool::new(false));
-        let acker = Box::new(Noting(Arc::clone(&acked)));
+        let acker = Box::new(RecordingAcker(Arc::clone(&acked)));
         (Delivery::new(Arc::new(Message::new("")), Redelivered::No, acker), acked)
     }
 

@@ -49,7 +49,7 @@ impl Health {
             .iter()
             .filter_map(|signal| signal.reason().map(|reason| Complaint { part: signal.part(), reason }));
         complaints.extend(down);
-        let full = self.waiting.complaint();
+        let full = self.waiting.full_reason();
         complaints.extend(full.map(|reason| Complaint { part: "prefetch", reason }));
         complaints
     }
@@ -67,10 +67,10 @@ impl Health {
         if self.ended.is_cancelled() {
             return vec![Complaint { part: "consumer", reason: "it has ended".into() }];
         }
-        let database_away = self.signals.iter().any(|s| s.part() == "database" && !s.is_up());
+        let database_unavailable = self.signals.iter().any(|s| s.part() == "database" && !s.is_up());
         let stuck = self.lanes.iter().filter_map(Busy::busy_for).filter(|busy| *busy > self.stuck_after);
         stuck
-            .filter(|_| !database_away)
+            .filter(|_| !database_unavailable)
             .map(|busy| Complaint { part: "lane", reason: format!("no step forward for {busy:?}") })
             .collect()
     }

@@ -26,7 +26,7 @@ use crate::health::Busy;
 use crate::health::gate::{Gate, Paused};
 use crate::lease::Held;
 use crate::lease::sessions::Sessions;
-use crate::metrics::Measures;
+use crate::metrics::Metrics;
 use crate::settle::Settler;
 use crate::store::{InboxStore, Session, StoreError};
 
@@ -42,22 +42,22 @@ pub(crate) struct Lane<S: InboxStore> {
     /// Whether messages with long delays wait in tiers at the broker.
     pub(crate) has_tiers: bool,
     /// Whether the source tells what was handed out before from what was not.
-    pub(crate) knows_suspects: bool,
+    pub(crate) has_redelivery_hint: bool,
     /// The longest delay that the source can give a message back for.
-    pub(crate) longest_delay: Duration,
-    pub(crate) metrics: Measures,
+    pub(crate) max_delay: Duration,
+    pub(crate) metrics: Metrics,
     pub(crate) gate: Gate,
     pub(crate) stop: CancellationToken,
     /// Cancelled when the shutdown has finished or timed out.
     pub(crate) ended: CancellationToken,
     /// The lane's connection, while it has one that is in a known state.
-    pub(crate) seat: Option<S::Session>,
+    pub(crate) session: Option<S::Session>,
     /// In lease mode, where the lane borrows its connection.
     pub(crate) sessions: Option<Sessions<S::Session>>,
     /// In lease mode, the lease of the current message.
     pub(crate) held: Option<Held>,
     /// Times in a row that the database was away.
-    pub(crate) strikes: u32,
+    pub(crate) consecutive_failures: u32,
     /// Held from the first sign that the database is away until it has done something for us again.
     pub(crate) paused: Option<Paused>,
     pub(crate) settler: Settler,
@@ -88,32 +88,37 @@ impl<S: InboxStore> Lane<S> {
     async fn take(&mut self) -> Option<Vec<Delivery>> {
         let max = self.batch_size.get().max(self.lookahead);
         let mut take = std::pin::pin!(self.dispatch.take(self.index, max, self.settings.max_wait));
-        if let Some(expiry) = self.seat.as_ref().and_then(Session::expires_at) {
+        if let Some(expiry) = self.session.as_ref().and_then(Session::expires_at) {
             if std::time::Instant::now() < expiry
                 && let Ok(taken) = tokio::time::timeout_at(expiry.into(), &mut take).await
             {
                 return taken;
             }
-            self.seat = None;
+            self.session = None;
         }
         take.await
     }
 
     async fn process(&mut self, deliveries: Vec<Delivery>) {
-        let mut sorted = job::sort(deliveries, &self.settings.ids, &self.consumer);
-        let begun = self.dispatch.begin(&mut sorted);
-        self.metrics.sorted(&sorted);
-        let nameless = std::mem::take(&mut sorted.nameless);
-        self.settler.submit(nameless.into_iter().map(|nameless| self.judge_nameless(nameless)).collect());
-        if !sorted.jobs.is_empty() {
+        let mut batch = job::prepare(deliveries, &self.settings.ids, &self.consumer);
+        let begun = self.dispatch.begin(&mut batch);
+        self.metrics.prepared(&batch);
+        let unidentified = std::mem::take(&mut batch.unidentified);
+        self.settler.submit(
+            unidentified
+                .into_iter()
+                .map(|unidentified| self.dead_letter_unidentified(unidentified))
+                .collect(),
+        );
+        if !batch.jobs.is_empty() {
             let started = tokio::time::Instant::now();
             if let Mode::Leased(leasing) = self.mode.clone() {
-                for job in sorted.jobs {
+                for job in batch.jobs {
                     self.process_leased(&leasing, job).await;
                     self.return_session(true);
                 }
             } else {
-                self.process_jobs(sorted.jobs).await;
+                self.process_jobs(batch.jobs).await;
             }
             self.metrics.decided(started.elapsed());
         }
@@ -124,12 +129,12 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Takes a connection from the pool, unless the lane has one.
-    pub(crate) async fn seated(&mut self) -> Result<(), StoreError> {
-        if let (None, Some(sessions)) = (&self.seat, &mut self.sessions) {
-            self.seat = sessions.take().await;
+    pub(crate) async fn ensure_session(&mut self) -> Result<(), StoreError> {
+        if let (None, Some(sessions)) = (&self.session, &mut self.sessions) {
+            self.session = sessions.take().await;
         }
-        if self.seat.is_none() {
-            self.seat = Some(self.store.open().await?);
+        if self.session.is_none() {
+            self.session = Some(self.store.open().await?);
         }
         Ok(())
     }
@@ -137,13 +142,13 @@ impl<S: InboxStore> Lane<S> {
     /// In lease mode, passes the connection on to the other lanes; see [`Sessions::put`].
     pub(crate) fn return_session(&mut self, keep_new: bool) {
         if let Some(sessions) = &mut self.sessions {
-            sessions.put(self.seat.take(), keep_new);
+            sessions.put(self.session.take(), keep_new);
         }
     }
 
     /// The database did something for us.
-    pub(crate) fn is_back(&mut self) {
-        self.strikes = 0;
+    pub(crate) fn mark_available(&mut self) {
+        self.consecutive_failures = 0;
         if self.paused.take().is_some() {
             tracing::info!(consumer = %self.consumer, lane = self.index, "the database is back");
         }
@@ -154,7 +159,7 @@ impl<S: InboxStore> Lane<S> {
     pub(crate) async fn wait_for_database(&mut self, error: &StoreError) -> bool {
         let reason = chain(error);
         // One connection that died, of old age perhaps, is no outage yet: another one is taken at once.
-        if self.strikes > 0 {
+        if self.consecutive_failures > 0 {
             tracing::warn!(
                 consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %reason,
                 "the database is away; consumption pauses"
@@ -172,16 +177,16 @@ impl<S: InboxStore> Lane<S> {
         loop {
             self.busy.touch();
             // The first time at once: a connection that died while idle is no outage.
-            if self.strikes > 0 {
-                let (first, most) = (Duration::from_millis(100), Duration::from_secs(5));
-                let wait = tokio::time::sleep(backoff::delay(self.strikes - 1, first, most));
+            if self.consecutive_failures > 0 {
+                let (initial, max) = (Duration::from_millis(100), Duration::from_secs(5));
+                let wait = tokio::time::sleep(backoff::delay(self.consecutive_failures - 1, initial, max));
                 if self.stop.run_until_cancelled(wait).await.is_none() {
                     return false;
                 }
             }
-            self.strikes = self.strikes.saturating_add(1);
+            self.consecutive_failures = self.consecutive_failures.saturating_add(1);
             let stop = self.stop.clone();
-            match stop.run_until_cancelled(self.seated()).await {
+            match stop.run_until_cancelled(self.ensure_session()).await {
                 Some(Ok(())) => return true,
                 Some(Err(error)) => {
                     tracing::warn!(lane = self.index, error = %chain(&error), "still away");

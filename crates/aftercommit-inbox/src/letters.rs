@@ -25,7 +25,7 @@ pub use objection::Objection;
 pub use taking::{Replayed, Taken, Taking};
 
 use crate::store::InboxStore;
-use inbox::{Asked, Inbox};
+use inbox::{AnyInbox, StoreInbox};
 use reader::Reader;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -57,10 +57,10 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 pub struct DeadLetters {
     broker: Arc<dyn Broker>,
     subscription: Subscription,
-    inbox: Option<Arc<dyn Inbox>>,
+    inbox: Option<Arc<dyn AnyInbox>>,
     retention: Duration,
-    silence: Duration,
-    look_at: u16,
+    idle_timeout: Duration,
+    max_skipped: u16,
 }
 
 impl std::fmt::Debug for DeadLetters {
@@ -77,15 +77,15 @@ impl DeadLetters {
     /// any.
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
-        let (retention, silence) = (7 * DAY, Duration::from_secs(1));
-        Self { broker, subscription, inbox: None, retention, silence, look_at: 2000 }
+        let (retention, idle_timeout) = (7 * DAY, Duration::from_secs(1));
+        Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: 2000 }
     }
 
     /// The consumer's inbox. It says of which messages a replay would be in vain, or dangerous ([`Objection`]), and forgets the
     /// attempts of those that are replayed. Without it nothing is known of them.
     #[must_use]
     pub fn inbox<S: InboxStore>(mut self, store: S) -> Self {
-        self.inbox = Some(Arc::new(Asked::new(store, self.subscription.consumer.clone())));
+        self.inbox = Some(Arc::new(StoreInbox::new(store, self.subscription.consumer.clone())));
         self
     }
 
@@ -105,7 +105,7 @@ impl DeadLetters {
     /// Dead letters that another reader holds at the same time are not delivered.
     #[must_use]
     pub const fn silence(mut self, time: Duration) -> Self {
-        self.silence = time;
+        self.idle_timeout = time;
         self
     }
 
@@ -113,7 +113,7 @@ impl DeadLetters {
     /// the client's hands meanwhile, and as many may be in its memory.
     #[must_use]
     pub const fn look_at(mut self, letters: u16) -> Self {
-        self.look_at = letters;
+        self.max_skipped = letters;
         self
     }
 
@@ -145,8 +145,8 @@ impl DeadLetters {
 
     async fn open(&self, filter: &Filter) -> Result<Reader, LettersError> {
         let mut subscription = self.subscription.clone();
-        subscription.prefetch = Some(filter.most_looked_at(self.look_at));
+        subscription.prefetch = Some(filter.prefetch(self.max_skipped));
         let source = self.broker.dead_letters(&subscription).await?;
-        Ok(Reader::new(source, filter.clone(), self.silence))
+        Ok(Reader::new(source, filter.clone(), self.idle_timeout))
     }
 }

@@ -10,7 +10,7 @@ use aftercommit_core::{ConsumerName, Delivery, FailureClass, Redelivered, Settle
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use self::outcome::Outcome;
-use crate::lane::job::Sorted;
+use crate::lane::job::PreparedBatch;
 use crate::store::Fault;
 
 /// The names of the metrics, for dashboards and tests.
@@ -51,7 +51,7 @@ pub mod name {
 
 /// One consumer's instruments, looked up once.
 #[derive(Clone)]
-pub(crate) struct Measures(Arc<Instruments>);
+pub(crate) struct Metrics(Arc<Instruments>);
 
 struct Instruments {
     outcomes: Vec<(Outcome, Counter)>,
@@ -60,8 +60,8 @@ struct Instruments {
     settled: Vec<(&'static str, Counter)>,
     redelivered: Counter,
     lost: Counter,
-    made_up: Counter,
-    not_parked: Counter,
+    generated_ids: Counter,
+    copy_failed: Counter,
     pauses: Counter,
     batch: Histogram,
     seconds: Histogram,
@@ -84,7 +84,7 @@ impl Drop for BlockedKey {
     }
 }
 
-impl Measures {
+impl Metrics {
     pub(crate) fn new(consumer: &ConsumerName, product: &'static str) -> Self {
         let labels = [("consumer", consumer.as_str().to_owned()), ("product", product.to_owned())];
         let with = |key: &'static str, value: &'static str| {
@@ -120,8 +120,8 @@ impl Measures {
                 .to_vec(),
             redelivered: counter!(name::REDELIVERED, &labels),
             lost: counter!(name::LOST, &labels),
-            made_up: counter!(name::MADE_UP, &labels),
-            not_parked: counter!(name::NOT_PARKED, &labels),
+            generated_ids: counter!(name::MADE_UP, &labels),
+            copy_failed: counter!(name::NOT_PARKED, &labels),
             pauses: counter!(name::PAUSES, &labels),
             batch: histogram!(name::BATCH, &labels),
             seconds: histogram!(name::SECONDS, &labels),
@@ -174,12 +174,12 @@ impl Measures {
         BlockedKey(self.0.blocked_keys.clone())
     }
 
-    pub(crate) fn sorted(&self, sorted: &Sorted) {
-        self.0.made_up.increment(sorted.made_up as u64);
-        self.lost(sorted.lost);
-        if sorted.made_up > 0 {
+    pub(crate) fn prepared(&self, batch: &PreparedBatch) {
+        self.0.generated_ids.increment(batch.generated_ids as u64);
+        self.lost(batch.lost);
+        if batch.generated_ids > 0 {
             tracing::warn!(
-                messages = sorted.made_up,
+                messages = batch.generated_ids,
                 "messages without an id: deduplication is off for them"
             );
         }
@@ -202,8 +202,8 @@ impl Measures {
         add(&self.0.parked, &class);
     }
 
-    pub(crate) fn not_parked(&self) {
-        self.0.not_parked.increment(1);
+    pub(crate) fn copy_failed(&self) {
+        self.0.copy_failed.increment(1);
     }
 
     pub(crate) fn fault(&self, fault: Fault) {

@@ -17,10 +17,10 @@ use tokio_util::task::TaskTracker;
 
 use self::parked::OnParked;
 use self::waiting::Waiting;
-use crate::dispatch::blocked::Parking;
+use crate::dispatch::blocked::DeadLetterGuard;
 use crate::evidence::{Evidence, settle};
 use crate::health::gate::{Gate, Paused};
-use crate::metrics::Measures;
+use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
 
 /// How long [`Settler::submit_soon`] collects settlements.
@@ -34,15 +34,19 @@ pub(crate) enum Action {
     /// Confirm: the inbox holds it.
     Duplicate,
     /// Hand it out again.
-    GiveBack(Redelivery),
+    Release(Redelivery),
     /// Copy it to the tier of this delay, then confirm it.
-    Defer { diagnostics: Box<Diagnostics>, delay: Duration },
+    MoveToTier { diagnostics: Box<Diagnostics>, delay: Duration },
     /// Copy it to the dead letters, then confirm it. A key that waits for that goes on when it has ended.
-    Park { diagnostics: Box<Diagnostics>, id: Option<MessageId>, parking: Option<Arc<Parking>> },
+    DeadLetter {
+        diagnostics: Box<Diagnostics>,
+        id: Option<MessageId>,
+        key_guard: Option<Arc<DeadLetterGuard>>,
+    },
 }
 
 /// Forgets the counters of a message; made by the consumer, which knows the store.
-pub(crate) type Forget = Arc<dyn Fn(MessageId) -> BoxFuture<'static, ()> + Send + Sync>;
+pub(crate) type ResetAttempts = Arc<dyn Fn(MessageId) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Settles whole batches at once, each in a task of its own.
 #[derive(Clone)]
@@ -51,43 +55,43 @@ pub(crate) struct Settler {
 }
 
 /// What a settler is made of.
-pub(crate) struct Tools {
+pub(crate) struct Dependencies {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) publisher: Box<dyn Publisher>,
     pub(crate) subscription: Subscription,
-    pub(crate) metrics: Measures,
+    pub(crate) metrics: Metrics,
     pub(crate) stop: CancellationToken,
-    pub(crate) forget: Forget,
+    pub(crate) reset_attempts: ResetAttempts,
     pub(crate) waiting: Waiting,
     pub(crate) on_parked: Option<OnParked>,
 }
 
 struct Shared {
-    tools: Tools,
+    dependencies: Dependencies,
     dead_letter: Destination,
     tasks: TaskTracker,
     /// The dead letters in flight. Closed from the start, so that waiting ends whenever there are none.
     dead_lettering: TaskTracker,
-    parking: Gate,
-    deferring: Gate,
+    dead_letter_gate: Gate,
+    tier_gate: Gate,
     lingering: Mutex<Vec<(Delivery, Action)>>,
 }
 
 impl Settler {
-    pub(crate) fn new(tools: Tools) -> Self {
-        let dead_letter = tools.broker.dead_letter(&tools.subscription);
-        let (parking, deferring) = (Gate::new("dead letters"), Gate::new("tiers"));
+    pub(crate) fn new(dependencies: Dependencies) -> Self {
+        let dead_letter = dependencies.broker.dead_letter(&dependencies.subscription);
+        let (dead_letter_gate, tier_gate) = (Gate::new("dead letters"), Gate::new("tiers"));
         let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
         let dead_lettering = TaskTracker::new();
         dead_lettering.close();
         Self {
             shared: Arc::new(Shared {
-                tools,
+                dependencies,
                 dead_letter,
                 tasks,
                 dead_lettering,
-                parking,
-                deferring,
+                dead_letter_gate,
+                tier_gate,
                 lingering,
             }),
         }
@@ -95,34 +99,36 @@ impl Settler {
 
     /// Down while a message cannot be parked, or not be moved to its tier.
     pub(crate) fn signals(&self) -> [Signal; 2] {
-        [self.shared.parking.signal(), self.shared.deferring.signal()]
+        [self.shared.dead_letter_gate.signal(), self.shared.tier_gate.signal()]
     }
 
     /// Settles a batch. Returns at once.
     pub(crate) fn submit(&self, actions: Vec<(Delivery, Action)>) {
-        let mut quick = Vec::with_capacity(actions.len());
+        let mut direct = Vec::with_capacity(actions.len());
         for (delivery, action) in actions {
             let shared = Arc::clone(&self.shared);
             match action {
-                Action::Park { diagnostics, id, parking } => {
+                Action::DeadLetter { diagnostics, id, key_guard } => {
                     let in_flight = shared.dead_lettering.token();
                     self.shared.tasks.spawn(async move {
-                        shared.park(delivery, *diagnostics, id).await;
-                        drop((parking, in_flight));
+                        shared.dead_letter(delivery, *diagnostics, id).await;
+                        drop((key_guard, in_flight));
                     });
                 }
-                Action::Defer { diagnostics, delay } => {
-                    self.shared.tasks.spawn(async move { shared.defer(delivery, *diagnostics, delay).await });
+                Action::MoveToTier { diagnostics, delay } => {
+                    self.shared
+                        .tasks
+                        .spawn(async move { shared.move_to_tier(delivery, *diagnostics, delay).await });
                 }
-                Action::Committed | Action::Duplicate | Action::GiveBack(_) => quick.push((delivery, action)),
+                Action::Committed | Action::Duplicate | Action::Release(_) => direct.push((delivery, action)),
             }
         }
-        if !quick.is_empty() {
+        if !direct.is_empty() {
             let shared = Arc::clone(&self.shared);
             self.shared.tasks.spawn(async move {
                 // Most settlements finish at once on some brokers, and joining costs more than they do.
                 let mut pending = Vec::new();
-                for (delivery, action) in quick {
+                for (delivery, action) in direct {
                     let mut settling = Box::pin(shared.settle(delivery, action));
                     if poll_immediate(&mut settling).await.is_none() {
                         pending.push(settling);
@@ -179,58 +185,59 @@ impl Shared {
                 let evidence = Evidence::duplicate(&delivery);
                 settle(delivery, evidence).await
             }
-            Action::GiveBack(when) => {
-                let given_back = delivery.give_back(when).await;
-                if let (Ok(_), Redelivery::After(delay)) = (&given_back, when) {
-                    self.tools.waiting.given_back(delay);
+            Action::Release(when) => {
+                let released = delivery.give_back(when).await;
+                if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
+                    self.dependencies.waiting.released(delay);
                 }
-                given_back
+                released
             }
             // Moved elsewhere; unsettled here means that it comes again.
-            Action::Park { .. } | Action::Defer { .. } => return,
+            Action::DeadLetter { .. } | Action::MoveToTier { .. } => return,
         };
-        self.note(&settled);
+        self.record(&settled);
     }
 
-    fn note(&self, settled: &Result<Settled, SettleError>) {
-        self.tools.metrics.settled(settled);
+    fn record(&self, settled: &Result<Settled, SettleError>) {
+        self.dependencies.metrics.settled(settled);
         if let Err(error) = settled {
             // Not a failure of the message: it comes again and the inbox knows it.
             tracing::debug!(error = %chain(error), "not settled; the broker hands it out again");
         }
     }
 
-    async fn park(&self, delivery: Delivery, mut diagnostics: Diagnostics, id: Option<MessageId>) {
+    async fn dead_letter(&self, delivery: Delivery, mut diagnostics: Diagnostics, id: Option<MessageId>) {
         let letter = |diagnostics: &Diagnostics, delivery: &Delivery| {
             Some(diagnostics.park(&delivery.message, self.dead_letter.clone()))
         };
-        let Some((delivery, receipt)) = self.publish(delivery, &mut diagnostics, &self.parking, letter).await
+        let Some((delivery, receipt)) =
+            self.publish(delivery, &mut diagnostics, &self.dead_letter_gate, letter).await
         else {
             return;
         };
-        self.tools.metrics.parked(diagnostics.class);
-        if let Some(on_parked) = &self.tools.on_parked {
-            parked::tell(on_parked, &diagnostics, &receipt.destination);
+        self.dependencies.metrics.parked(diagnostics.class);
+        if let Some(on_parked) = &self.dependencies.on_parked {
+            parked::notify(on_parked, &diagnostics, &receipt.destination);
         }
         // After a crash before this a replay has no attempts left, unless it forgets them itself. Before the original goes would be
         // worse: many of them would wait for the database, and come again with a second letter.
-        if self.moved(delivery, receipt).await
+        if self.ack_original(delivery, receipt).await
             && let Some(id) = id
         {
-            (self.tools.forget)(id).await;
+            (self.dependencies.reset_attempts)(id).await;
         }
     }
 
-    async fn defer(&self, delivery: Delivery, mut diagnostics: Diagnostics, delay: Duration) {
-        let Tools { broker, subscription, .. } = &self.tools;
+    async fn move_to_tier(&self, delivery: Delivery, mut diagnostics: Diagnostics, delay: Duration) {
+        let Dependencies { broker, subscription, .. } = &self.dependencies;
         let copy = |diagnostics: &Diagnostics, delivery: &Delivery| {
             broker.again(subscription, diagnostics.mark(&delivery.message), delay)
         };
         if let Some((delivery, receipt)) =
-            self.publish(delivery, &mut diagnostics, &self.deferring, copy).await
+            self.publish(delivery, &mut diagnostics, &self.tier_gate, copy).await
         {
-            self.tools.metrics.outcome(Outcome::Retried);
-            self.moved(delivery, receipt).await;
+            self.dependencies.metrics.outcome(Outcome::Retried);
+            self.ack_original(delivery, receipt).await;
         }
     }
 
@@ -248,13 +255,13 @@ impl Shared {
         loop {
             // After a reconnect the broker hands it out anew; this copy would only pile up.
             if delivery.is_lost() {
-                self.note(&Err(SettleError::lost("the connection ended before its copy was kept")));
+                self.record(&Err(SettleError::lost("the connection ended before its copy was kept")));
                 return None;
             }
             // There was a place for it when the consumer started.
             let Some(outgoing) = copy(diagnostics, &delivery) else { break };
             let to = outgoing.destination.clone();
-            match self.tools.publisher.publish(outgoing).await {
+            match self.dependencies.publisher.publish(outgoing).await {
                 Ok(receipt) => return Some((delivery, receipt)),
                 // The message matters more than what we say of it.
                 Err(PublishError::TooLarge { .. }) if diagnostics.detail != Detail::Bare => {
@@ -262,34 +269,34 @@ impl Shared {
                     continue;
                 }
                 Err(error) => {
-                    let reason = self.not_kept(&to, &error);
+                    let reason = self.publish_failed(&to, &error);
                     stuck.get_or_insert_with(|| gate.pause(&reason));
                 }
             }
-            let (first, most) = (Duration::from_millis(200), Duration::from_secs(30));
-            let wait = tokio::time::sleep(backoff::delay(step, first, most));
+            let (initial, max) = (Duration::from_millis(200), Duration::from_secs(30));
+            let wait = tokio::time::sleep(backoff::delay(step, initial, max));
             step += 1;
-            if self.tools.stop.run_until_cancelled(wait).await.is_none() {
+            if self.dependencies.stop.run_until_cancelled(wait).await.is_none() {
                 break;
             }
         }
-        let given_back = delivery.give_back(Redelivery::Now).await;
-        self.note(&given_back);
+        let released = delivery.give_back(Redelivery::Now).await;
+        self.record(&released);
         None
     }
 
     /// Confirms a message whose copy is kept elsewhere.
-    async fn moved(&self, delivery: Delivery, receipt: Receipt) -> bool {
+    async fn ack_original(&self, delivery: Delivery, receipt: Receipt) -> bool {
         let evidence = Evidence::parked(&delivery, receipt);
         let settled = settle(delivery, evidence).await;
-        self.note(&settled);
+        self.record(&settled);
         settled.is_ok()
     }
 
-    fn not_kept(&self, to: &Destination, error: &PublishError) -> String {
+    fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {
         let reason = chain(error);
         tracing::error!(place = %to, error = %reason, "its copy was not taken; the original stays with the broker");
-        self.tools.metrics.not_parked();
+        self.dependencies.metrics.copy_failed();
         reason
     }
 }

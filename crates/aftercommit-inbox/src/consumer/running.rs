@@ -14,7 +14,7 @@ use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
 use crate::health::Health;
 use crate::health::gate::Gate;
-use crate::metrics::Measures;
+use crate::metrics::Metrics;
 use crate::settle::waiting::Waiting;
 use crate::settle::{Action, Settler};
 
@@ -27,14 +27,14 @@ pub struct Running {
 }
 
 /// What the supervising task holds.
-pub(crate) struct Parts {
+pub(crate) struct Supervisor {
     pub(crate) source: Box<dyn Source>,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) lanes: TaskTracker,
     pub(crate) settler: Settler,
     pub(crate) gate: Gate,
-    pub(crate) metrics: Measures,
-    pub(crate) died: Died,
+    pub(crate) metrics: Metrics,
+    pub(crate) lane_failure: LaneFailure,
     pub(crate) waiting: Waiting,
     pub(crate) stop: CancellationToken,
     pub(crate) ended: CancellationToken,
@@ -42,12 +42,12 @@ pub(crate) struct Parts {
 }
 
 impl Running {
-    pub(crate) fn new(parts: Parts, health: Health, prefetch: usize) -> Self {
-        let stop = parts.stop.clone();
-        let ended = parts.ended.clone();
+    pub(crate) fn new(supervisor: Supervisor, health: Health, prefetch: usize) -> Self {
+        let stop = supervisor.stop.clone();
+        let ended = supervisor.ended.clone();
         let task = tokio::spawn(async move {
             let _ended = ended.drop_guard();
-            parts.supervise(prefetch).await
+            supervisor.supervise(prefetch).await
         });
         Self { health, stop, task }
     }
@@ -96,11 +96,11 @@ impl Drop for Running {
     }
 }
 
-impl Parts {
+impl Supervisor {
     async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
         // Also if the source panics: lanes that wait for ever would keep their connections.
-        let _end = EndOfIntake(Arc::clone(&self.dispatch), self.stop.clone());
-        let taken = self.take_in(prefetch).await;
+        let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
+        let taken = self.receive(prefetch).await;
         self.stop.cancel();
         let limit = Instant::now() + self.shutdown;
         let left = self.dispatch.close();
@@ -108,20 +108,20 @@ impl Parts {
             not_started = left.len(),
             "the consumer stops: no more is taken, what is open is finished"
         );
-        self.settler.submit(given_back(left));
+        self.settler.submit(released(left));
         let open = async {
             self.lanes.wait().await;
-            self.settler.submit(given_back(self.dispatch.close()));
+            self.settler.submit(released(self.dispatch.close()));
             self.settler.finished().await;
         };
         // Nothing is cut off here: after the limit the tasks go on, but nobody waits for them.
         let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
         // Whatever is not settled goes back to the broker with this; it does so as well if the broker
         // does not answer and the connection just ends.
-        let limit = limit.max(Instant::now() + CLOSING);
+        let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
         let closed = tokio::time::timeout_at(limit, self.source.close()).await;
         taken?;
-        if self.died.is_dead() {
+        if self.lane_failure.has_failed() {
             return Err(ConsumerError::LaneEnded);
         }
         match closed {
@@ -132,7 +132,7 @@ impl Parts {
         Ok(())
     }
 
-    async fn take_in(&mut self, prefetch: usize) -> Result<(), SourceError> {
+    async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {
         loop {
             if self.stop.run_until_cancelled(self.gate.opened()).await.is_none() {
                 return Ok(());
@@ -144,7 +144,7 @@ impl Parts {
             for delivery in &deliveries {
                 self.metrics.received(delivery);
                 if delivery.redelivered == Redelivered::Yes {
-                    self.waiting.came_again();
+                    self.waiting.redelivered();
                 }
             }
             self.metrics.lost(self.dispatch.push(deliveries));
@@ -152,17 +152,17 @@ impl Parts {
     }
 }
 
-fn given_back(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
-    deliveries.into_iter().map(|delivery| (delivery, Action::GiveBack(Redelivery::Now))).collect()
+fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
+    deliveries.into_iter().map(|delivery| (delivery, Action::Release(Redelivery::Now))).collect()
 }
 
 /// What closing the source may take even when the time for the shutdown is used up.
-const CLOSING: Duration = Duration::from_secs(1);
+const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets the lanes end when intake has ended, however it ended.
-struct EndOfIntake(Arc<Dispatch>, CancellationToken);
+struct IntakeGuard(Arc<Dispatch>, CancellationToken);
 
-impl Drop for EndOfIntake {
+impl Drop for IntakeGuard {
     fn drop(&mut self) {
         self.1.cancel();
         drop(self.0.close());
@@ -172,38 +172,38 @@ impl Drop for EndOfIntake {
 /// Notices a lane that ends by a panic of our own: the consumer stops instead of going on with
 /// fewer lanes than it says.
 #[derive(Clone, Debug)]
-pub(crate) struct Died {
-    dead: Arc<AtomicBool>,
+pub(crate) struct LaneFailure {
+    failed: Arc<AtomicBool>,
     stop: CancellationToken,
 }
 
-impl Died {
+impl LaneFailure {
     pub(crate) fn new(stop: CancellationToken) -> Self {
-        Self { dead: Arc::new(AtomicBool::new(false)), stop }
+        Self { failed: Arc::new(AtomicBool::new(false)), stop }
     }
 
-    pub(crate) fn watch(&self) -> Watch {
-        Watch(Some(self.clone()))
+    pub(crate) fn guard(&self) -> LaneGuard {
+        LaneGuard(Some(self.clone()))
     }
 
-    fn is_dead(&self) -> bool {
-        self.dead.load(Ordering::SeqCst)
+    fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::SeqCst)
     }
 }
 
-pub(crate) struct Watch(Option<Died>);
+pub(crate) struct LaneGuard(Option<LaneFailure>);
 
-impl Watch {
-    pub(crate) fn ended_well(mut self) {
+impl LaneGuard {
+    pub(crate) fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Watch {
+impl Drop for LaneGuard {
     fn drop(&mut self) {
-        if let Some(died) = &self.0 {
-            died.dead.store(true, Ordering::SeqCst);
-            died.stop.cancel();
+        if let Some(lane_failure) = &self.0 {
+            lane_failure.failed.store(true, Ordering::SeqCst);
+            lane_failure.stop.cancel();
         }
     }
 }

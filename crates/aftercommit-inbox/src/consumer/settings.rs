@@ -57,7 +57,7 @@ const MIN_LEASE: Duration = Duration::from_millis(100);
 const MAX_LEASE: Duration = Duration::from_hours(24);
 
 /// The longest that a batch may be told to wait.
-const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+const MAX_BATCH_WAIT: Duration = Duration::from_secs(3600);
 
 /// Lanes and prefetch, worked out and checked against each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl Settings {
     }
 
     fn check_times(&self) -> Result<(), ConfigError> {
-        if self.max_wait > LONGEST_WAIT {
+        if self.max_wait > MAX_BATCH_WAIT {
             let reason = format!("a message would wait {:?} for a full batch", self.max_wait);
             return Err(ConfigError::Invalid { what: "max wait", reason });
         }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::Consumer;
-use crate::consumer::running::{Died, Parts, Running};
+use crate::consumer::running::{LaneFailure, Running, Supervisor};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::error::ConsumerError;
@@ -21,10 +21,10 @@ use crate::health::{Busy, Health};
 use crate::lane::Lane;
 use crate::lane::batch_size::BatchSize;
 use crate::lease::sessions::Sessions;
-use crate::metrics::Measures;
+use crate::metrics::Metrics;
 use crate::retention::Pruner;
 use crate::settle::waiting::Waiting;
-use crate::settle::{Forget, Settler, Tools};
+use crate::settle::{Dependencies, ResetAttempts, Settler};
 use crate::store::{InboxStore, Session as _};
 
 pub(crate) async fn start<S: InboxStore>(
@@ -44,14 +44,14 @@ pub(crate) async fn start<S: InboxStore>(
         store.check_retention().await?;
     }
     let topology = Signal::new("topology", "not checked yet");
-    look(&*broker, &subscription, &topology).await.map_err(|error| match error {
-        Looked::Failed(error) => ConsumerError::Broker(error),
-        Looked::Refused(findings) => ConsumerError::Topology(findings),
+    check_topology(&*broker, &subscription, &topology).await.map_err(|error| match error {
+        CheckError::Failed(error) => ConsumerError::Broker(error),
+        CheckError::Refused(findings) => ConsumerError::Topology(findings),
     })?;
     let publisher = broker.publisher().await?;
     let source = broker.source(&subscription).await?;
     let capabilities = source.capabilities();
-    let longest_delay = capabilities.delay.longest();
+    let max_delay = capabilities.delay.longest();
     let dispatch = Arc::new(if settings.is_leased {
         Dispatch::with_free_lanes(sizes.lanes)
     } else {
@@ -59,22 +59,22 @@ pub(crate) async fn start<S: InboxStore>(
     });
     let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
     let has_tiers = has_tiers(&*broker, &subscription);
-    warn_of_shortened_delays(&subscription.retry, has_tiers, longest_delay);
+    warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
 
     let stop = CancellationToken::new();
     let ended = CancellationToken::new();
     let gate = Gate::new("database");
     let name = subscription.consumer.clone();
-    let metrics = Measures::new(&name, broker.product());
-    let forget = forget(Arc::clone(&store), name.clone());
+    let metrics = Metrics::new(&name, broker.product());
+    let reset_attempts = reset_attempts(Arc::clone(&store), name.clone());
     let retry = subscription.retry.clone();
-    let settler = Settler::new(Tools {
+    let settler = Settler::new(Dependencies {
         broker: Arc::clone(&broker),
         publisher,
         subscription: subscription.clone(),
         metrics: metrics.clone(),
         stop: stop.clone(),
-        forget,
+        reset_attempts,
         waiting: waiting.clone(),
         on_parked,
     });
@@ -94,12 +94,12 @@ pub(crate) async fn start<S: InboxStore>(
     let batch_size = Arc::new(BatchSize::new(settings.max_batch));
     let settings = Arc::new(settings);
     let lanes = TaskTracker::new();
-    let died = Died::new(stop.clone());
+    let lane_failure = LaneFailure::new(stop.clone());
     let sessions = settings.is_leased.then(|| Sessions::new(store.max_sessions()));
     let mut ready = Vec::with_capacity(sizes.lanes);
     for (index, busy) in busy.into_iter().enumerate() {
         // Opened now, so that a pool that cannot give so many says so at the start.
-        let seat = if sessions.is_none() { Some(store.open().await?) } else { None };
+        let session = if sessions.is_none() { Some(store.open().await?) } else { None };
         let lane = Lane {
             index,
             dispatch: Arc::clone(&dispatch),
@@ -109,16 +109,16 @@ pub(crate) async fn start<S: InboxStore>(
             settings: Arc::clone(&settings),
             retry: retry.clone(),
             has_tiers,
-            knows_suspects: capabilities.hint != Hint::Never,
-            longest_delay,
+            has_redelivery_hint: capabilities.hint != Hint::Never,
+            max_delay,
             metrics: metrics.clone(),
             gate: gate.clone(),
             stop: stop.clone(),
             ended: ended.clone(),
-            seat,
+            session,
             sessions: sessions.as_ref().map(Sessions::for_lane),
             held: None,
-            strikes: 0,
+            consecutive_failures: 0,
             paused: None,
             settler: settler.clone(),
             busy,
@@ -129,10 +129,10 @@ pub(crate) async fn start<S: InboxStore>(
         ready.push(lane);
     }
     for lane in ready {
-        let watch = died.watch();
+        let guard = lane_failure.guard();
         lanes.spawn(async move {
             lane.run().await;
-            watch.ended_well();
+            guard.disarm();
         });
     }
     lanes.close();
@@ -141,15 +141,26 @@ pub(crate) async fn start<S: InboxStore>(
         let (prefetch, has_offsets) = (capabilities.prefetch, capabilities.settlement == Settlement::UpTo);
         Pruner { store, consumer: name.clone(), retention, metrics }.spawn(health, prefetch, has_offsets);
     }
-    tokio::spawn(keep_looking(broker, subscription, topology, settings.check_every, stop.clone()));
+    tokio::spawn(monitor_topology(broker, subscription, topology, settings.check_every, stop.clone()));
     tracing::info!(
         consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,
         "the consumer is running"
     );
     let shutdown = settings.shutdown;
-    let parts =
-        Parts { source, dispatch, lanes, settler, gate, metrics, died, waiting, stop, ended, shutdown };
-    Ok(Running::new(parts, health, usize::from(sizes.prefetch)))
+    let supervisor = Supervisor {
+        source,
+        dispatch,
+        lanes,
+        settler,
+        gate,
+        metrics,
+        lane_failure,
+        waiting,
+        stop,
+        ended,
+        shutdown,
+    };
+    Ok(Running::new(supervisor, health, usize::from(sizes.prefetch)))
 }
 
 /// Whether messages can wait in tiers at the broker: it has none where the source itself keeps them for later.
@@ -171,18 +182,18 @@ fn warn_of_shortened_delays(retry: &RetryPolicy, has_tiers: bool, longest: Durat
 }
 
 /// Forgetting needs a connection, but no lane's: this runs after settling, and holds none yet.
-fn forget<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Forget {
+fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> ResetAttempts {
     // One at a time: a stream of poison must not take the application's connections.
-    let turn = Arc::new(tokio::sync::Mutex::new(()));
+    let lock = Arc::new(tokio::sync::Mutex::new(()));
     Arc::new(move |id: MessageId| {
-        let (store, consumer, turn) = (Arc::clone(&store), consumer.clone(), Arc::clone(&turn));
+        let (store, consumer, lock) = (Arc::clone(&store), consumer.clone(), Arc::clone(&lock));
         Box::pin(async move {
-            let _turn = turn.lock().await;
-            let forgotten = match store.open().await {
+            let _guard = lock.lock().await;
+            let result = match store.open().await {
                 Ok(mut session) => session.forget_attempts(&consumer, &id).await,
                 Err(error) => Err(error),
             };
-            if let Err(error) = forgotten {
+            if let Err(error) = result {
                 // A replay starts with used-up attempts then, and resets them itself.
                 tracing::warn!(message_id = %id, error = %error, "parked, but its attempts are not forgotten");
             }
@@ -191,24 +202,28 @@ fn forget<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Forget {
 }
 
 /// How long a check of the topology may take.
-const CHECK_WITHIN: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn unanswered(broker: &dyn Broker) -> BrokerError {
+fn check_timed_out(broker: &dyn Broker) -> BrokerError {
     BrokerError::Backend {
         product: broker.product(),
         action: "check the topology",
-        source: format!("no answer within {CHECK_WITHIN:?}").into(),
+        source: format!("no answer within {CHECK_TIMEOUT:?}").into(),
     }
 }
 
-enum Looked {
+enum CheckError {
     Failed(BrokerError),
     Refused(Vec<Finding>),
 }
 
-async fn look(broker: &dyn Broker, subscription: &Subscription, topology: &Signal) -> Result<(), Looked> {
-    let checked = tokio::time::timeout(CHECK_WITHIN, broker.check(subscription)).await;
-    let findings = checked.unwrap_or_else(|_| Err(unanswered(broker))).map_err(Looked::Failed)?;
+async fn check_topology(
+    broker: &dyn Broker,
+    subscription: &Subscription,
+    topology: &Signal,
+) -> Result<(), CheckError> {
+    let checked = tokio::time::timeout(CHECK_TIMEOUT, broker.check(subscription)).await;
+    let findings = checked.unwrap_or_else(|_| Err(check_timed_out(broker))).map_err(CheckError::Failed)?;
     let (refused, warned): (Vec<_>, Vec<_>) =
         findings.into_iter().partition(|finding| finding.severity == Severity::Refuse);
     for finding in &warned {
@@ -218,7 +233,7 @@ async fn look(broker: &dyn Broker, subscription: &Subscription, topology: &Signa
         None => topology.set_up(),
         Some(finding) => {
             topology.set_down(finding.to_string());
-            return Err(Looked::Refused(refused));
+            return Err(CheckError::Refused(refused));
         }
     }
     Ok(())
@@ -226,7 +241,7 @@ async fn look(broker: &dyn Broker, subscription: &Subscription, topology: &Signa
 
 /// Somebody may delete a binding while we run. That is an alarm and "not ready"; consumption goes
 /// on, since what still arrives is handled correctly.
-async fn keep_looking(
+async fn monitor_topology(
     broker: Arc<dyn Broker>,
     subscription: Subscription,
     topology: Signal,
@@ -234,15 +249,15 @@ async fn keep_looking(
     stop: CancellationToken,
 ) {
     while stop.run_until_cancelled(tokio::time::sleep(every)).await.is_some() {
-        match look(&*broker, &subscription, &topology).await {
+        match check_topology(&*broker, &subscription, &topology).await {
             Ok(()) => {}
-            Err(Looked::Refused(findings)) => {
+            Err(CheckError::Refused(findings)) => {
                 for finding in findings {
                     tracing::error!(consumer = %subscription.consumer, "the topology breaks the promise: {finding}");
                 }
             }
             // An unreachable broker is the source's to report.
-            Err(Looked::Failed(error)) => {
+            Err(CheckError::Failed(error)) => {
                 tracing::warn!(consumer = %subscription.consumer, error = %error, "the topology could not be checked");
             }
         }

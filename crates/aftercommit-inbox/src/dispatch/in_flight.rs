@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 
 use aftercommit_core::{Delivery, MessageId};
 
-use crate::lane::job::Sorted;
+use crate::lane::job::PreparedBatch;
 
 /// Which ids the lanes are working on, and what came of the same ids meanwhile.
 ///
@@ -16,9 +16,9 @@ pub(super) struct InFlight(HashMap<MessageId, Vec<Delivery>>);
 
 impl InFlight {
     /// Enters the ids of a batch. What another lane is working on is taken out of it and waits.
-    pub(super) fn enter(&mut self, sorted: &mut Sorted) -> Vec<MessageId> {
-        let mut entered = Vec::with_capacity(sorted.jobs.len());
-        sorted.jobs.retain_mut(|job| match self.0.entry(job.id.clone()) {
+    pub(super) fn enter(&mut self, batch: &mut PreparedBatch) -> Vec<MessageId> {
+        let mut entered = Vec::with_capacity(batch.jobs.len());
+        batch.jobs.retain_mut(|job| match self.0.entry(job.id.clone()) {
             Entry::Vacant(vacant) => {
                 vacant.insert(Vec::new());
                 entered.push(job.id.clone());
@@ -27,7 +27,7 @@ impl InFlight {
             Entry::Occupied(occupied) => {
                 let waiting = occupied.into_mut();
                 // Each reconnect brings another one, and voids those before.
-                sorted.lost += waiting.extract_if(.., |delivery| delivery.is_lost()).count();
+                batch.lost += waiting.extract_if(.., |delivery| delivery.is_lost()).count();
                 waiting.append(&mut job.deliveries);
                 false
             }

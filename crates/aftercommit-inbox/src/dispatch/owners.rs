@@ -60,7 +60,7 @@ mod tests {
     use crate::dispatch::Dispatch;
     use crate::dispatch::blocked::{Blocked, Until};
     use crate::dispatch::tests::{delivery, ids};
-    use crate::metrics::Measures;
+    use crate::metrics::Metrics;
 
     fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
         ids(&dispatch.take(lane, 1, Duration::ZERO).now_or_never()??).pop()
@@ -93,10 +93,10 @@ mod tests {
         let (dispatch, second) = (Dispatch::with_free_lanes(2), Duration::from_secs(1));
         dispatch.push([delivery("a1", Some("a")), delivery("b1", Some("b")), delivery("a2", Some("a"))]);
         let first = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
-        let (mut lines, metrics) =
-            (Blocked::default(), Measures::new(&ConsumerName::new("c").unwrap(), "any"));
-        lines.block(b"a", Until::Due(Instant::now() + second), first, &metrics);
-        dispatch.block(0, &mut lines);
+        let (mut blocked_keys, metrics) =
+            (Blocked::default(), Metrics::new(&ConsumerName::new("c").unwrap(), "any"));
+        blocked_keys.block(b"a", Until::Due(Instant::now() + second), first, &metrics);
+        dispatch.block(0, &mut blocked_keys);
         assert_eq!((take(&dispatch, 0).unwrap(), take(&dispatch, 1)), ("b1".to_owned(), None));
         tokio::time::advance(second).await;
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0))), ["a1", "a2"]);

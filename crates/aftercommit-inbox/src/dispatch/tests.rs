@@ -6,10 +6,10 @@ use futures_util::FutureExt as _;
 
 use super::*;
 
-struct Nothing;
+struct NoopAcker;
 
 #[async_trait]
-impl Acker for Nothing {
+impl Acker for NoopAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         Ok(Settled::Confirmed)
     }
@@ -22,7 +22,7 @@ impl Acker for Nothing {
 pub(super) fn delivery(id: &str, key: Option<&str>) -> Delivery {
     let mut message = Message::new("").with_id(id.to_owned());
     message.key = key.map(|key| key.to_owned().into());
-    Delivery::new(Arc::new(message), Redelivered::No, Box::new(Nothing))
+    Delivery::new(Arc::new(message), Redelivered::No, Box::new(NoopAcker))
 }
 
 pub(super) fn ids(deliveries: &[Delivery]) -> Vec<String> {

@@ -15,14 +15,14 @@ use crate::store::{Fault, InboxStore, StoreError};
 
 /// How a consumer calls the application.
 pub(crate) enum Mode<S: InboxStore> {
-    Transactional(Arc<Work<S>>),
+    Transactional(Arc<AnyHandler<S>>),
     Leased(Arc<Leasing<S>>),
 }
 
 impl<S: InboxStore> Mode<S> {
     pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
-            Self::Transactional(work) => work.decode(message),
+            Self::Transactional(handler) => handler.decode(message),
             Self::Leased(leasing) => leasing.decode(message),
         }
     }
@@ -31,27 +31,27 @@ impl<S: InboxStore> Mode<S> {
 impl<S: InboxStore> Clone for Mode<S> {
     fn clone(&self) -> Self {
         match self {
-            Self::Transactional(work) => Self::Transactional(Arc::clone(work)),
+            Self::Transactional(handler) => Self::Transactional(Arc::clone(handler)),
             Self::Leased(leasing) => Self::Leased(Arc::clone(leasing)),
         }
     }
 }
 
 /// The application's code in either form.
-pub(crate) enum Work<S: InboxStore> {
+pub(crate) enum AnyHandler<S: InboxStore> {
     Single(Arc<dyn Handler<S>>),
     Batch(Arc<dyn BatchHandler<S>>),
 }
 
 /// How a call did not succeed.
-pub(crate) enum Broken {
+pub(crate) enum CallError {
     /// The handler returned an error; the connection is in a known state.
     Failed(Failure),
     /// The handler panicked or exceeded its deadline, possibly during a statement: the connection must be closed.
-    Cut(String),
+    Interrupted(String),
 }
 
-impl<S: InboxStore> Work<S> {
+impl<S: InboxStore> AnyHandler<S> {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
             Self::Single(handler) => handler.decode(message),
@@ -70,10 +70,10 @@ impl<S: InboxStore> Work<S> {
         db: &mut S::Connection,
         messages: &[&Message],
         deadline: Option<Duration>,
-    ) -> Result<Vec<Handled>, Broken> {
+    ) -> Result<Vec<Handled>, CallError> {
         match self {
             Self::Batch(handler) => {
-                let handled = bounded(handler.handle(db, messages), deadline).await?;
+                let handled = call_with_deadline(handler.handle(db, messages), deadline).await?;
                 if handled.len() == messages.len() {
                     return Ok(handled);
                 }
@@ -82,12 +82,12 @@ impl<S: InboxStore> Work<S> {
                     handled.len(),
                     messages.len()
                 ));
-                Err(Broken::Failed(failure))
+                Err(CallError::Failed(failure))
             }
             Self::Single(handler) => {
                 let mut handled = Vec::with_capacity(messages.len());
                 for message in messages {
-                    handled.push(bounded(handler.handle(db, message), deadline).await?);
+                    handled.push(call_with_deadline(handler.handle(db, message), deadline).await?);
                 }
                 Ok(handled)
             }
@@ -97,21 +97,21 @@ impl<S: InboxStore> Work<S> {
 
 /// The deadline wraps the handler's call and nothing else: whoever sees it pass closes the
 /// connection, so no transaction is ever cut off in an unknown state and used again.
-pub(crate) async fn bounded<T>(
+pub(crate) async fn call_with_deadline<T>(
     call: BoxFuture<'_, Result<T, Failure>>,
     deadline: Option<Duration>,
-) -> Result<T, Broken> {
+) -> Result<T, CallError> {
     let caught = AssertUnwindSafe(call).catch_unwind();
     let ended = match deadline {
-        Some(limit) => tokio::time::timeout(limit, caught)
-            .await
-            .map_err(|_| Broken::Cut(format!("the handler took longer than its deadline of {limit:?}")))?,
+        Some(limit) => tokio::time::timeout(limit, caught).await.map_err(|_| {
+            CallError::Interrupted(format!("the handler took longer than its deadline of {limit:?}"))
+        })?,
         None => caught.await,
     };
     match ended {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(failure)) => Err(Broken::Failed(failure)),
-        Err(panic) => Err(Broken::Cut(format!("the handler panicked: {}", panic_text(&*panic)))),
+        Ok(Err(failure)) => Err(CallError::Failed(failure)),
+        Err(panic) => Err(CallError::Interrupted(format!("the handler panicked: {}", panic_text(&*panic)))),
     }
 }
 

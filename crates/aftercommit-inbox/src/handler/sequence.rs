@@ -116,7 +116,7 @@ impl<Q, H> Sequenced<Q, H> {
     }
 
     /// The aggregate and the number of an event that has both.
-    fn place<'a>(&self, message: &'a Message) -> Result<Option<(&'a str, i64)>, Failure> {
+    fn position<'a>(&self, message: &'a Message) -> Result<Option<(&'a str, i64)>, Failure> {
         let number = message.headers.get(header::SEQUENCE).filter(|value| **value != HeaderValue::Null);
         let (Some(aggregate), Some(_)) = (message.aggregate_id.as_deref(), number) else {
             if self.rejects_unnumbered {
@@ -153,12 +153,12 @@ where
     H: Handler<S>,
 {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.place(message)?;
+        self.position(message)?;
         self.handler.decode(message)
     }
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
-        let Some((aggregate, sequence)) = self.place(message)? else {
+        let Some((aggregate, sequence)) = self.position(message)? else {
             return self.handler.handle(db, message).await;
         };
         let advance = self.store.advance(db, &self.consumer, aggregate, sequence, self.begins_anywhere);

@@ -25,13 +25,13 @@ use crate::store::{InboxStore, Session as _};
 const MAX_LOOKAHEAD: usize = 32;
 
 /// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
-const MAX_TURN: Duration = Duration::from_secs(60);
+const MAX_ISOLATION: Duration = Duration::from_secs(60);
 
 /// How long dead-lettering a crashed message waits for the running suspects, and then makes them wait.
 const MAX_DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
 
 /// Held by the isolated message of this process, whichever consumer it belongs to.
-static TURN: Mutex<()> = Mutex::const_new(());
+static ISOLATION: Mutex<()> = Mutex::const_new(());
 
 /// Shared by the lanes that run suspects in parallel, and held alone while a crashed message is dead-lettered. If a suspect
 /// killed the process between that publish and its acknowledgement, the dead letter would be stored twice.
@@ -41,14 +41,14 @@ async fn admit(started: &[MessageId]) -> Option<RwLockReadGuard<'static, ()>> {
     if started.is_empty() { None } else { Some(SUSPECTS.read().await) }
 }
 
-/// Takes the turn, until the guard is dropped or [`MAX_TURN`] has passed.
-async fn turn() -> DropGuard {
-    let turn = TURN.lock().await;
+/// Takes the turn, until the guard is dropped or [`MAX_ISOLATION`] has passed.
+async fn lock_isolation() -> DropGuard {
+    let lock = ISOLATION.lock().await;
     let done = CancellationToken::new();
     let ended = done.clone();
     tokio::spawn(async move {
-        let _ = timeout(MAX_TURN, ended.cancelled()).await;
-        drop(turn);
+        let _ = timeout(MAX_ISOLATION, ended.cancelled()).await;
+        drop(lock);
     });
     done.drop_guard()
 }
@@ -59,7 +59,7 @@ impl<S: InboxStore> Lane<S> {
         let (began, taken) = (Instant::now(), jobs.len());
         let started = self.record_first_starts(&jobs).await;
         let _guard = (!started.is_empty()).then(|| self.forget_at_shutdown(started.clone()));
-        self.decide_in_order(jobs, &started).await;
+        self.run_in_order(jobs, &started).await;
         self.forget_starts(&started).await;
         // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
         let next = if began.elapsed() < BATCH_BUDGET { taken * 2 } else { taken / 2 };
@@ -69,30 +69,30 @@ impl<S: InboxStore> Lane<S> {
 
     /// Isolates the suspects that are not in `started`. Messages that fail to decode go last unless their key blocks, so
     /// that they do not split a batch.
-    async fn decide_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
-        let mut together = Vec::with_capacity(jobs.len());
-        let mut unreadable = Vec::new();
+    async fn run_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
+        let mut batch = Vec::with_capacity(jobs.len());
+        let mut undecodable = Vec::new();
         let mut admitted = admit(started).await;
         for job in jobs {
             if self.is_suspect(&job) && started.binary_search(job.counter_key()).is_err() {
-                self.decide(std::mem::take(&mut together)).await;
+                self.run_jobs(std::mem::take(&mut batch)).await;
                 drop(admitted);
                 self.isolate(job).await;
                 admitted = admit(started).await;
                 continue;
             }
             match self.decode(&job) {
-                Ok(()) => together.push(job),
+                Ok(()) => batch.push(job),
                 Err(failed) if self.keeps_order(&job) => {
-                    self.decide(std::mem::take(&mut together)).await;
-                    self.recall(job, failed).await;
+                    self.run_jobs(std::mem::take(&mut batch)).await;
+                    self.settle_undecodable(job, failed).await;
                 }
-                Err(failed) => unreadable.push((job, failed)),
+                Err(failed) => undecodable.push((job, failed)),
             }
         }
-        self.decide(together).await;
-        for (job, failed) in unreadable {
-            self.recall(job, failed).await;
+        self.run_jobs(batch).await;
+        for (job, failed) in undecodable {
+            self.settle_undecodable(job, failed).await;
         }
     }
 
@@ -101,7 +101,7 @@ impl<S: InboxStore> Lane<S> {
             Redelivered::No => false,
             Redelivered::Yes => true,
             // Some sources report every delivery as unknown.
-            Redelivered::Unknown => self.knows_suspects,
+            Redelivered::Unknown => self.has_redelivery_hint,
         })
     }
 
@@ -111,28 +111,28 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn isolate(&mut self, job: Job) {
-        let Some(job) = self.in_order(vec![job]).pop() else { return };
+        let Some(job) = self.hold_blocked(vec![job]).pop() else { return };
         self.return_session(true);
-        let Some(_turn) = self.stop.run_until_cancelled(turn()).await else {
-            return self.conclude(vec![(job, Verdict::Stopped)]).await;
+        let Some(_isolation) = self.stop.run_until_cancelled(lock_isolation()).await else {
+            return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };
         let key = job.counter_key().clone();
-        match self.persist(&key, |session, consumer, key| session.record_start(consumer, key)).await {
-            None => return self.conclude(vec![(job, Verdict::Stopped)]).await,
-            Some(0) if job.made_up_key.is_none() => self.conclude(vec![(job, Verdict::Duplicate)]).await,
+        match self.call_with_retry(&key, |session, consumer, key| session.record_start(consumer, key)).await {
+            None => return self.settle_jobs(vec![(job, Verdict::Stopped)]).await,
+            Some(0) if job.generated_key.is_none() => self.settle_jobs(vec![(job, Verdict::Duplicate)]).await,
             Some(starts) if starts > self.retry.starts() => {
                 let error = format!("its process ended {starts} times while it was handled");
                 let failed = Failed::new(FailureClass::Crash, error);
                 let _alone = timeout(MAX_DEAD_LETTER_WAIT, SUSPECTS.write()).await;
-                self.conclude(vec![(job, Verdict::Failed(failed))]).await;
+                self.settle_jobs(vec![(job, Verdict::Failed(failed))]).await;
                 let _ = timeout(MAX_DEAD_LETTER_WAIT, self.settler.dead_letters_finished()).await;
                 return;
             }
             Some(_) => {
                 let _guard = self.forget_at_shutdown(vec![key.clone()]);
                 match self.decode(&job) {
-                    Ok(()) => self.decide(vec![job]).await,
-                    Err(failed) => self.recall(job, failed).await,
+                    Ok(()) => self.run_jobs(vec![job]).await,
+                    Err(failed) => self.settle_undecodable(job, failed).await,
                 }
             }
         }
@@ -148,8 +148,9 @@ impl<S: InboxStore> Lane<S> {
         }
         keys.sort_unstable();
         keys.dedup();
-        let first =
-            self.persist(&keys, |session, consumer, keys| session.record_first_starts(consumer, keys)).await;
+        let first = self
+            .call_with_retry(&keys, |session, consumer, keys| session.record_first_starts(consumer, keys))
+            .await;
         keys.into_iter()
             .zip(first.unwrap_or_default())
             .filter(|(_, first)| *first)
@@ -160,7 +161,8 @@ impl<S: InboxStore> Lane<S> {
     async fn forget_starts(&mut self, keys: &[MessageId]) {
         if !keys.is_empty() {
             let keys = Vec::from_iter(keys);
-            self.persist(&keys, |session, consumer, keys| session.forget_starts_of(consumer, keys)).await;
+            self.call_with_retry(&keys, |session, consumer, keys| session.forget_starts_of(consumer, keys))
+                .await;
         }
     }
 

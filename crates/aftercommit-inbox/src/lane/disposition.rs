@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use crate::dispatch::blocked::Until;
 use crate::lane::Lane;
-use crate::lane::execute::after_a_moment;
+use crate::lane::execute::conflict_backoff;
 use crate::lane::job::{Failed, Job, Verdict};
-use crate::lane::transaction::is_known;
+use crate::lane::transaction::has_record;
 use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
 use crate::store::{Failures, Fault, InboxStore, Session as _, StoreError};
@@ -25,7 +25,7 @@ impl<S: InboxStore> Lane<S> {
     /// Settles what was decided: confirmations first, since counting a failure may have to wait for
     /// the database. Failures are counted here, on the lane's connection, after its transaction has
     /// ended.
-    pub(crate) async fn conclude(&mut self, decided: Vec<(Job, Verdict)>) {
+    pub(crate) async fn settle_jobs(&mut self, decided: Vec<(Job, Verdict)>) {
         let mut actions = Vec::with_capacity(decided.len());
         let mut failures = Vec::new();
         for (job, verdict) in decided {
@@ -39,7 +39,7 @@ impl<S: InboxStore> Lane<S> {
         }
         for (job, failed) in failures {
             let mut actions = Vec::new();
-            match self.excuse(&failed).await {
+            match self.release_after_failure(&failed).await {
                 Some(verdict) => drop(self.act_on(job, verdict, &mut actions)),
                 None => self.fail(job, failed, &mut actions).await,
             }
@@ -55,14 +55,16 @@ impl<S: InboxStore> Lane<S> {
         actions: &mut Vec<(Delivery, Action)>,
     ) -> Option<(Job, Failed)> {
         match verdict {
-            Verdict::Applied => self.confirm(job, Outcome::Applied, actions),
-            Verdict::Rejected => self.confirm(job, Outcome::Rejected, actions),
-            Verdict::Duplicate | Verdict::Repeated => self.confirm(job, Outcome::Duplicate, actions),
-            Verdict::Busy => self.give_back(job, Redelivery::After(BUSY_DELAY), actions),
+            Verdict::Applied => self.acknowledge(job, Outcome::Applied, actions),
+            Verdict::Rejected => self.acknowledge(job, Outcome::Rejected, actions),
+            Verdict::Duplicate | Verdict::HandlerDuplicate => {
+                self.acknowledge(job, Outcome::Duplicate, actions)
+            }
+            Verdict::Busy => self.release(job, Redelivery::After(BUSY_DELAY), actions),
             Verdict::InFlight(delay) => {
                 self.requeue(job, Redelivery::After(delay), Outcome::InFlight, actions)
             }
-            Verdict::Stopped => self.give_back(job, Redelivery::Now, actions),
+            Verdict::Stopped => self.release(job, Redelivery::Now, actions),
             Verdict::Failed(failed) => return Some((job, failed)),
         }
         None
@@ -70,18 +72,18 @@ impl<S: InboxStore> Lane<S> {
 
     /// A message that its handler cannot read. One that the inbox knows is a duplicate whatever
     /// today's code thinks of its body: what is done is never parked.
-    pub(crate) async fn recall(&mut self, job: Job, failed: Failed) {
-        let Some(job) = self.in_order(vec![job]).pop() else { return };
-        let known = if self.stop.is_cancelled() { None } else { self.ask(&job).await };
+    pub(crate) async fn settle_undecodable(&mut self, job: Job, failed: Failed) {
+        let Some(job) = self.hold_blocked(vec![job]).pop() else { return };
+        let known = if self.stop.is_cancelled() { None } else { self.is_recorded(&job).await };
         let verdict = match known {
             Some(true) => Verdict::Duplicate,
             Some(false) => Verdict::Failed(failed),
             None => Verdict::Stopped,
         };
-        self.conclude(vec![(job, verdict)]).await;
+        self.settle_jobs(vec![(job, verdict)]).await;
     }
 
-    fn confirm(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
+    fn acknowledge(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
         // The inbox record supersedes the lease, so there is nothing to release.
         self.held = None;
         tracing::debug!(consumer = %self.consumer, message_id = %job.id, outcome = outcome.as_str(), "handled");
@@ -95,7 +97,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    fn give_back(&mut self, job: Job, when: Redelivery, actions: &mut Vec<(Delivery, Action)>) {
+    fn release(&mut self, job: Job, when: Redelivery, actions: &mut Vec<(Delivery, Action)>) {
         self.requeue(job, when, Outcome::Retried, actions);
     }
 
@@ -109,7 +111,7 @@ impl<S: InboxStore> Lane<S> {
         let (when, until) = match when {
             Redelivery::Now => (Redelivery::Now, Until::Stopped),
             Redelivery::After(delay) => {
-                let delay = spread(delay.min(self.longest_delay));
+                let delay = jitter(delay.min(self.max_delay));
                 (Redelivery::After(delay), Until::Due(Instant::now() + delay))
             }
         };
@@ -123,26 +125,26 @@ impl<S: InboxStore> Lane<S> {
         job.deliveries.iter().for_each(|_| self.metrics.outcome(outcome));
         // A message in flight has not failed, so it keeps its place in its key's order under any retry policy.
         let blocks_key = outcome == Outcome::InFlight || self.retry.blocks_keys();
-        let given_back = if blocks_key { self.keep_in_line(job, until) } else { job.deliveries };
-        actions.extend(given_back.into_iter().map(|delivery| (delivery, Action::GiveBack(when))));
+        let released = if blocks_key { self.block_key(job, until) } else { job.deliveries };
+        actions.extend(released.into_iter().map(|delivery| (delivery, Action::Release(when))));
     }
 
     async fn fail(&mut self, job: Job, failed: Failed, actions: &mut Vec<(Delivery, Action)>) {
-        let Some(failures) = self.count(&job, &failed.error).await else {
-            return self.give_back(job, Redelivery::Now, actions);
+        let Some(failures) = self.record_failure(&job, &failed.error).await else {
+            return self.release(job, Redelivery::Now, actions);
         };
         let next = self.retry.next(failed.class, failures.count);
         if failed.broke_transaction || matches!(next, Next::Exhausted) {
-            match self.ask(&job).await {
+            match self.is_recorded(&job).await {
                 // A retry would skip the message as a duplicate and hide what its handler left undone.
                 Some(true) if failed.broke_transaction => {
                     let error = format!("{}; {PARTLY_APPLIED}", failed.error);
-                    return self.park(job, Failed::new(failed.class, error), failures, actions);
+                    return self.dead_letter(job, Failed::new(failed.class, error), failures, actions);
                 }
                 // Another instance applied it while our transaction failed, so it is not dead-lettered.
-                Some(true) => return self.confirm(job, Outcome::Duplicate, actions),
+                Some(true) => return self.acknowledge(job, Outcome::Duplicate, actions),
                 Some(false) => {}
-                None => return self.give_back(job, Redelivery::Now, actions),
+                None => return self.release(job, Redelivery::Now, actions),
             }
         }
         match next {
@@ -153,31 +155,37 @@ impl<S: InboxStore> Lane<S> {
                     blocks_key = self.keeps_order(&job), "failed; comes again"
                 );
                 if self.has_tiers && self.retry.is_tier(delay) {
-                    self.defer(job, failed, failures, delay, actions);
+                    self.move_to_tier(job, failed, failures, delay, actions);
                 } else {
-                    self.give_back(job, Redelivery::After(delay), actions);
+                    self.release(job, Redelivery::After(delay), actions);
                 }
             }
-            Next::Exhausted => self.park(job, failed, failures, actions),
+            Next::Exhausted => self.dead_letter(job, failed, failures, actions),
         }
     }
 
-    fn park(&mut self, job: Job, failed: Failed, failures: Failures, actions: &mut Vec<(Delivery, Action)>) {
+    fn dead_letter(
+        &mut self,
+        job: Job,
+        failed: Failed,
+        failures: Failures,
+        actions: &mut Vec<(Delivery, Action)>,
+    ) {
         tracing::error!(
             consumer = %self.consumer, message_id = %job.counter_key(), attempts = failures.count,
             class = failed.class.as_str(), error = %failed.error, "failed for good; goes to the dead letters"
         );
         let diagnostics = self.diagnostics(&job, failed, failures);
-        let parking = self.until_parked(&job);
+        let key_guard = self.block_until_dead_lettered(&job);
         let key = job.counter_key().clone();
         for delivery in job.deliveries {
-            let (diagnostics, id, parking) = (diagnostics.clone(), Some(key.clone()), parking.clone());
-            actions.push((delivery, Action::Park { diagnostics, id, parking }));
+            let (diagnostics, id, key_guard) = (diagnostics.clone(), Some(key.clone()), key_guard.clone());
+            actions.push((delivery, Action::DeadLetter { diagnostics, id, key_guard }));
         }
     }
 
     /// One copy waits in the tier. Further deliveries of the same message are its duplicates, and go like it.
-    fn defer(
+    fn move_to_tier(
         &self,
         job: Job,
         failed: Failed,
@@ -187,7 +195,7 @@ impl<S: InboxStore> Lane<S> {
     ) {
         let diagnostics = self.diagnostics(&job, failed, failures);
         for delivery in job.deliveries {
-            actions.push((delivery, Action::Defer { diagnostics: diagnostics.clone(), delay }));
+            actions.push((delivery, Action::MoveToTier { diagnostics: diagnostics.clone(), delay }));
         }
     }
 
@@ -201,87 +209,90 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// A message without a usable id: nothing can be counted for it, and nothing can be claimed.
-    pub(crate) fn judge_nameless(&self, (delivery, failed): (Delivery, Failed)) -> (Delivery, Action) {
+    pub(crate) fn dead_letter_unidentified(
+        &self,
+        (delivery, failed): (Delivery, Failed),
+    ) -> (Delivery, Action) {
         tracing::error!(consumer = %self.consumer, error = %failed.error, "no usable id; goes to the dead letters");
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), FailureClass::Poison, failed.error);
         // No row of the database knows this message, so the process's clock has to do.
         let now = Some(SystemTime::now().into());
         diagnostics.first_failed_at = now;
         diagnostics.last_failed_at = now;
-        (delivery, Action::Park { diagnostics: Box::new(diagnostics), id: None, parking: None })
+        (delivery, Action::DeadLetter { diagnostics: Box::new(diagnostics), id: None, key_guard: None })
     }
 
     /// Whether the inbox knows a message. `None`: the consumer stops.
-    async fn ask(&mut self, job: &Job) -> Option<bool> {
+    async fn is_recorded(&mut self, job: &Job) -> Option<bool> {
         let mut conflicts = 0;
         loop {
-            let known = match self.seated().await {
-                Ok(()) => is_known::<S>(&mut self.seat, &self.consumer, &job.id).await,
+            let known = match self.ensure_session().await {
+                Ok(()) => has_record::<S>(&mut self.session, &self.consumer, &job.id).await,
                 Err(error) => Err(error),
             };
             match known {
                 Ok(known) => {
-                    self.is_back();
+                    self.mark_available();
                     return Some(known);
                 }
-                Err(error) if self.may_go_on(&error, &mut conflicts).await => {}
+                Err(error) if self.wait_to_retry(&error, &mut conflicts).await => {}
                 Err(_) => return None,
             }
         }
     }
 
     /// Counts a failure. `None`: the consumer stops, and the message is given back without.
-    async fn count(&mut self, job: &Job, error: &str) -> Option<Failures> {
-        self.persist(&(job.counter_key(), error), |session, consumer, (id, error)| {
+    async fn record_failure(&mut self, job: &Job, error: &str) -> Option<Failures> {
+        self.call_with_retry(&(job.counter_key(), error), |session, consumer, (id, error)| {
             session.record_failure(consumer, id, error)
         })
         .await
     }
 
     /// Makes a counter's call until it is answered. `None`: the consumer stops.
-    pub(crate) async fn persist<A: Sync + ?Sized, T: Send>(
+    pub(crate) async fn call_with_retry<A: Sync + ?Sized, T: Send>(
         &mut self,
         arguments: &A,
-        call: Count<S, A, T>,
+        call: SessionCall<S, A, T>,
     ) -> Option<T> {
         let mut conflicts = 0;
         loop {
-            let counted = match self.seated().await {
-                Ok(()) => self.try_count(arguments, call).await,
+            let result = match self.ensure_session().await {
+                Ok(()) => self.call_once(arguments, call).await,
                 Err(error) => Err(error),
             };
-            match counted {
-                Ok(answer) => {
-                    self.is_back();
-                    return Some(answer);
+            match result {
+                Ok(value) => {
+                    self.mark_available();
+                    return Some(value);
                 }
-                Err(error) if self.may_go_on(&error, &mut conflicts).await => {}
+                Err(error) if self.wait_to_retry(&error, &mut conflicts).await => {}
                 Err(_) => return None,
             }
         }
     }
 
     /// Waits out a conflict or an outage. `false`: the consumer stops.
-    async fn may_go_on(&mut self, error: &StoreError, conflicts: &mut u32) -> bool {
+    async fn wait_to_retry(&mut self, error: &StoreError, conflicts: &mut u32) -> bool {
         if error.fault() != Fault::Conflict {
             return self.wait_for_database(error).await;
         }
         *conflicts += 1;
-        after_a_moment(&self.stop, *conflicts).await
+        conflict_backoff(&self.stop, *conflicts).await
     }
 
-    pub(crate) async fn try_count<A: Sync + ?Sized, T: Send>(
+    pub(crate) async fn call_once<A: Sync + ?Sized, T: Send>(
         &mut self,
         arguments: &A,
-        call: Count<S, A, T>,
+        call: SessionCall<S, A, T>,
     ) -> Result<T, StoreError> {
-        let Some(mut session) = self.seat.take() else {
+        let Some(mut session) = self.session.take() else {
             return Err(StoreError::new(Fault::Unavailable, "no connection"));
         };
         match call(&mut session, &self.consumer, arguments).await {
-            Ok(answer) => {
-                self.seat = Some(session);
-                Ok(answer)
+            Ok(value) => {
+                self.session = Some(session);
+                Ok(value)
             }
             Err(error) => {
                 session.discard();
@@ -292,14 +303,14 @@ impl<S: InboxStore> Lane<S> {
 }
 
 /// A call of the store's counters.
-type Count<S, A, T> = for<'a> fn(
+type SessionCall<S, A, T> = for<'a> fn(
     &'a mut <S as InboxStore>::Session,
     &'a ConsumerName,
     &'a A,
 ) -> BoxFuture<'a, Result<T, StoreError>>;
 
 /// Up to a tenth less, so that messages that failed together do not come back together.
-fn spread(delay: Duration) -> Duration {
+fn jitter(delay: Duration) -> Duration {
     use rand::RngExt as _;
     delay.mul_f64(rand::rng().random_range(0.9..=1.0))
 }

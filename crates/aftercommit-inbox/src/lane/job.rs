@@ -17,7 +17,7 @@ pub(crate) struct Job {
     pub(crate) message: Arc<Message>,
     pub(crate) deliveries: Vec<Delivery>,
     /// For a message without an id: see [`generated_id::counter_key`].
-    pub(crate) made_up_key: Option<MessageId>,
+    pub(crate) generated_key: Option<MessageId>,
     /// Whether its lease handler has succeeded, so that it must be committed even if its deliveries are lost.
     pub(crate) has_effect: bool,
 }
@@ -29,7 +29,7 @@ pub(crate) enum Verdict {
     Rejected,
     Duplicate,
     /// Claimed, and found by the handler to be a duplicate.
-    Repeated,
+    HandlerDuplicate,
     Failed(Failed),
     /// The database refused to serialize it again and again: given back without an attempt.
     Busy,
@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
 impl Job {
     /// The id under which its failures and starts are counted.
     pub(crate) fn counter_key(&self) -> &MessageId {
-        self.made_up_key.as_ref().unwrap_or(&self.id)
+        self.generated_key.as_ref().unwrap_or(&self.id)
     }
 
     /// Whether none of its deliveries is ours any more: the broker hands it out anew.
@@ -79,44 +79,48 @@ impl From<Failure> for Failed {
 
 /// A batch after looking at each message, before anything is claimed.
 #[derive(Debug, Default)]
-pub(crate) struct Sorted {
+pub(crate) struct PreparedBatch {
     /// They have an id; ids are distinct.
     pub(crate) jobs: Vec<Job>,
     /// They have no usable id.
-    pub(crate) nameless: Vec<(Delivery, Failed)>,
+    pub(crate) unidentified: Vec<(Delivery, Failed)>,
     /// No longer ours: dropped, they come again.
     pub(crate) lost: usize,
     /// Handled under a made-up id.
-    pub(crate) made_up: usize,
+    pub(crate) generated_ids: usize,
 }
 
 /// Sorts a batch. The same id twice becomes one job: the first delivery counts.
-pub(crate) fn sort(deliveries: Vec<Delivery>, policy: &IdPolicy, consumer: &ConsumerName) -> Sorted {
-    let mut sorted = Sorted { jobs: Vec::with_capacity(deliveries.len()), ..Sorted::default() };
+pub(crate) fn prepare(
+    deliveries: Vec<Delivery>,
+    policy: &IdPolicy,
+    consumer: &ConsumerName,
+) -> PreparedBatch {
+    let mut batch = PreparedBatch { jobs: Vec::with_capacity(deliveries.len()), ..PreparedBatch::default() };
     let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
     for delivery in deliveries {
         if delivery.is_lost() {
-            sorted.lost += 1;
+            batch.lost += 1;
             continue;
         }
-        let (id, made_up_key) = match identify(&delivery, policy) {
+        let (id, generated_key) = match identify(&delivery, policy) {
             Ok(ids) => ids,
             Err(error) => {
                 let failed = Failed::new(FailureClass::Poison, error.to_string());
-                sorted.nameless.push((delivery, failed));
+                batch.unidentified.push((delivery, failed));
                 continue;
             }
         };
-        let index = *known.entry(id.clone()).or_insert(sorted.jobs.len());
-        if let Some(job) = sorted.jobs.get_mut(index) {
+        let index = *known.entry(id.clone()).or_insert(batch.jobs.len());
+        if let Some(job) = batch.jobs.get_mut(index) {
             job.deliveries.push(delivery);
             continue;
         }
         let message = origin::restored(&delivery.message, consumer);
-        sorted.made_up += usize::from(made_up_key.is_some());
-        sorted.jobs.push(Job { id, message, deliveries: vec![delivery], made_up_key, has_effect: false });
+        batch.generated_ids += usize::from(generated_key.is_some());
+        batch.jobs.push(Job { id, message, deliveries: vec![delivery], generated_key, has_effect: false });
     }
-    sorted
+    batch
 }
 
 /// The id to claim and, if that is made up, the key of the message's counters.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use aftercommit_core::Delivery;
 use tokio::time::Instant;
 
-use crate::dispatch::blocked::{Parking, Until};
+use crate::dispatch::blocked::{DeadLetterGuard, Until};
 use crate::lane::Lane;
 use crate::lane::job::Job;
 use crate::store::InboxStore;
@@ -20,7 +20,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Answers the jobs that may begin. Those whose key is blocked by now stand in line.
-    pub(crate) fn in_order(&mut self, jobs: Vec<Job>) -> Vec<Job> {
+    pub(crate) fn hold_blocked(&mut self, jobs: Vec<Job>) -> Vec<Job> {
         if self.blocked.is_empty() {
             return jobs;
         }
@@ -28,23 +28,23 @@ impl<S: InboxStore> Lane<S> {
             jobs.into_iter().partition(|job| self.blocked.has(&job.message));
         for job in behind {
             // Its key is blocked, so all of its deliveries are kept.
-            let _none = self.keep_in_line(job, Until::Due(Instant::now()));
+            let _none = self.block_key(job, Until::Due(Instant::now()));
         }
         free
     }
 
     /// Blocks the key of a job that is to come again, with its deliveries first in line. Returns them if it has no key.
-    pub(crate) fn keep_in_line(&mut self, job: Job, until: Until) -> Vec<Delivery> {
+    pub(crate) fn block_key(&mut self, job: Job, until: Until) -> Vec<Delivery> {
         let Some(key) = job.message.key.as_deref() else { return job.deliveries };
         self.blocked.block(key, until, job.deliveries, &self.metrics);
         Vec::new()
     }
 
     /// Blocks the key of a message that goes to the dead letters, until the answer is dropped.
-    pub(crate) fn until_parked(&mut self, job: &Job) -> Option<Arc<Parking>> {
+    pub(crate) fn block_until_dead_lettered(&mut self, job: &Job) -> Option<Arc<DeadLetterGuard>> {
         let key = job.message.key.as_deref().filter(|_| self.retry.blocks_keys())?;
-        let (parking, until) = self.dispatch.parking(self.index);
+        let (key_guard, until) = self.dispatch.dead_letter_guard(self.index);
         self.blocked.block(key, until, Vec::new(), &self.metrics);
-        Some(parking)
+        Some(key_guard)
     }
 }

@@ -9,34 +9,34 @@ use crate::store::StoreError;
 
 /// How often one message alone is run again after a conflict over its claim before it is given back, so that a lane
 /// is never caught in one conflict for good.
-const MOST_RERUNS: u32 = 16;
+const MAX_RERUNS: u32 = 16;
 
 /// The same after a conflict that came when its handler had run. That may be the handler's own doing, so in the end it
 /// counts as the message's failure; far more often than the worst contention conflicts in a row.
-const MOST_HANDLED_RERUNS: u32 = 48;
+const MAX_HANDLED_RERUNS: u32 = 48;
 
 /// How often the database may be away once a handler has run, and be back at once, before the messages are taken one by
 /// one; alone, before it counts as the message's failure: there are statements that end the connection each time.
-const MOST_AWAY: u32 = 3;
+const MAX_OUTAGES: u32 = 3;
 
 /// Jobs that go through one transaction together.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) jobs: Vec<Job>,
     pub(crate) reruns: u32,
-    away: u32,
+    outages: u32,
     /// A COMMIT of these jobs was not answered: what is a duplicate now was committed by us.
     unknown: bool,
 }
 
 impl Group {
-    const fn together(jobs: Vec<Job>) -> Self {
-        Self { jobs, reruns: 0, away: 0, unknown: false }
+    const fn new(jobs: Vec<Job>) -> Self {
+        Self { jobs, reruns: 0, outages: 0, unknown: false }
     }
 
     /// Jobs of this group in a smaller one.
     const fn part(&self, jobs: Vec<Job>) -> Self {
-        Self { jobs, reruns: 0, away: self.away, unknown: self.unknown }
+        Self { jobs, reruns: 0, outages: self.outages, unknown: self.unknown }
     }
 
     pub(crate) fn after_unknown_commit(&mut self) {
@@ -46,14 +46,14 @@ impl Group {
 
 /// What is still to do and what was decided since somebody last asked.
 #[derive(Debug, Default)]
-pub(crate) struct Rounds {
+pub(crate) struct BatchPlan {
     todo: VecDeque<Group>,
     done: Vec<(Job, Verdict)>,
 }
 
-impl Rounds {
+impl BatchPlan {
     pub(crate) fn new(jobs: Vec<Job>) -> Self {
-        let todo = if jobs.is_empty() { VecDeque::new() } else { [Group::together(jobs)].into() };
+        let todo = if jobs.is_empty() { VecDeque::new() } else { [Group::new(jobs)].into() };
         Self { todo, done: Vec::new() }
     }
 
@@ -76,7 +76,7 @@ impl Rounds {
         std::mem::take(&mut self.done)
     }
 
-    pub(crate) fn again(&mut self, group: Group) {
+    pub(crate) fn rerun(&mut self, group: Group) {
         self.todo.push_front(group);
     }
 
@@ -113,18 +113,18 @@ impl Rounds {
         group.reruns += 1;
         if group.jobs.len() > 1 {
             self.halve(group);
-        } else if handled && group.reruns > MOST_HANDLED_RERUNS {
+        } else if handled && group.reruns > MAX_HANDLED_RERUNS {
             let verdicts =
                 group.jobs.iter().map(|_| Verdict::Failed(Failed::transient(chain(error)))).collect();
             self.close(group, verdicts);
-        } else if !handled && group.reruns > MOST_RERUNS {
+        } else if !handled && group.reruns > MAX_RERUNS {
             tracing::warn!(
                 messages = group.jobs.len(),
                 "conflicts do not end; given back without an attempt"
             );
             self.done.extend(group.jobs.into_iter().map(|job| (job, Verdict::Busy)));
         } else {
-            self.again(group);
+            self.rerun(group);
         }
     }
 
@@ -134,15 +134,15 @@ impl Rounds {
     ///
     /// A database that takes connections and commits nothing spends no attempt by this: the attempt is counted in a
     /// commit of its own, and waits for that.
-    pub(crate) fn after_away(&mut self, mut group: Group, stated: bool, error: &StoreError) {
-        group.away += 1;
-        if group.away <= MOST_AWAY {
-            self.again(group);
+    pub(crate) fn after_outage(&mut self, mut group: Group, explicit: bool, error: &StoreError) {
+        group.outages += 1;
+        if group.outages <= MAX_OUTAGES {
+            self.rerun(group);
         } else if group.jobs.len() > 1 {
-            group.away = 0;
-            self.singly(group);
-        } else if stated {
-            self.again(group);
+            group.outages = 0;
+            self.split_into_singles(group);
+        } else if explicit {
+            self.rerun(group);
         } else {
             let failed = Failed::transient(chain(error));
             self.close(group, vec![Verdict::Failed(failed)]);
@@ -170,7 +170,7 @@ impl Rounds {
         }
     }
 
-    fn singly(&mut self, mut group: Group) {
+    fn split_into_singles(&mut self, mut group: Group) {
         for from in (0..group.jobs.len()).rev() {
             self.postpone(&mut group, from);
         }

@@ -1,5 +1,5 @@
 //! One transaction: claim, handle, prove, commit. What follows from its end is decided in
-//! [`rounds`](crate::lane::plan).
+//! [`plan`](crate::lane::plan).
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::handler::Handled;
-use crate::handler::call::{Broken, Work};
+use crate::handler::call::{AnyHandler, CallError};
 use crate::health::Busy;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError};
@@ -18,14 +18,14 @@ pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
 
 /// How a transaction ended. In every case but `Committed` nothing of it is in the database, except
 /// that [`Fault::Unknown`] means that nobody knows.
-pub(crate) enum Ended {
+pub(crate) enum TransactionEnd {
     /// Committed, or ended with nothing to commit. The verdicts belong to the first jobs; the other jobs were not started.
     Committed { verdicts: Vec<Verdict>, wrote: bool },
     /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
     /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
     /// A handler says, or met an error that says, that our own infrastructure is away.
-    Away { stated: bool, error: StoreError },
+    Unavailable { explicit: bool, error: StoreError },
     /// The database, in a statement of ours or a conflict in one of the handler's. `handled`: after a handler ran, so
     /// that it may be the handler's doing.
     Store { error: StoreError, handled: bool },
@@ -34,7 +34,7 @@ pub(crate) enum Ended {
 /// What one transaction needs beside its session.
 pub(crate) struct Transaction<'a, S: InboxStore> {
     pub(crate) store: &'a S,
-    pub(crate) work: &'a Work<S>,
+    pub(crate) handler: &'a AnyHandler<S>,
     pub(crate) consumer: &'a ConsumerName,
     pub(crate) deadline: Option<Duration>,
     pub(crate) busy: &'a Busy,
@@ -43,19 +43,19 @@ pub(crate) struct Transaction<'a, S: InboxStore> {
 
 impl<S: InboxStore> Transaction<'_, S> {
     /// Runs the transaction. Any failure rolls all of it back.
-    pub(crate) async fn run(&self, seat: &mut Option<S::Session>, jobs: &[Job]) -> Ended {
-        let Some(mut session) = seat.take() else { return no_session() };
+    pub(crate) async fn run(&self, slot: &mut Option<S::Session>, jobs: &[Job]) -> TransactionEnd {
+        let Some(mut session) = slot.take() else { return no_session() };
         match self.try_run(&mut session, jobs).await {
             Ok(ended) => {
-                *seat = Some(session);
+                *slot = Some(session);
                 ended
             }
-            Err(stop) => self.end(seat, session, stop).await,
+            Err(abort) => self.end(slot, session, abort).await,
         }
     }
 
-    async fn try_run(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Ended, Stop> {
-        let by_id = self.claim(session, jobs).await.map_err(Stop::Claim)?;
+    async fn try_run(&self, session: &mut S::Session, jobs: &[Job]) -> Result<TransactionEnd, Abort> {
+        let by_id = self.claim(session, jobs).await.map_err(Abort::Claim)?;
         let mut claimed = by_id.clone();
         claimed.sort_unstable();
         let handled = self.handle(session, jobs, &claimed).await?;
@@ -69,7 +69,7 @@ impl<S: InboxStore> Transaction<'_, S> {
                 .collect()
         };
         if done.is_empty() {
-            session.rollback().await.map_err(Stop::Claim)?;
+            session.rollback().await.map_err(Abort::Claim)?;
         } else {
             if !not_started.is_empty() {
                 session.unclaim(self.consumer, &ids(false)).await?;
@@ -80,7 +80,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         for (&index, handled) in done.iter().zip(handled) {
             verdicts[index] = verdict(handled);
         }
-        Ok(Ended::Committed { verdicts, wrote: !done.is_empty() })
+        Ok(TransactionEnd::Committed { verdicts, wrote: !done.is_empty() })
     }
 
     /// Returns the indexes of the jobs that are not duplicates, in the order of their ids.
@@ -99,9 +99,9 @@ impl<S: InboxStore> Transaction<'_, S> {
         session: &mut S::Session,
         jobs: &[Job],
         claimed: &[usize],
-    ) -> Result<Vec<Handled>, Stop> {
+    ) -> Result<Vec<Handled>, Abort> {
         let messages: Vec<&Message> = claimed.iter().map(|&index| &*jobs[index].message).collect();
-        let per_call = if self.work.is_batch() { jobs.len() } else { 1 };
+        let per_call = if self.handler.is_batch() { jobs.len() } else { 1 };
         let mut handled = Vec::with_capacity(claimed.len());
         let commit_at = Instant::now() + BATCH_BUDGET;
         for messages in messages.chunks(per_call) {
@@ -116,11 +116,11 @@ impl<S: InboxStore> Transaction<'_, S> {
                 break;
             }
             self.busy.touch();
-            match self.work.call(session.connection(), messages, self.deadline).await {
+            match self.handler.call(session.connection(), messages, self.deadline).await {
                 Ok(results) => handled.extend(results),
-                Err(broken) => {
+                Err(error) => {
                     let job = (messages.len() == 1).then(|| claimed[handled.len()]);
-                    return Err(Stop::Call { job, broken, slow: called.elapsed() >= BATCH_LOCK_TIMEOUT });
+                    return Err(Abort::Call { job, error, slow: called.elapsed() >= BATCH_LOCK_TIMEOUT });
                 }
             }
         }
@@ -140,25 +140,30 @@ impl<S: InboxStore> Transaction<'_, S> {
         Some(StoreError::new(fault, failure.chain()))
     }
 
-    async fn end(&self, seat: &mut Option<S::Session>, mut session: S::Session, stop: Stop) -> Ended {
-        let cut = matches!(stop, Stop::Call { broken: Broken::Cut(_), .. });
-        let mut ended = self.ended(stop);
+    async fn end(
+        &self,
+        slot: &mut Option<S::Session>,
+        mut session: S::Session,
+        abort: Abort,
+    ) -> TransactionEnd {
+        let interrupted = matches!(abort, Abort::Call { error: CallError::Interrupted(_), .. });
+        let mut ended = self.ended(abort);
         let usable = match &ended {
-            Ended::Failed { .. } => !cut,
+            TransactionEnd::Failed { .. } => !interrupted,
             // After an abort nobody knows what the handler did to the connection.
-            Ended::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
-            Ended::Committed { .. } | Ended::Away { .. } => false,
+            TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
+            TransactionEnd::Committed { .. } | TransactionEnd::Unavailable { .. } => false,
         };
         if !usable {
             session.discard();
             return ended;
         }
         match session.rollback().await {
-            Ok(()) => *seat = Some(session),
+            Ok(()) => *slot = Some(session),
             Err(error) => {
                 session.discard();
                 // The handler's own error may only be a consequence of ending the transaction.
-                if let (Fault::Aborted, Ended::Failed { failed, .. }) = (error.fault(), &mut ended) {
+                if let (Fault::Aborted, TransactionEnd::Failed { failed, .. }) = (error.fault(), &mut ended) {
                     failed.error = format!("{error}: {}", failed.error);
                     failed.broke_transaction = true;
                 }
@@ -167,44 +172,47 @@ impl<S: InboxStore> Transaction<'_, S> {
         ended
     }
 
-    fn ended(&self, stop: Stop) -> Ended {
-        match stop {
-            Stop::Call { job, broken: Broken::Failed(failure), slow } => match self.fault_of(&failure) {
-                Some(error) if error.fault() == Fault::Conflict => Ended::Store { error, handled: true },
-                // A full disk is full for all of them, however large this one's rows are.
-                Some(error) => {
-                    Ended::Away { stated: failure.is_stated() || error.fault() == Fault::Full, error }
+    fn ended(&self, abort: Abort) -> TransactionEnd {
+        match abort {
+            Abort::Call { job, error: CallError::Failed(failure), slow } => match self.fault_of(&failure) {
+                Some(error) if error.fault() == Fault::Conflict => {
+                    TransactionEnd::Store { error, handled: true }
                 }
-                None => Ended::Failed { job, failed: failure.into(), slow },
+                // A full disk is full for all of them, however large this one's rows are.
+                Some(error) => TransactionEnd::Unavailable {
+                    explicit: failure.is_stated() || error.fault() == Fault::Full,
+                    error,
+                },
+                None => TransactionEnd::Failed { job, failed: failure.into(), slow },
             },
-            Stop::Call { job, broken: Broken::Cut(error), slow } => {
-                Ended::Failed { job, failed: Failed::transient(error), slow }
+            Abort::Call { job, error: CallError::Interrupted(error), slow } => {
+                TransactionEnd::Failed { job, failed: Failed::transient(error), slow }
             }
-            Stop::Claim(error) => Ended::Store { error, handled: false },
-            Stop::Store(error) => Ended::Store { error, handled: true },
+            Abort::Claim(error) => TransactionEnd::Store { error, handled: false },
+            Abort::Store(error) => TransactionEnd::Store { error, handled: true },
         }
     }
 }
 
 /// Whether the inbox holds an id, asked with a claim that is undone. Waits for a transaction of
 /// somebody else that has claimed it.
-pub(crate) async fn is_known<S: InboxStore>(
-    seat: &mut Option<S::Session>,
+pub(crate) async fn has_record<S: InboxStore>(
+    slot: &mut Option<S::Session>,
     consumer: &ConsumerName,
     id: &MessageId,
 ) -> Result<bool, StoreError> {
-    let Some(mut session) = seat.take() else {
+    let Some(mut session) = slot.take() else {
         return Err(StoreError::new(Fault::Unavailable, "no connection"));
     };
-    let asked = async {
+    let result = async {
         let claimed = claim(&mut session, consumer, &[id]).await?;
         session.rollback().await?;
         Ok(claimed == [false])
     }
     .await;
-    match asked {
+    match result {
         Ok(known) => {
-            *seat = Some(session);
+            *slot = Some(session);
             Ok(known)
         }
         Err(error) => {
@@ -235,18 +243,18 @@ async fn claim<S: Session>(
     Err(StoreError::new(Fault::Schema, what))
 }
 
-enum Stop {
+enum Abort {
     /// Before any handler ran.
     Claim(StoreError),
     Call {
         job: Option<usize>,
-        broken: Broken,
+        error: CallError,
         slow: bool,
     },
     Store(StoreError),
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for Abort {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
@@ -256,10 +264,10 @@ const fn verdict(handled: Handled) -> Verdict {
     match handled {
         Handled::Applied => Verdict::Applied,
         Handled::Rejected => Verdict::Rejected,
-        Handled::Duplicate => Verdict::Repeated,
+        Handled::Duplicate => Verdict::HandlerDuplicate,
     }
 }
 
-fn no_session() -> Ended {
-    Ended::Store { error: StoreError::new(Fault::Unavailable, "no connection"), handled: false }
+fn no_session() -> TransactionEnd {
+    TransactionEnd::Store { error: StoreError::new(Fault::Unavailable, "no connection"), handled: false }
 }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use super::group::Groups;
 use super::{Lease, LeaseHandler, LeaseKey, LeaseStore};
-use crate::handler::call::{Work, store_failure};
+use crate::handler::call::{AnyHandler, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
@@ -33,7 +33,7 @@ impl<S: InboxStore> Leasing<S> {
     }
 
     /// Calls the handler, and returns the work that completes its lease.
-    pub(super) async fn call(&self, lease: &Lease) -> Result<Work<S>, Failure> {
+    pub(super) async fn call(&self, lease: &Lease) -> Result<AnyHandler<S>, Failure> {
         Arc::clone(&self.handler).call(Arc::clone(&self.store), lease).await
     }
 }
@@ -42,7 +42,11 @@ impl<S: InboxStore> Leasing<S> {
 trait AnyLeaseHandler<S: InboxStore>: Send + Sync {
     fn decode(&self, message: &Message) -> Result<(), Failure>;
 
-    async fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, lease: &Lease) -> Result<Work<S>, Failure>;
+    async fn call(
+        self: Arc<Self>,
+        store: Arc<AnyLeaseStore<S>>,
+        lease: &Lease,
+    ) -> Result<AnyHandler<S>, Failure>;
 }
 
 #[async_trait]
@@ -51,9 +55,18 @@ impl<S: InboxStore, H: LeaseHandler<S>> AnyLeaseHandler<S> for H {
         LeaseHandler::decode(self, message)
     }
 
-    async fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, lease: &Lease) -> Result<Work<S>, Failure> {
+    async fn call(
+        self: Arc<Self>,
+        store: Arc<AnyLeaseStore<S>>,
+        lease: &Lease,
+    ) -> Result<AnyHandler<S>, Failure> {
         let output = self.handle(lease).await?;
-        Ok(Work::Single(Arc::new(Completion { store, handler: self, key: Arc::clone(&lease.key), output })))
+        Ok(AnyHandler::Single(Arc::new(Completion {
+            store,
+            handler: self,
+            key: Arc::clone(&lease.key),
+            output,
+        })))
     }
 }
 

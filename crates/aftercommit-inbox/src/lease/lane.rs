@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::group::{Group, Reply};
 use super::heartbeat::Grant;
 use super::{Acquisition, Held, LeaseKey, Leasing};
-use crate::handler::call::{Broken, Mode, bounded};
+use crate::handler::call::{CallError, Mode, call_with_deadline};
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::InboxStore;
@@ -33,7 +33,7 @@ impl<S: InboxStore> Lane<S> {
                 self.process_jobs(vec![job]).await;
                 self.release_lease().await;
             }
-            Err(verdict) => self.conclude(vec![(job, verdict)]).await,
+            Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
         }
     }
 
@@ -71,7 +71,7 @@ impl<S: InboxStore> Lane<S> {
         }
         let arguments = (&leasing.store, key, self.settings.lease);
         let acquired = self
-            .persist(&arguments, |session, _, (store, key, duration)| {
+            .call_with_retry(&arguments, |session, _, (store, key, duration)| {
                 store.acquire_lease(session, key, *duration)
             })
             .await;
@@ -85,11 +85,11 @@ impl<S: InboxStore> Lane<S> {
             // Behind the completions, all lanes would start and finish together, and the database would idle in between.
             sessions.reserve_first().await;
         }
-        self.seated().await?;
+        self.ensure_session().await?;
         let (requested_at, arguments) =
             (Instant::now(), (&leasing.store, group.close(), self.settings.lease));
         let results = self
-            .try_count(&arguments, |session, _, (store, keys, duration)| {
+            .call_once(&arguments, |session, _, (store, keys, duration)| {
                 store.acquire_leases(session, keys, *duration)
             })
             .await?;
@@ -98,7 +98,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Calls the handler without a connection, and commits the completion.
-    pub(crate) async fn decide_leased(&mut self, leasing: &Leasing<S>, mut job: Job) {
+    pub(crate) async fn run_leased(&mut self, leasing: &Leasing<S>, mut job: Job) {
         self.return_session(false);
         let lease = self.held.as_ref().map(|held| held.lease.clone());
         let verdict = match lease.filter(|lease| !lease.is_lost()) {
@@ -106,31 +106,31 @@ impl<S: InboxStore> Lane<S> {
             Some(_) if self.stop.is_cancelled() || job.is_lost() => Verdict::Stopped,
             Some(lease) => {
                 self.busy.touch();
-                match bounded(Box::pin(leasing.call(&lease)), self.settings.deadline).await {
+                match call_with_deadline(Box::pin(leasing.call(&lease)), self.settings.deadline).await {
                     Ok(completion) => {
                         // Unless the completion commits, the effect is repeated. So it continues through a graceful
                         // shutdown, and without its delivery.
                         job.has_effect = true;
                         let stop = std::mem::replace(&mut self.stop, self.ended.clone());
-                        self.commit(&completion, vec![job]).await;
+                        self.run_transactions(&completion, vec![job]).await;
                         self.stop = stop;
                         return;
                     }
-                    Err(broken) => self.verdict_on(broken, lease.is_lost()).await,
+                    Err(error) => self.verdict_for(error, lease.is_lost()).await,
                 }
             }
         };
-        self.conclude(vec![(job, verdict)]).await;
+        self.settle_jobs(vec![(job, verdict)]).await;
     }
 
-    async fn verdict_on(&mut self, broken: Broken, is_lost: bool) -> Verdict {
-        if let (Broken::Cut(_), Some(held)) = (&broken, &mut self.held) {
+    async fn verdict_for(&mut self, error: CallError, is_lost: bool) -> Verdict {
+        if let (CallError::Interrupted(_), Some(held)) = (&error, &mut self.held) {
             // The external system may still be working on the abandoned request.
             held.cooldown = self.settings.lease;
         }
-        let failed = match broken {
-            Broken::Failed(failure) => Failed::from(failure),
-            Broken::Cut(error) => Failed::transient(error),
+        let failed = match error {
+            CallError::Failed(failure) => Failed::from(failure),
+            CallError::Interrupted(error) => Failed::transient(error),
         };
         if is_lost {
             return self.lease_lost(&failed);
@@ -146,7 +146,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Releases the lease after a failure. Returns another verdict if the failure must not count.
-    pub(crate) async fn excuse(&mut self, failed: &Failed) -> Option<Verdict> {
+    pub(crate) async fn release_after_failure(&mut self, failed: &Failed) -> Option<Verdict> {
         match self.release_lease().await {
             Some(true) => None,
             // The handler's own COMMIT cleared the lease; the caller finds the inbox record.
@@ -162,8 +162,10 @@ impl<S: InboxStore> Lane<S> {
             return Some(true);
         };
         let arguments = (&leasing.store, &held.lease.key, held.cooldown);
-        self.persist(&arguments, |session, _, (store, key, after)| store.release_lease(session, key, *after))
-            .await
+        self.call_with_retry(&arguments, |session, _, (store, key, after)| {
+            store.release_lease(session, key, *after)
+        })
+        .await
     }
 
     fn lease_lost(&self, failed: &Failed) -> Verdict {

@@ -37,7 +37,7 @@ impl Browsing {
     pub async fn next(&mut self) -> Result<Option<Seen>, LettersError> {
         while let Some(delivery) = self.reader.next().await? {
             // Not settled, it goes back in the end.
-            if let Some(letter) = self.reader.meant(&delivery) {
+            if let Some(letter) = self.reader.select(&delivery) {
                 return Ok(Some(Seen { letter, message: Arc::clone(&delivery.message) }));
             }
         }

@@ -84,12 +84,12 @@ impl Filter {
     }
 
     /// How many letters are to be in hand at once. No more than can be wanted.
-    pub(super) fn most_looked_at(&self, most: u16) -> u16 {
+    pub(super) fn prefetch(&self, max: u16) -> u16 {
         let wanted = self.limit.filter(|_| self.is_all()).and_then(|limit| u16::try_from(limit).ok());
-        wanted.map_or(most, |wanted| wanted.min(most)).max(1)
+        wanted.map_or(max, |wanted| wanted.min(max)).max(1)
     }
 
-    pub(super) fn means(&self, letter: &Letter, now: OffsetDateTime) -> bool {
+    pub(super) fn matches(&self, letter: &Letter, now: OffsetDateTime) -> bool {
         let age = letter.last_failed_at.map(|at| now - at);
         let is = |wanted: &Option<String>, found: Option<&str>| {
             wanted.as_deref().is_none_or(|wanted| found == Some(wanted))
@@ -98,8 +98,8 @@ impl Filter {
             && is(&self.event_type, letter.event_type.as_deref())
             && is(&self.message_id, letter.message_id.as_ref().map(|id| id.as_str()))
             && is(&self.position, letter.position.as_deref())
-            && self.older_than.is_none_or(|least| age.is_some_and(|age| age > least))
-            && self.newer_than.is_none_or(|most| age.is_some_and(|age| age <= most))
+            && self.older_than.is_none_or(|min| age.is_some_and(|age| age > min))
+            && self.newer_than.is_none_or(|max| age.is_some_and(|age| age <= max))
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
         let now = OffsetDateTime::now_utc();
         let letter = letter(now);
         let all = Filter::new;
-        for (filter, means) in [
+        for (filter, matches) in [
             (all(), true),
             (all().class(FailureClass::Poison).event_type("order.created").message_id("evt-1"), true),
             (all().class(FailureClass::Crash), false),
@@ -136,18 +136,20 @@ mod tests {
             (all().older_than(3 * HOUR), false),
             (all().newer_than(HOUR), false),
         ] {
-            assert_eq!(filter.means(&letter, now), means, "{filter:?}");
+            assert_eq!(filter.matches(&letter, now), matches, "{filter:?}");
         }
         let unknown = Letter::of(&Message::new("x"));
-        assert!(!all().older_than(HOUR).means(&unknown, now) && !all().newer_than(HOUR).means(&unknown, now));
-        assert!(!all().class(FailureClass::Transient).means(&unknown, now));
+        assert!(
+            !all().older_than(HOUR).matches(&unknown, now) && !all().newer_than(HOUR).matches(&unknown, now)
+        );
+        assert!(!all().class(FailureClass::Transient).matches(&unknown, now));
     }
 
     #[test]
     fn no_more_are_in_hand_than_can_be_wanted() {
-        assert_eq!(Filter::new().limit(3).most_looked_at(2000), 3);
-        assert_eq!(Filter::new().limit(0).most_looked_at(2000), 1);
-        assert_eq!(Filter::new().limit(usize::MAX).most_looked_at(2000), 2000);
-        assert_eq!(Filter::new().message_id("evt-1").limit(1).most_looked_at(2000), 2000);
+        assert_eq!(Filter::new().limit(3).prefetch(2000), 3);
+        assert_eq!(Filter::new().limit(0).prefetch(2000), 1);
+        assert_eq!(Filter::new().limit(usize::MAX).prefetch(2000), 2000);
+        assert_eq!(Filter::new().message_id("evt-1").limit(1).prefetch(2000), 2000);
     }
 }

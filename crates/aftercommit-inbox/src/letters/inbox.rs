@@ -7,54 +7,54 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
-use crate::lane::transaction::is_known;
+use crate::lane::transaction::has_record;
 use crate::store::{Fault, InboxStore, Session as _, StoreError};
 
 /// A store whose type nobody needs to know.
 #[async_trait]
-pub(super) trait Inbox: Send + Sync {
+pub(super) trait AnyInbox: Send + Sync {
     async fn check(&self) -> Result<(), StoreError>;
-    async fn knows(&self, id: &MessageId) -> Result<bool, StoreError>;
+    async fn has_record(&self, id: &MessageId) -> Result<bool, StoreError>;
     async fn pruned_through(&self) -> Result<Option<OffsetDateTime>, StoreError>;
     /// Forgets failures and starts, so that a replay begins anew.
-    async fn forget(&self, id: &MessageId) -> Result<(), StoreError>;
+    async fn reset_attempts(&self, id: &MessageId) -> Result<(), StoreError>;
 }
 
-pub(super) struct Asked<S> {
+pub(super) struct StoreInbox<S> {
     store: S,
     consumer: ConsumerName,
 }
 
 /// How often a conflict is waited out: about 10 s in all.
-const TRIES: u32 = 16;
+const MAX_CONFLICTS: u32 = 16;
 
-impl<S: InboxStore> Asked<S> {
+impl<S: InboxStore> StoreInbox<S> {
     pub(super) const fn new(store: S, consumer: ConsumerName) -> Self {
         Self { store, consumer }
     }
 
-    async fn look(&self, id: &MessageId) -> Result<bool, StoreError> {
-        let mut seat = Some(self.store.open().await?);
-        is_known::<S>(&mut seat, &self.consumer, id).await
+    async fn try_has_record(&self, id: &MessageId) -> Result<bool, StoreError> {
+        let mut slot = Some(self.store.open().await?);
+        has_record::<S>(&mut slot, &self.consumer, id).await
     }
 
-    async fn clear(&self, id: &MessageId) -> Result<(), StoreError> {
+    async fn try_reset_attempts(&self, id: &MessageId) -> Result<(), StoreError> {
         self.store.open().await?.forget_attempts(&self.consumer, id).await
     }
 }
 
 #[async_trait]
-impl<S: InboxStore> Inbox for Asked<S> {
+impl<S: InboxStore> AnyInbox for StoreInbox<S> {
     async fn check(&self) -> Result<(), StoreError> {
         self.store.check().await
     }
 
-    async fn knows(&self, id: &MessageId) -> Result<bool, StoreError> {
+    async fn has_record(&self, id: &MessageId) -> Result<bool, StoreError> {
         let mut conflicts = 0;
         loop {
-            match self.look(id).await {
-                Err(error) if may_go_on(&error, &mut conflicts).await => {}
-                answered => return answered,
+            match self.try_has_record(id).await {
+                Err(error) if wait_to_retry(&error, &mut conflicts).await => {}
+                result => return result,
             }
         }
     }
@@ -63,20 +63,20 @@ impl<S: InboxStore> Inbox for Asked<S> {
         self.store.pruned_through(&self.consumer).await
     }
 
-    async fn forget(&self, id: &MessageId) -> Result<(), StoreError> {
+    async fn reset_attempts(&self, id: &MessageId) -> Result<(), StoreError> {
         let mut conflicts = 0;
         loop {
-            match self.clear(id).await {
-                Err(error) if may_go_on(&error, &mut conflicts).await => {}
-                answered => return answered,
+            match self.try_reset_attempts(id).await {
+                Err(error) if wait_to_retry(&error, &mut conflicts).await => {}
+                result => return result,
             }
         }
     }
 }
 
 /// Waits a moment for the consumer, which may be at work on the same rows or the same file.
-async fn may_go_on(error: &StoreError, conflicts: &mut u32) -> bool {
-    if error.fault() != Fault::Conflict || *conflicts >= TRIES {
+async fn wait_to_retry(error: &StoreError, conflicts: &mut u32) -> bool {
+    if error.fault() != Fault::Conflict || *conflicts >= MAX_CONFLICTS {
         return false;
     }
     sleep(backoff::delay(*conflicts, Duration::from_millis(10), Duration::from_secs(1))).await;

@@ -12,10 +12,10 @@ use super::error::LettersError;
 use crate::evidence::{Evidence, settle};
 
 /// The most bytes of bodies that wait here, because they may have to be published again.
-const MOST: usize = 256 << 20;
+const MAX_BYTES: usize = 256 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct Skipped {
     letters: VecDeque<Delivery>,
     bytes: usize,
     /// Where copies went.
@@ -24,10 +24,10 @@ pub(super) struct Kept {
     ended: HashSet<String>,
 }
 
-impl Kept {
+impl Skipped {
     /// Whether a letter came after copies of ours, and so after the reading began. It is left for another time: otherwise there
     /// would be no end to it.
-    pub(super) fn is_late(&mut self, message: &Message) -> bool {
+    pub(super) fn is_after_copies(&mut self, message: &Message) -> bool {
         let Some(position) = &message.origin.position else { return false };
         let part = part(position);
         if self.copies.contains(position) {
@@ -36,17 +36,17 @@ impl Kept {
         self.ended.contains(part)
     }
 
-    pub(super) fn keep(&mut self, delivery: Delivery) {
+    pub(super) fn push(&mut self, delivery: Delivery) {
         self.bytes += size(&delivery);
         self.letters.push_back(delivery);
     }
 
     pub(super) const fn is_full(&self) -> bool {
-        self.bytes > MOST
+        self.bytes > MAX_BYTES
     }
 
     /// Moves one letter to the end. `false`: there is none in the way.
-    pub(super) async fn move_one(
+    pub(super) async fn requeue_one(
         &mut self,
         publisher: &dyn Publisher,
         to: &Destination,

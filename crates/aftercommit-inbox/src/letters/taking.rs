@@ -12,19 +12,19 @@ use super::error::LettersError;
 use super::letter::Letter;
 use super::objection::{Objection, is_forgotten};
 use super::reader::Reader;
-use super::skipped::Kept;
+use super::skipped::Skipped;
 use crate::evidence::{Evidence, settle};
 
 /// Dead letters that are taken in hand one after the other. Those with which nothing is done stay.
 pub struct Taking {
-    of: DeadLetters,
+    dead_letters: DeadLetters,
     publisher: Box<dyn Publisher>,
     reader: Reader,
     /// In hand.
     current: Option<Delivery>,
     /// Only where letters that stay are in the way of others.
-    kept: Option<Kept>,
-    /// What was replayed, by its [`mark`].
+    skipped: Option<Skipped>,
+    /// What was replayed, by its [`fingerprint`].
     replayed: HashSet<u64>,
 }
 
@@ -47,9 +47,9 @@ pub enum Replayed {
 }
 
 impl Taking {
-    pub(super) fn new(of: DeadLetters, publisher: Box<dyn Publisher>, reader: Reader) -> Self {
-        let kept = (reader.capabilities().settlement == Settlement::UpTo).then(Kept::default);
-        Self { of, publisher, reader, current: None, kept, replayed: HashSet::new() }
+    pub(super) fn new(dead_letters: DeadLetters, publisher: Box<dyn Publisher>, reader: Reader) -> Self {
+        let skipped = (reader.capabilities().settlement == Settlement::UpTo).then(Skipped::default);
+        Self { dead_letters, publisher, reader, current: None, skipped, replayed: HashSet::new() }
     }
 
     /// The next letter that is meant; `None` when there are no more, for the reason that [`end`](Self::end) gives.
@@ -61,18 +61,18 @@ impl Taking {
     /// Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Taken<'_>>, LettersError> {
         if let Some(before) = self.current.take() {
-            self.keep(before);
+            self.skip(before);
         }
         while let Some(delivery) = self.reader.next().await? {
-            if self.kept.as_mut().is_some_and(|kept| kept.is_late(&delivery.message)) {
+            if self.skipped.as_mut().is_some_and(|skipped| skipped.is_after_copies(&delivery.message)) {
                 continue;
             }
-            if let Some(letter) = self.reader.meant(&delivery) {
+            if let Some(letter) = self.reader.select(&delivery) {
                 let message = Arc::clone(&delivery.message);
                 self.current = Some(delivery);
                 return Ok(Some(Taken { taking: self, letter, message }));
             }
-            self.keep(delivery);
+            self.skip(delivery);
         }
         Ok(None)
     }
@@ -94,18 +94,18 @@ impl Taking {
         self.reader.close().await
     }
 
-    fn keep(&mut self, delivery: Delivery) {
-        let Some(kept) = &mut self.kept else { return };
-        kept.keep(delivery);
-        if kept.is_full() {
-            self.reader.is_full();
+    fn skip(&mut self, delivery: Delivery) {
+        let Some(skipped) = &mut self.skipped else { return };
+        skipped.push(delivery);
+        if skipped.is_full() {
+            self.reader.mark_full();
         }
     }
 
-    async fn make_way(&mut self) -> Result<(), LettersError> {
-        let Some(kept) = &mut self.kept else { return Ok(()) };
-        let to = self.of.broker.dead_letter(&self.of.subscription);
-        while kept.move_one(&*self.publisher, &to).await? {
+    async fn requeue_skipped(&mut self) -> Result<(), LettersError> {
+        let Some(skipped) = &mut self.skipped else { return Ok(()) };
+        let to = self.dead_letters.broker.dead_letter(&self.dead_letters.subscription);
+        while skipped.requeue_one(&*self.publisher, &to).await? {
             self.reader.settled();
         }
         Ok(())
@@ -131,19 +131,19 @@ impl Taken<'_> {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn objection(&mut self) -> Result<Option<Objection>, LettersError> {
-        if self.is_again() {
+        if self.was_replayed() {
             return Ok(Some(Objection::Again));
         }
         // What has no id is in no inbox.
-        let (Some(inbox), Some(id)) = (&self.taking.of.inbox, &self.letter.message_id) else {
+        let (Some(inbox), Some(id)) = (&self.taking.dead_letters.inbox, &self.letter.message_id) else {
             return Ok(None);
         };
-        if inbox.knows(id).await? {
+        if inbox.has_record(id).await? {
             return Ok(Some(Objection::Applied));
         }
         // Read after the record, so that a prune in between is seen.
         let is_forgotten =
-            is_forgotten(&self.letter, self.taking.of.retention, inbox.pruned_through().await?);
+            is_forgotten(&self.letter, self.taking.dead_letters.retention, inbox.pruned_through().await?);
         Ok(is_forgotten.then_some(Objection::Forgotten))
     }
 
@@ -172,7 +172,7 @@ impl Taken<'_> {
     /// # Cancel safety
     /// As [`replay`](Self::replay).
     pub async fn replay_anyway(self) -> Result<Replayed, LettersError> {
-        if self.is_again() { Ok(Replayed::Kept(Objection::Again)) } else { self.send().await }
+        if self.was_replayed() { Ok(Replayed::Kept(Objection::Again)) } else { self.send().await }
     }
 
     /// Throws the letter away, and the message with it.
@@ -183,23 +183,23 @@ impl Taken<'_> {
     /// # Cancel safety
     /// It may be gone or not.
     pub async fn discard(self) -> Result<(), LettersError> {
-        self.taking.make_way().await?;
+        self.taking.requeue_skipped().await?;
         self.taking.settle(Evidence::discarded).await
     }
 
-    fn is_again(&self) -> bool {
-        self.taking.replayed.contains(&mark(&self.letter, &self.message))
+    fn was_replayed(&self) -> bool {
+        self.taking.replayed.contains(&fingerprint(&self.letter, &self.message))
     }
 
     async fn send(self) -> Result<Replayed, LettersError> {
         let Self { taking, letter, message } = self;
-        taking.make_way().await?;
+        taking.requeue_skipped().await?;
         // First: left behind, they would end the replay at its first failure.
-        if let (Some(inbox), Some(id)) = (&taking.of.inbox, &letter.message_id) {
-            inbox.forget(id).await?;
+        if let (Some(inbox), Some(id)) = (&taking.dead_letters.inbox, &letter.message_id) {
+            inbox.reset_attempts(id).await?;
         }
-        taking.replayed.insert(mark(&letter, &message));
-        let sent = taking.publisher.publish(taking.of.again(&message)?).await;
+        taking.replayed.insert(fingerprint(&letter, &message));
+        let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
         let receipt = sent.map_err(LettersError::NotSent)?;
         let evidence = receipt.clone();
         taking.settle(|delivery| Evidence::parked(delivery, evidence)).await?;
@@ -209,14 +209,14 @@ impl Taken<'_> {
 
 impl DeadLetters {
     /// The message as it was before it failed.
-    fn again(&self, letter: &Message) -> Result<Outgoing, LettersError> {
+    fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();
         message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
         if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
             aftercommit_core::origin::carry(&first, &mut message.headers);
         }
-        let again = self.broker.again(&self.subscription, message, Duration::ZERO);
-        again.ok_or_else(|| {
+        let outgoing = self.broker.again(&self.subscription, message, Duration::ZERO);
+        outgoing.ok_or_else(|| {
             let reason = format!("{} has no way to this consumer alone", self.broker.product());
             let destination = self.broker.dead_letter(&self.subscription);
             LettersError::NotSent(PublishError::Refused { destination, reason, later: false })
@@ -225,7 +225,7 @@ impl DeadLetters {
 }
 
 /// What tells one message from another. Two that are taken for one are not lost: the second waits for another reading.
-fn mark(letter: &Letter, message: &Message) -> u64 {
+fn fingerprint(letter: &Letter, message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &letter.message_id {
         Some(id) => id.hash(&mut hasher),

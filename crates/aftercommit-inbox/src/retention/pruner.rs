@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Prune, Report, Retention, RetentionStore};
 use crate::health::Health;
-use crate::metrics::Measures;
+use crate::metrics::Metrics;
 
 /// Samples per report.
 const SAMPLES: u32 = 20;
@@ -30,7 +30,7 @@ pub(crate) struct Pruner {
     pub(crate) store: Arc<dyn RetentionStore>,
     pub(crate) consumer: ConsumerName,
     pub(crate) retention: Retention,
-    pub(crate) metrics: Measures,
+    pub(crate) metrics: Metrics,
 }
 
 impl Pruner {
@@ -158,7 +158,7 @@ mod tests {
     /// Runs for three and a half minutes; `sample` takes the seconds since the start.
     async fn run(store: Store, sample: fn(u64) -> Sample) -> (Vec<bool>, Vec<OffsetDateTime>) {
         let (store, consumer) = (Arc::new(store), ConsumerName::new("billing").unwrap());
-        let metrics = Measures::new(&consumer, "any");
+        let metrics = Metrics::new(&consumer, "any");
         let pruner = Pruner { store: store.clone(), consumer, retention: Retention::days(7), metrics };
         let (stop, start) = (CancellationToken::new(), Instant::now());
         let running = tokio::spawn(pruner.run(move |_| sample(start.elapsed().as_secs()), stop.clone()));

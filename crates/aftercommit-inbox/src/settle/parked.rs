@@ -27,7 +27,7 @@ pub struct Parked {
 
 pub(crate) type OnParked = Arc<dyn Fn(&Parked) + Send + Sync>;
 
-pub(crate) fn tell(on_parked: &OnParked, diagnostics: &Diagnostics, place: &Destination) {
+pub(crate) fn notify(on_parked: &OnParked, diagnostics: &Diagnostics, place: &Destination) {
     let parked = Parked {
         consumer: diagnostics.consumer.clone(),
         message_id: diagnostics.message_id.clone(),

@@ -14,9 +14,9 @@ pub(crate) struct Waiting(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    places: usize,
+    prefetch: usize,
     /// Whether the source holds in the client what is given back for later. What the broker keeps takes no place.
-    holds: bool,
+    is_held_in_client: bool,
     due: Mutex<Vec<Instant>>,
     /// Where those of blocked keys stand in line.
     dispatch: Arc<Dispatch>,
@@ -24,12 +24,17 @@ struct Shared {
 
 impl Waiting {
     pub(crate) fn new(capabilities: &Capabilities, dispatch: Arc<Dispatch>) -> Self {
-        let holds = matches!(capabilities.delay, Delay::Held { .. });
-        Self(Arc::new(Shared { places: capabilities.prefetch, holds, due: Mutex::default(), dispatch }))
+        let is_held_in_client = matches!(capabilities.delay, Delay::Held { .. });
+        Self(Arc::new(Shared {
+            prefetch: capabilities.prefetch,
+            is_held_in_client,
+            due: Mutex::default(),
+            dispatch,
+        }))
     }
 
-    pub(crate) fn given_back(&self, delay: Duration) {
-        if self.0.holds {
+    pub(crate) fn released(&self, delay: Duration) {
+        if self.0.is_held_in_client {
             let (mut due, now) = (self.due(), Instant::now());
             // Where nobody asks for complaints and nothing says that it comes again, they would pile up.
             due.retain(|due| *due > now);
@@ -39,7 +44,7 @@ impl Waiting {
 
     /// A delivery came that had been handed out before: one of those that wait, most likely, early perhaps because the
     /// connection was lost.
-    pub(crate) fn came_again(&self) {
+    pub(crate) fn redelivered(&self) {
         let mut due = self.due();
         if let Some((first, _)) = due.iter().enumerate().min_by_key(|(_, due)| **due) {
             due.swap_remove(first);
@@ -49,26 +54,26 @@ impl Waiting {
     /// Whether a key is blocked, or a message will wait in the client for longer than `time`.
     pub(crate) fn is_long(&self, time: Duration) -> bool {
         let limit = Instant::now() + time;
-        self.0.dispatch.in_line().0 > 0 || self.due().iter().any(|due| *due > limit)
+        self.0.dispatch.blocked_deliveries().0 > 0 || self.due().iter().any(|due| *due > limit)
     }
 
     /// What there is to say, if they take all places.
-    pub(crate) fn complaint(&self) -> Option<String> {
-        let (places, now) = (self.0.places, Instant::now());
-        let (in_line, next_key) = self.0.dispatch.in_line();
+    pub(crate) fn full_reason(&self) -> Option<String> {
+        let (prefetch, now) = (self.0.prefetch, Instant::now());
+        let (blocked_deliveries, next_key) = self.0.dispatch.blocked_deliveries();
         let mut due = self.due();
         due.retain(|due| *due > now);
-        if due.len() + in_line < places {
+        if due.len() + blocked_deliveries < prefetch {
             return None;
         }
-        let who = if in_line > 0 { ", and by those behind them of the same keys" } else { "" };
+        let behind = if blocked_deliveries > 0 { ", and by those behind them of the same keys" } else { "" };
         let next = due.iter().copied().chain(next_key).min().map(|next| {
             let seconds = next.saturating_duration_since(now).as_secs() + 1;
             format!(", the next one for {seconds} s more")
         });
         let next = next.unwrap_or_default();
         Some(format!(
-            "all {places} places of the prefetch are taken by messages that wait for their next attempt{who}{next}; \
+            "all {prefetch} places of the prefetch are taken by messages that wait for their next attempt{behind}{next}; \
              nothing else can come"
         ))
     }
@@ -93,23 +98,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn it_complains_while_they_take_all_places() {
         let waiting = waiting(Delay::Held { longest: MINUTE });
-        waiting.given_back(MINUTE);
-        assert_eq!(waiting.complaint(), None);
-        waiting.given_back(MINUTE / 2);
-        let says = waiting.complaint().unwrap();
-        assert!(says.starts_with("all 2 places") && says.contains("31 s"), "{says}");
-        waiting.came_again();
-        assert_eq!(waiting.complaint(), None, "one of them is back");
-        waiting.given_back(MINUTE / 2);
+        waiting.released(MINUTE);
+        assert_eq!(waiting.full_reason(), None);
+        waiting.released(MINUTE / 2);
+        let reason = waiting.full_reason().unwrap();
+        assert!(reason.starts_with("all 2 places") && reason.contains("31 s"), "{reason}");
+        waiting.redelivered();
+        assert_eq!(waiting.full_reason(), None, "one of them is back");
+        waiting.released(MINUTE / 2);
         tokio::time::advance(MINUTE / 2).await;
-        assert_eq!(waiting.complaint(), None, "one of them is due");
+        assert_eq!(waiting.full_reason(), None, "one of them is due");
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_the_broker_keeps_takes_no_place() {
         let waiting = waiting(Delay::Native { longest: MINUTE });
-        (0..5).for_each(|_| waiting.given_back(MINUTE));
-        waiting.came_again();
-        assert_eq!(waiting.complaint(), None);
+        (0..5).for_each(|_| waiting.released(MINUTE));
+        waiting.redelivered();
+        assert_eq!(waiting.full_reason(), None);
     }
 }

@@ -14,10 +14,10 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[derive(Clone, Default)]
 struct Connection(Arc<AtomicBool>);
 
-struct Over(Connection);
+struct ConnectionAcker(Connection);
 
 #[async_trait]
-impl Acker for Over {
+impl Acker for ConnectionAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         Ok(Settled::Confirmed)
     }
@@ -33,7 +33,7 @@ impl Acker for Over {
 
 impl Connection {
     fn delivery(&self, id: &str, key: &str) -> Delivery {
-        delivery(id, Some(key)).map_acker(|_| Box::new(Over(self.clone())))
+        delivery(id, Some(key)).map_acker(|_| Box::new(ConnectionAcker(self.clone())))
     }
 
     fn end(&self) {
@@ -52,11 +52,11 @@ fn take(dispatch: &Dispatch) -> Vec<String> {
 
 /// A lane's batch ends with a key blocked and these in line.
 fn block(dispatch: &Dispatch, until: Until, deliveries: Vec<Delivery>) {
-    let metrics = Measures::new(&ConsumerName::new("billing").unwrap(), "any");
-    let mut lines = Blocked::default();
-    lines.block(b"k", until, deliveries, &metrics);
-    dispatch.block(0, &mut lines);
-    assert!(lines.is_empty());
+    let metrics = Metrics::new(&ConsumerName::new("billing").unwrap(), "any");
+    let mut blocked_keys = Blocked::default();
+    blocked_keys.block(b"k", until, deliveries, &metrics);
+    dispatch.block(0, &mut blocked_keys);
+    assert!(blocked_keys.is_empty());
 }
 
 fn in_a_minute() -> Until {
@@ -65,47 +65,47 @@ fn in_a_minute() -> Until {
 
 #[tokio::test(start_paused = true)]
 async fn later_ones_of_a_key_wait_behind_the_one_that_failed() {
-    let (dispatch, wire) = (Dispatch::new(1), Connection::default());
+    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     for (id, key) in [("3", "k"), ("other", "o"), ("4", "k")] {
-        dispatch.push([wire.delivery(id, key)]);
+        dispatch.push([connection.delivery(id, key)]);
     }
-    block(&dispatch, in_a_minute(), vec![wire.delivery("1", "k"), wire.delivery("2", "k")]);
-    dispatch.push([wire.delivery("5", "k")]);
+    block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
+    dispatch.push([connection.delivery("5", "k")]);
     dispatch.push([delivery("without", None)]);
     assert_eq!(take(&dispatch), ["other", "without"]);
-    assert_eq!(dispatch.in_line(), (5, Some(Instant::now() + MINUTE)));
+    assert_eq!(dispatch.blocked_deliveries(), (5, Some(Instant::now() + MINUTE)));
 
     let start = Instant::now();
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
     assert_eq!(ids(&batch), ["1", "2", "3", "4", "5"]);
     assert_eq!(start.elapsed(), MINUTE, "not before its time, and not long after");
-    dispatch.push([wire.delivery("6", "k")]);
+    dispatch.push([connection.delivery("6", "k")]);
     assert_eq!(take(&dispatch), ["6"], "the key is free");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_line_is_void_with_its_connection() {
-    let (dispatch, wire) = (Dispatch::new(1), Connection::default());
-    block(&dispatch, in_a_minute(), vec![wire.delivery("1", "k"), wire.delivery("2", "k")]);
-    wire.end();
-    assert_eq!(dispatch.in_line().0, 0, "they take no place");
-    let wire = Connection::default();
-    dispatch.push([wire.delivery("1", "k")]);
-    dispatch.push([wire.delivery("2", "k")]);
+    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+    block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
+    connection.end();
+    assert_eq!(dispatch.blocked_deliveries().0, 0, "they take no place");
+    let connection = Connection::default();
+    dispatch.push([connection.delivery("1", "k")]);
+    dispatch.push([connection.delivery("2", "k")]);
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
-    let ours: Vec<_> = batch.into_iter().filter(|delivery| !delivery.is_lost()).collect();
-    assert_eq!(ids(&ours), ["1", "2"]);
+    let live: Vec<_> = batch.into_iter().filter(|delivery| !delivery.is_lost()).collect();
+    assert_eq!(ids(&live), ["1", "2"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_void_line_goes_though_nothing_comes_again() {
-    let (dispatch, wire) = (Dispatch::new(1), Connection::default());
-    block(&dispatch, in_a_minute(), vec![wire.delivery("1", "k")]);
+    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+    block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
     let start = Instant::now();
-    wire.end();
+    connection.end();
     // The lane drops what is lost. A partition that moves to another process waits for that.
     assert_eq!(dispatch.take(0, 100, Duration::ZERO).await.unwrap().len(), 1);
-    assert!(start.elapsed() <= LOOK);
+    assert!(start.elapsed() <= CHECK_INTERVAL);
 }
 
 /// As where a lease is found to be lost when somebody has the next one.
@@ -130,33 +130,33 @@ async fn a_later_one_does_not_pass_those_whose_connection_goes_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_goes_on_when_its_dead_letter_is_written() {
-    let (dispatch, wire) = (Arc::new(Dispatch::new(1)), Connection::default());
-    let (parking, until) = dispatch.parking(0);
+    let (dispatch, connection) = (Arc::new(Dispatch::new(1)), Connection::default());
+    let (key_guard, until) = dispatch.dead_letter_guard(0);
     block(&dispatch, until, Vec::new());
-    dispatch.push([wire.delivery("2", "k")]);
+    dispatch.push([connection.delivery("2", "k")]);
     assert!(take(&dispatch).is_empty());
     let waiting = Arc::clone(&dispatch);
     let taker = tokio::spawn(async move { waiting.take(0, 100, Duration::ZERO).await.unwrap() });
     tokio::task::yield_now().await;
     let start = Instant::now();
-    drop(parking);
+    drop(key_guard);
     assert_eq!(ids(&taker.await.unwrap()), ["2"]);
     assert_eq!(start.elapsed(), Duration::ZERO, "the lane is woken");
 
-    let (parking, until) = dispatch.parking(0);
-    drop(parking);
-    block(&dispatch, until, vec![wire.delivery("3", "k")]);
+    let (key_guard, until) = dispatch.dead_letter_guard(0);
+    drop(key_guard);
+    block(&dispatch, until, vec![connection.delivery("3", "k")]);
     assert_eq!(take(&dispatch), ["3"], "written before the batch ended");
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_is_stopped_begins_no_more_and_is_given_back_in_order() {
-    let (dispatch, wire) = (Dispatch::new(1), Connection::default());
-    dispatch.push([wire.delivery("2", "k")]);
-    block(&dispatch, Until::Stopped, vec![wire.delivery("1", "k")]);
+    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+    dispatch.push([connection.delivery("2", "k")]);
+    block(&dispatch, Until::Stopped, vec![connection.delivery("1", "k")]);
     tokio::time::advance(100 * MINUTE).await;
     assert!(take(&dispatch).is_empty());
     assert_eq!(ids(&dispatch.close()), ["1", "2"]);
-    block(&dispatch, in_a_minute(), vec![wire.delivery("late", "k")]);
+    block(&dispatch, in_a_minute(), vec![connection.delivery("late", "k")]);
     assert_eq!(ids(&dispatch.close()), ["late"]);
 }

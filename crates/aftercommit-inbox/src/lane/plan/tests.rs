@@ -6,10 +6,10 @@ use async_trait::async_trait;
 use super::*;
 use crate::store::Fault;
 
-struct Ours(bool);
+struct Live(bool);
 
 #[async_trait]
-impl Acker for Ours {
+impl Acker for Live {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         Ok(Settled::Confirmed)
     }
@@ -23,13 +23,13 @@ impl Acker for Ours {
     }
 }
 
-fn jobs(count: usize, ours: bool) -> Vec<Job> {
+fn jobs(count: usize, is_live: bool) -> Vec<Job> {
     (0..count)
         .map(|n| {
             let message = Arc::new(Message::new(""));
-            let delivery = Delivery::new(Arc::clone(&message), Redelivered::No, Box::new(Ours(ours)));
+            let delivery = Delivery::new(Arc::clone(&message), Redelivered::No, Box::new(Live(is_live)));
             let id = MessageId::new(format!("evt-{n}")).unwrap();
-            Job { id, made_up_key: None, message, deliveries: vec![delivery], has_effect: false }
+            Job { id, generated_key: None, message, deliveries: vec![delivery], has_effect: false }
         })
         .collect()
 }
@@ -38,50 +38,50 @@ fn conflict() -> StoreError {
     StoreError::new(Fault::Conflict, "a serialization failure")
 }
 
-fn away() -> StoreError {
+fn outage() -> StoreError {
     StoreError::new(Fault::Unavailable, "the foreign server is away")
 }
 
 /// Runs `step` on each group until none is left, and says how many calls that took.
-fn until_done(rounds: &mut Rounds, mut step: impl FnMut(&mut Rounds, Group)) -> usize {
+fn until_done(plan: &mut BatchPlan, mut step: impl FnMut(&mut BatchPlan, Group)) -> usize {
     let mut calls = 0;
-    while let Some(group) = rounds.next(usize::MAX) {
+    while let Some(group) = plan.next(usize::MAX) {
         calls += 1;
         assert!(calls < 1000, "it does not end");
-        step(rounds, group);
+        step(plan, group);
     }
     calls
 }
 
 #[test]
 fn conflicts_make_groups_smaller_and_end() {
-    let mut rounds = Rounds::new(jobs(8, true));
-    until_done(&mut rounds, |rounds, group| rounds.after_conflict(group, false, &conflict()));
-    let done = rounds.take_done();
+    let mut plan = BatchPlan::new(jobs(8, true));
+    until_done(&mut plan, |plan, group| plan.after_conflict(group, false, &conflict()));
+    let done = plan.take_done();
     assert_eq!(done.len(), 8);
     assert!(done.iter().all(|(_, verdict)| matches!(verdict, Verdict::Busy)));
 }
 
 #[test]
 fn conflicts_that_never_end_once_a_handler_has_run_are_a_failure() {
-    let mut rounds = Rounds::new(jobs(1, true));
-    let calls = until_done(&mut rounds, |rounds, group| rounds.after_conflict(group, true, &conflict()));
+    let mut plan = BatchPlan::new(jobs(1, true));
+    let calls = until_done(&mut plan, |plan, group| plan.after_conflict(group, true, &conflict()));
     assert_eq!(calls, 49);
-    assert!(matches!(&rounds.take_done()[..], [(_, Verdict::Failed(_))]));
+    assert!(matches!(&plan.take_done()[..], [(_, Verdict::Failed(_))]));
 }
 
 #[test]
 fn a_statement_that_is_always_away_holds_up_nobody_else() {
-    let mut rounds = Rounds::new(jobs(5, true));
-    until_done(&mut rounds, |rounds, group| {
+    let mut plan = BatchPlan::new(jobs(5, true));
+    until_done(&mut plan, |plan, group| {
         if group.jobs.iter().any(|job| job.id.as_str() == "evt-3") {
-            rounds.after_away(group, false, &away());
+            plan.after_outage(group, false, &outage());
         } else {
             let applied = group.jobs.iter().map(|_| Verdict::Applied).collect();
-            rounds.close(group, applied);
+            plan.close(group, applied);
         }
     });
-    for (job, verdict) in rounds.take_done() {
+    for (job, verdict) in plan.take_done() {
         let failed = matches!(verdict, Verdict::Failed(_));
         assert_eq!(failed, job.id.as_str() == "evt-3", "{verdict:?}");
     }
@@ -89,53 +89,53 @@ fn a_statement_that_is_always_away_holds_up_nobody_else() {
 
 #[test]
 fn what_the_handler_states_to_be_away_is_never_charged() {
-    let mut rounds = Rounds::new(jobs(1, true));
+    let mut plan = BatchPlan::new(jobs(1, true));
     for _ in 0..100 {
-        let group = rounds.next(usize::MAX).unwrap();
-        rounds.after_away(group, true, &away());
+        let group = plan.next(usize::MAX).unwrap();
+        plan.after_outage(group, true, &outage());
     }
-    assert!(rounds.take_done().is_empty());
+    assert!(plan.take_done().is_empty());
 }
 
 #[test]
 fn a_message_that_fails_in_a_batch_runs_again_alone() {
-    let mut rounds = Rounds::new(jobs(120, true));
-    let group = rounds.next(usize::MAX).unwrap();
-    rounds.after_failure(group, Some(7), Failed::transient("no"));
+    let mut plan = BatchPlan::new(jobs(120, true));
+    let group = plan.next(usize::MAX).unwrap();
+    plan.after_failure(group, Some(7), Failed::transient("no"));
     let mut sizes = Vec::new();
-    until_done(&mut rounds, |rounds, group| {
+    until_done(&mut plan, |plan, group| {
         sizes.push(group.jobs.len());
         let applied = group.jobs.iter().map(|_| Verdict::Applied).collect();
-        rounds.close(group, applied);
+        plan.close(group, applied);
     });
     assert_eq!(sizes, [7, 1, 112]);
 }
 
 #[test]
 fn jobs_beyond_the_limit_or_without_a_verdict_run_next_in_order() {
-    let mut rounds = Rounds::new(jobs(5, true));
+    let mut plan = BatchPlan::new(jobs(5, true));
     let mut sizes = Vec::new();
-    while let Some(group) = rounds.next(3) {
+    while let Some(group) = plan.next(3) {
         sizes.push(group.jobs.len());
-        rounds.close(group, vec![Verdict::Applied]);
+        plan.close(group, vec![Verdict::Applied]);
     }
     assert_eq!(sizes, [3, 2, 1, 2, 1]);
-    let ids: Vec<_> = rounds.take_done().iter().map(|(job, _)| job.id.to_string()).collect();
+    let ids: Vec<_> = plan.take_done().iter().map(|(job, _)| job.id.to_string()).collect();
     assert_eq!(ids, ["evt-0", "evt-1", "evt-2", "evt-3", "evt-4"]);
 }
 
 #[test]
 fn a_batch_handler_is_called_on_halves_until_the_culprit_is_alone() {
-    let mut rounds = Rounds::new(jobs(50, true));
-    until_done(&mut rounds, |rounds, group| {
+    let mut plan = BatchPlan::new(jobs(50, true));
+    until_done(&mut plan, |plan, group| {
         if group.jobs.iter().any(|job| job.id.as_str() == "evt-17") {
-            rounds.after_failure(group, None, Failed::transient("no"));
+            plan.after_failure(group, None, Failed::transient("no"));
         } else {
             let applied = group.jobs.iter().map(|_| Verdict::Applied).collect();
-            rounds.close(group, applied);
+            plan.close(group, applied);
         }
     });
-    let done = rounds.take_done();
+    let done = plan.take_done();
     let failed: Vec<_> = done.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Failed(_))).collect();
     assert_eq!((done.len(), failed.len()), (50, 1));
     assert_eq!(failed[0].0.id.as_str(), "evt-17");
@@ -143,9 +143,9 @@ fn a_batch_handler_is_called_on_halves_until_the_culprit_is_alone() {
 
 #[test]
 fn lost_jobs_are_not_run() {
-    let mut rounds = Rounds::new(jobs(3, false));
-    assert!(rounds.next(usize::MAX).is_none());
-    let done = rounds.take_done();
+    let mut plan = BatchPlan::new(jobs(3, false));
+    assert!(plan.next(usize::MAX).is_none());
+    let done = plan.take_done();
     assert!(done.len() == 3 && done.iter().all(|(_, verdict)| matches!(verdict, Verdict::Stopped)));
 }
 
@@ -153,15 +153,15 @@ fn lost_jobs_are_not_run() {
 fn a_lost_job_whose_effect_has_happened_is_still_committed() {
     let mut jobs = jobs(2, false);
     jobs[1].has_effect = true;
-    let group = Rounds::new(jobs).next(usize::MAX).unwrap();
+    let group = BatchPlan::new(jobs).next(usize::MAX).unwrap();
     assert_eq!(Vec::from_iter(group.jobs.iter().map(|job| job.id.as_str())), ["evt-1"]);
 }
 
 #[test]
 fn a_duplicate_after_an_unanswered_commit_is_our_own() {
-    let mut rounds = Rounds::new(jobs(2, true));
-    let mut group = rounds.next(usize::MAX).unwrap();
+    let mut plan = BatchPlan::new(jobs(2, true));
+    let mut group = plan.next(usize::MAX).unwrap();
     group.after_unknown_commit();
-    rounds.close(group, vec![Verdict::Duplicate, Verdict::Applied]);
-    assert!(rounds.take_done().iter().all(|(_, verdict)| matches!(verdict, Verdict::Applied)));
+    plan.close(group, vec![Verdict::Duplicate, Verdict::Applied]);
+    assert!(plan.take_done().iter().all(|(_, verdict)| matches!(verdict, Verdict::Applied)));
 }
