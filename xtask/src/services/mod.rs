@@ -10,6 +10,7 @@ mod private;
 mod proxied;
 pub mod pulsar;
 pub mod rabbitmq;
+mod rest;
 mod shared;
 
 pub use distribution::Distribution;

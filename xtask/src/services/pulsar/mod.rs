@@ -1,6 +1,5 @@
 //! Apache Pulsar, standalone, broker and bookie in one process: the shared server, and private nodes.
 
-mod admin;
 mod config;
 mod node;
 mod operator;

@@ -1,4 +1,4 @@
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use rustix::process::Signal;
 
@@ -189,6 +189,6 @@ impl Node {
     /// Somebody who may do everything, and looks and acts from outside, also over restarts of the node.
     #[must_use]
     pub fn operator(&self) -> Operator {
-        Operator::over(self.server.admin(Duration::from_secs(30)))
+        self.server.operator()
     }
 }

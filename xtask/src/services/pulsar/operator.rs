@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::admin::Admin;
 use crate::error::{Error, Result};
+use crate::services::rest::RestClient;
 
 pub use subscriptions::{Backlog, Peeked, Start, Subscriber};
 
@@ -24,24 +24,20 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// namespace takes a second), and fails at once when the broker is down.
 #[derive(Debug)]
 pub struct Operator {
-    admin: Admin,
+    pub(super) admin: RestClient,
 }
 
 impl Operator {
     /// One for the REST API at `http://HOST:PORT`, with the token of somebody who may do everything.
     #[must_use]
     pub fn at(admin_url: &str, token: Option<&str>) -> Self {
-        Self::over(Admin::at(admin_url, token.map(str::to_owned), DEADLINE))
-    }
-
-    pub(crate) const fn over(admin: Admin) -> Self {
-        Self { admin }
+        Self { admin: RestClient::at(admin_url, token.map(|token| format!("Bearer {token}")), DEADLINE) }
     }
 
     /// With another deadline than 30 s for every question.
     #[must_use]
     pub fn with_deadline(self, deadline: Duration) -> Self {
-        Self::over(self.admin.with_deadline(deadline))
+        Self { admin: self.admin.with_deadline(deadline) }
     }
 
     /// Asks for anything else, such as `admin/v2/clusters`.

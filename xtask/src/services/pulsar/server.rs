@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::admin::Admin;
 use super::config::{SUPERUSER, Settings};
+use super::operator::Operator;
 use super::{JARS, probe};
 use crate::error::{Doing, Error, Result};
 use crate::ports::must_be_free;
@@ -47,10 +47,10 @@ impl Server {
         Process::recorded(&self.pid_file())
     }
 
-    /// The REST API, as the operator.
-    pub(crate) fn admin(&self, deadline: Duration) -> Admin {
+    /// An operator authenticated as the superuser.
+    pub(crate) fn operator(&self) -> Operator {
         let token = self.settings.secret.as_ref().map(|secret| secret.token(SUPERUSER));
-        Admin::at(&self.settings.ports.admin_url(), token, deadline)
+        Operator::at(&self.settings.ports.admin_url(), token.as_deref())
     }
 
     /// Starts it unless it runs, and waits until it serves.
@@ -76,7 +76,10 @@ impl Server {
     /// The last thing that a start does is to create the default namespace.
     pub(crate) fn probe(&self) -> Result<()> {
         probe::speaks(&format!("127.0.0.1:{}", self.settings.ports.pulsar))?;
-        self.admin(Duration::from_secs(5)).get("admin/v2/persistent/public/default").map(drop)
+        self.operator()
+            .with_deadline(Duration::from_secs(5))
+            .get("admin/v2/persistent/public/default")
+            .map(drop)
     }
 
     /// Closes the broker, then ends the process: at a signal alone broker and bookie close side by side, and the broker
@@ -85,7 +88,7 @@ impl Server {
         if self.process().is_some() {
             let path = "admin/v2/brokers/shutdown?maxConcurrentUnloadPerSec=0&forcedTerminateTopic=true";
             // A broker that cannot close in good order ends all the same.
-            let _ = self.admin(CLOSED_WITHIN).post(path, None);
+            let _ = self.operator().admin.with_deadline(CLOSED_WITHIN).post(path, None);
         }
         self.end(Signal::TERM)
     }

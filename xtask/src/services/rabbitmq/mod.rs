@@ -3,6 +3,7 @@
 mod cluster;
 mod depths;
 mod node;
+mod operator;
 mod probe;
 mod program;
 mod server;
@@ -11,7 +12,8 @@ mod shared;
 pub use cluster::Cluster;
 pub use depths::{Depth, Depths};
 pub use node::{Node, NodeOptions};
-pub use shared::{Shared, management_url, url};
+pub use operator::Operator;
+pub use shared::{Shared, management_url, operator, url};
 
 fn amqp_url_at(port: u16) -> String {
     format!("amqp://guest:guest@127.0.0.1:{port}/%2f")

@@ -69,6 +69,12 @@ impl Node {
         management_url_at(self.server.ports.management)
     }
 
+    /// An operator for this node.
+    #[must_use]
+    pub fn operator(&self) -> super::Operator {
+        super::Operator::at(&self.management_url())
+    }
+
     /// The broker's process, `None` while it does not run.
     #[must_use]
     pub fn pid(&self) -> Option<i32> {

@@ -42,6 +42,11 @@ pub fn management_url() -> Result<String> {
     }
 }
 
+/// An operator for the shared server.
+pub fn operator() -> Result<super::Operator> {
+    Ok(super::Operator::at(&management_url()?))
+}
+
 fn server(place: &Place) -> Server {
     let ports = Ports {
         amqp: place.port(72),

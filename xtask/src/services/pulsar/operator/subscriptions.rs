@@ -133,7 +133,7 @@ impl Operator {
             return Ok(None);
         }
         let path = format!("{}/position/{position}", subscription(on, name));
-        let mut answer = self.admin.ask("GET", &path, None)?;
+        let mut answer = self.admin.send("GET", &path, None)?;
         let payload = answer.body_mut().read_to_vec().doing(|| format!("reading {path}"))?;
         if !answer.status().is_success() {
             let status = answer.status().as_u16();
