@@ -11,13 +11,13 @@ mod url;
 use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
 
-pub(crate) use dlq::{ActArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs};
+pub(crate) use dlq::{ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs};
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
 
 use crate::error::CliError;
-pub(crate) use duration::{roughly, said};
+pub(crate) use duration::{format_age, format_duration};
 pub(crate) use relay::RelayArgs;
 
 const EXIT_CODES: &str = "\
@@ -121,7 +121,7 @@ pub(crate) struct MigrateArgs {
 impl MigrateArgs {
     /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
     }
 }
 

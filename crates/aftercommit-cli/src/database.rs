@@ -16,63 +16,67 @@ use crate::error::CliError;
 
 /// Whoever looks at millions of rows waits for the answer, and can end it.
 #[cfg(feature = "postgres")]
-const PATIENCE: Duration = Duration::from_secs(600);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What a COMMIT is worth there is the affair of the service that it belongs to.
 pub(crate) enum Database {
     #[cfg(feature = "postgres")]
-    Server(PgInbox),
+    Postgres(PgInbox),
     #[cfg(feature = "sqlite")]
-    File(SqliteInbox),
+    Sqlite(SqliteInbox),
 }
 
 /// Whose database it is, and what to see to where it is another one.
 #[derive(Clone, Copy)]
-pub(crate) struct Owner {
+pub(crate) struct DatabaseLabel {
     pub(crate) name: &'static str,
-    pub(crate) remedy: &'static str,
+    pub(crate) advice: &'static str,
 }
 
 impl Database {
-    pub(crate) async fn open(url: &str, schema: Option<&str>, owner: Owner) -> Result<Self, CliError> {
+    pub(crate) async fn open(
+        url: &str,
+        schema: Option<&str>,
+        label: DatabaseLabel,
+    ) -> Result<Self, CliError> {
         if url.starts_with("sqlite:") {
-            sqlite(url, schema, owner).await
+            sqlite(url, schema, label).await
         } else {
-            postgres(url, schema, owner).await
+            postgres(url, schema, label).await
         }
     }
 
     pub(crate) const fn inbox(&self) -> &dyn InboxAdmin {
         match *self {
             #[cfg(feature = "postgres")]
-            Self::Server(ref inbox) => inbox,
+            Self::Postgres(ref inbox) => inbox,
             #[cfg(feature = "sqlite")]
-            Self::File(ref inbox) => inbox,
+            Self::Sqlite(ref inbox) => inbox,
         }
     }
 
     pub(crate) fn outbox(&self) -> Box<dyn OutboxAdmin> {
         match *self {
             #[cfg(feature = "postgres")]
-            Self::Server(ref inbox) => Box::new(inbox.outbox()),
+            Self::Postgres(ref inbox) => Box::new(inbox.outbox()),
             #[cfg(feature = "sqlite")]
-            Self::File(ref inbox) => Box::new(inbox.outbox()),
+            Self::Sqlite(ref inbox) => Box::new(inbox.outbox()),
         }
     }
 
     pub(crate) async fn close(self) {
         match self {
             #[cfg(feature = "postgres")]
-            Self::Server(inbox) => inbox.pool().close().await,
+            Self::Postgres(inbox) => inbox.pool().close().await,
             // The last one to leave takes the write-ahead log along.
             #[cfg(feature = "sqlite")]
-            Self::File(inbox) => inbox.pool().close().await,
+            Self::Sqlite(inbox) => inbox.pool().close().await,
         }
     }
 }
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
-pub(crate) fn file_is_there(path: &Path) -> Result<(), CliError> {
+pub(crate) fn require_file(path: &Path) -> Result<(), CliError> {
     if path.exists() {
         return Ok(());
     }
@@ -81,7 +85,7 @@ pub(crate) fn file_is_there(path: &Path) -> Result<(), CliError> {
 }
 
 #[cfg(feature = "sqlite")]
-pub(crate) fn has_no_schemas(schema: Option<&str>) -> Result<(), CliError> {
+pub(crate) fn reject_schema(schema: Option<&str>) -> Result<(), CliError> {
     match schema {
         Some(_) => Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned())),
         None => Ok(()),
@@ -98,29 +102,29 @@ pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, C
 }
 
 #[cfg(feature = "postgres")]
-async fn postgres(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, CliError> {
-    let options = postgres_options(schema)?.allow_unsafe_commit(true).statement_timeout(PATIENCE)?;
+async fn postgres(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Result<Database, CliError> {
+    let options = postgres_options(schema)?.allow_unsafe_commit(true).statement_timeout(STATEMENT_TIMEOUT)?;
     let inbox = PgInbox::connect_with(url, options).await;
     inbox
-        .map(Database::Server)
-        .map_err(CliError::context_or(format!("connecting to {}", owner.name), owner.remedy))
+        .map(Database::Postgres)
+        .map_err(CliError::context_or(format!("connecting to {}", label.name), label.advice))
 }
 
 #[cfg(feature = "sqlite")]
-async fn sqlite(url: &str, schema: Option<&str>, owner: Owner) -> Result<Database, CliError> {
-    has_no_schemas(schema)?;
+async fn sqlite(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Result<Database, CliError> {
+    reject_schema(schema)?;
     let path = sqlite_file(url)?;
-    file_is_there(&path)?;
+    require_file(&path)?;
     let inbox = SqliteInbox::open(path, SqliteInboxOptions::default().allow_unsafe_commit(true)).await;
-    inbox.map(Database::File).map_err(CliError::context_or(format!("opening {}", owner.name), owner.remedy))
+    inbox.map(Database::Sqlite).map_err(CliError::context_or(format!("opening {}", label.name), label.advice))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str, _: Option<&str>, _: Owner) -> Result<Database, CliError> {
+async fn postgres(_: &str, _: Option<&str>, _: DatabaseLabel) -> Result<Database, CliError> {
     Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &str, _: Option<&str>, _: Owner) -> Result<Database, CliError> {
+async fn sqlite(_: &str, _: Option<&str>, _: DatabaseLabel) -> Result<Database, CliError> {
     Err(CliError::NotCompiled(vec!["sqlite"]))
 }

@@ -3,13 +3,13 @@ use aftercommit_lab::{Demo, Figures, Program};
 use crate::args::{DemoArgs, Order};
 use crate::error::CliError;
 use crate::exit;
-use crate::interrupt::{REMOVING, interrupted};
+use crate::interrupt::{CLEANING_UP, interrupted};
 use crate::lab::Progress;
 use crate::output;
 
 pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
-    let interrupted = interrupted(REMOVING)?;
-    let (broker, database) = args.run.places(None)?;
+    let interrupted = interrupted(CLEANING_UP)?;
+    let (broker, database) = args.run.urls(None)?;
     let demo = Demo {
         program: Program::this("role")?,
         broker,
@@ -23,7 +23,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
     } else {
         print(&figures)
     }
-    Ok(if figures.promise_held() { exit::OK } else { exit::BROKEN })
+    Ok(if figures.promise_held() { exit::OK } else { exit::FAILED })
 }
 
 fn json(figures: &Figures) -> serde_json::Value {

@@ -16,30 +16,30 @@ use crate::args::{DlqCommand, LettersArgs};
 use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 
-const FINISHING: &str = "finishing the letter in hand";
-const MISSING: &str = "there is no such dead letter";
+const ON_INTERRUPT: &str = "finishing the letter in hand";
+const NOT_FOUND: &str = "there is no such dead letter";
 
 pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
     // Ended at any point, it leaves letters where they are, at worst one whose message was sent.
-    let doing = async |stop: &CancellationToken| match &command {
+    let operation = async |stop: &CancellationToken| match &command {
         DlqCommand::List(args) => inspect::list(args, stop).await,
         DlqCommand::Show(args) => inspect::show(args, stop).await,
         DlqCommand::Replay(args) => action::replay(args, stop).await,
         DlqCommand::Discard(args) => action::discard(args, stop).await,
     };
-    stoppable(FINISHING, doing).await
+    stoppable(ON_INTERRUPT, operation).await
 }
 
 async fn unless_stopped<T>(
     stop: &CancellationToken,
-    doing: impl Future<Output = Result<T, CliError>>,
+    operation: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    interrupt::unless_stopped(stop, "the broker", doing).await
+    interrupt::unless_stopped(stop, "the broker", operation).await
 }
 
 async fn open(args: &LettersArgs) -> Result<DeadLetters, CliError> {
     let url = args.broker()?;
-    is_there(&url)?;
+    require_queue_file(&url)?;
     // No tier is asked for: letters do not go there.
     let subscription = Subscription::new(&args.consumer, &args.source)?.with_retry(RetryPolicy::new([])?);
     let broker = aftercommit::connect(&url).await.map_err(CliError::context("connecting to the broker"))?;
@@ -48,33 +48,33 @@ async fn open(args: &LettersArgs) -> Result<DeadLetters, CliError> {
 
 /// A queue in a file would be made by whoever connects to it, also where its name is written wrong.
 #[cfg(feature = "sqlqueue")]
-fn is_there(url: &str) -> Result<(), CliError> {
+fn require_queue_file(url: &str) -> Result<(), CliError> {
     if !url.starts_with("sqlqueue:") {
         return Ok(());
     }
     let config = aftercommit::sqlqueue::Config::new(url)?;
-    crate::database::file_is_there(config.path())
+    crate::database::require_file(config.path())
 }
 
 #[cfg(not(feature = "sqlqueue"))]
-fn is_there(_: &str) -> Result<(), CliError> {
+fn require_queue_file(_: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-const NAMES: &str = "are --source and --consumer written as the consumer has them? it makes the place of its dead letters when its \
+const NAMES_ADVICE: &str = "are --source and --consumer written as the consumer has them? it makes the place of its dead letters when its \
     subscription is declared";
-const TABLES: &str = "is that the consumer's database, with the schema that it uses (--schema NAME)?";
-const STALLED: &str = "nothing is lost: check for a quota on this client, another reader of these dead letters or an open \
+const TABLES_ADVICE: &str = "is that the consumer's database, with the schema that it uses (--schema NAME)?";
+const STALLED_ADVICE: &str = "nothing is lost: check for a quota on this client, another reader of these dead letters or an open \
     transaction, and run it again (a --wait above 60s waits longer)";
-const AGAIN: &str = "nothing is lost: mend that, and run it again";
+const RETRY_ADVICE: &str = "nothing is lost: mend that, and run it again";
 
 /// For `map_err`.
 fn failed(error: LettersError) -> CliError {
-    let remedy = match &error {
-        LettersError::Broker(BrokerError::Topology { .. }) => NAMES,
-        LettersError::Store(_) => TABLES,
-        LettersError::Stalled { .. } => STALLED,
-        _ => AGAIN,
+    let advice = match &error {
+        LettersError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,
+        LettersError::Store(_) => TABLES_ADVICE,
+        LettersError::Stalled { .. } => STALLED_ADVICE,
+        _ => RETRY_ADVICE,
     };
-    CliError::new(error, Some(remedy))
+    CliError::new(error, Some(advice))
 }

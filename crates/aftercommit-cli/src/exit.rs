@@ -5,32 +5,32 @@ use crate::output;
 
 pub(crate) const OK: u8 = 0;
 /// The promise was broken, or an assertion failed.
-pub(crate) const BROKEN: u8 = 1;
+pub(crate) const FAILED: u8 = 1;
 pub(crate) const USAGE: u8 = 2;
 pub(crate) const NOT_RUN: u8 = 3;
 /// A counter-experiment passed.
-pub(crate) const BLIND: u8 = 4;
+pub(crate) const INCONCLUSIVE: u8 = 4;
 /// As shells have it for SIGINT.
 pub(crate) const INTERRUPTED: u8 = 130;
 
 /// Says why something was not done, and what to do about it; the exit code. A reader of JSON gets one object in any case.
-pub(crate) fn tell(error: &CliError, json: bool, notes: &[String]) -> u8 {
-    let code = say(error, notes);
+pub(crate) fn report(error: &CliError, json: bool, notes: &[String]) -> u8 {
+    let code = print_error(error, notes);
     if json {
-        output::out(object(&error.to_string(), error.advice().as_deref(), code));
+        output::out(error_object(&error.to_string(), error.advice().as_deref(), code));
     }
     code
 }
 
 /// The same on the standard error alone.
-pub(crate) fn say(error: &CliError, notes: &[String]) -> u8 {
+pub(crate) fn print_error(error: &CliError, notes: &[String]) -> u8 {
     output::err(format!("error: {error}"));
     // What is wrong with a URL itself is said with where the URL is from.
     if !matches!(error, CliError::Interrupted | CliError::Usage(_)) {
         notes.iter().for_each(output::err);
     }
-    if let Some(remedy) = error.advice() {
-        output::err(remedy);
+    if let Some(advice) = error.advice() {
+        output::err(advice);
     }
     code(error)
 }
@@ -44,8 +44,8 @@ pub(crate) const fn code(error: &CliError) -> u8 {
 }
 
 /// What a reader of JSON gets where there is nothing else to tell.
-pub(crate) fn object(error: &str, remedy: Option<&str>, code: u8) -> serde_json::Value {
-    serde_json::json!({ "error": error, "remedy": remedy, "exitCode": code })
+pub(crate) fn error_object(error: &str, advice: Option<&str>, code: u8) -> serde_json::Value {
+    serde_json::json!({ "error": error, "remedy": advice, "exitCode": code })
 }
 
 /// A text that quotes what somebody typed, without what stands between user and host of a URL.

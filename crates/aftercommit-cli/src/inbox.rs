@@ -9,18 +9,18 @@ use aftercommit::core::dead_letter::{MAX_ERROR, readable};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::inbox::RecordsCommand;
-use crate::database::{Database, Owner};
+use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 
-const TABLES: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
-const OWNER: Owner = Owner { name: "the consumer's database", remedy: TABLES };
+const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
+const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: TABLES_ADVICE };
 
 pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
     stoppable("finishing the current batch", async |stop| {
         let records = command.records();
         let url = records.database()?;
-        let opened = Database::open(&url, records.schema.as_deref(), OWNER);
+        let opened = Database::open(&url, records.schema.as_deref(), LABEL);
         let database = unless_stopped(stop, "the database", opened).await?;
         let inbox = database.inbox();
         let done = match command {
@@ -44,8 +44,8 @@ async fn read<T>(
 }
 
 fn failed(error: StoreError) -> CliError {
-    let remedy = if error.is_retryable() { "run the command again" } else { TABLES };
-    CliError::new(error, Some(remedy))
+    let advice = if error.is_retryable() { "run the command again" } else { TABLES_ADVICE };
+    CliError::new(error, Some(advice))
 }
 
 /// Stored text, without control characters that a terminal would obey.

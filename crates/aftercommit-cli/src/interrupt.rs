@@ -7,28 +7,28 @@ use crate::error::CliError;
 use crate::output;
 
 /// Signals so close to the first are the same wish: `timeout` signals the process and then its group.
-const SAME: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// Who waits so long is told for whom.
-const LONG: Duration = Duration::from_secs(5);
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 /// What a run of processes does at the first of them.
-pub(crate) const REMOVING: &str = "ending its processes and removing what it made";
+pub(crate) const CLEANING_UP: &str = "ending its processes and removing what it made";
 
 /// Ready at each Ctrl-C, Ctrl-\, SIGTERM or end of the terminal after this call. From then on those signals no longer end
 /// the process by themselves: it is cleaning up, which is said.
-pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), CliError> {
+pub(crate) fn interrupted(operation: &'static str) -> Result<impl AsyncFnMut(), CliError> {
     let wait = |kind| signal(kind).map_err(CliError::context("waiting for signals"));
     let mut int = wait(SignalKind::interrupt())?;
     let mut quit = wait(SignalKind::quit())?;
     let mut term = wait(SignalKind::terminate())?;
     // `nohup` ignores it, and a run that was to outlive its terminal does.
     let mut hangup = if ignores(SignalKind::hangup()) { None } else { Some(wait(SignalKind::hangup())?) };
-    let mut heard = false;
+    let mut received_first = false;
     let mut listening: Option<Instant> = None;
     Ok(async move || {
         // Since when a second one is waited for. What is there by then came with the first, however late that was heard.
-        let since = heard.then(|| *listening.get_or_insert_with(Instant::now));
+        let since = received_first.then(|| *listening.get_or_insert_with(Instant::now));
         loop {
             tokio::select! {
                 _ = int.recv() => {}
@@ -37,13 +37,13 @@ pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), CliE
                 () = next(&mut hangup) => {}
             }
             let Some(since) = since else {
-                heard = true;
+                received_first = true;
                 output::err(format!(
-                    "interrupted: {doing}; another Ctrl-C, a second or more after this one, ends it at once"
+                    "interrupted: {operation}; another Ctrl-C, a second or more after this one, ends it at once"
                 ));
                 return;
             };
-            if since.elapsed() >= SAME {
+            if since.elapsed() >= DEBOUNCE {
                 output::err("interrupted again: ending at once");
                 return;
             }
@@ -51,12 +51,12 @@ pub(crate) fn interrupted(doing: &'static str) -> Result<impl AsyncFnMut(), CliE
     })
 }
 
-/// Does what can be ended at any point: the first signal asks it to stop, which `saying` describes, and the second one ends it.
+/// Does what can be ended at any point: the first signal asks it to stop, which `action` describes, and the second one ends it.
 pub(crate) async fn stoppable(
-    saying: &'static str,
-    doing: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CliError>,
+    action: &'static str,
+    operation: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CliError>,
 ) -> Result<u8, CliError> {
-    let mut interrupted = interrupted(saying)?;
+    let mut interrupted = interrupted(action)?;
     let stop = CancellationToken::new();
     let twice = async {
         interrupted().await;
@@ -64,7 +64,7 @@ pub(crate) async fn stoppable(
         interrupted().await;
     };
     tokio::select! {
-        done = doing(&stop) => done,
+        done = operation(&stop) => done,
         () = twice => Err(CliError::Interrupted),
     }
 }
@@ -72,17 +72,17 @@ pub(crate) async fn stoppable(
 /// What is done unless somebody interrupts it, which must lose nothing. Who waits for long is told for whom.
 pub(crate) async fn unless_stopped<T>(
     stop: &CancellationToken,
-    whom: &str,
-    doing: impl Future<Output = Result<T, CliError>>,
+    target: &str,
+    operation: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    let telling = async {
-        tokio::time::sleep(LONG).await;
-        output::err(format!("waiting for {whom}"));
+    let notice = async {
+        tokio::time::sleep(NOTICE_AFTER).await;
+        output::err(format!("waiting for {target}"));
         std::future::pending().await
     };
     tokio::select! {
-        done = stop.run_until_cancelled(doing) => done.unwrap_or(Err(CliError::Interrupted)),
-        never = telling => never,
+        done = stop.run_until_cancelled(operation) => done.unwrap_or(Err(CliError::Interrupted)),
+        never = notice => never,
     }
 }
 

@@ -7,12 +7,12 @@ use aftercommit_lab::{Archive, Experiment, LabError, LogLine, Program, Report, V
 use crate::args::{self, LabArgs};
 use crate::error::CliError;
 use crate::exit;
-use crate::interrupt::{REMOVING, interrupted};
+use crate::interrupt::{CLEANING_UP, interrupted};
 use crate::output;
 
 pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
-    let interrupted = interrupted(REMOVING)?;
-    let (broker, database) = args.run.places(Some(args.product))?;
+    let interrupted = interrupted(CLEANING_UP)?;
+    let (broker, database) = args.run.urls(Some(args.product))?;
     let counter = args.counter.map(Into::into);
     let parent = args.out.map_or_else(data_folder, Ok)?;
     let name = match args.experiment {
@@ -35,12 +35,12 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     }
     match stored {
         Ok(folder) => output::err(format!("stored in {}", folder.display())),
-        Err(error) => return Ok(exit::say(&error, &[])),
+        Err(error) => return Ok(exit::print_error(&error, &[])),
     }
     Ok(match report.card.verdict() {
         Verdict::Held => exit::OK,
-        Verdict::Broken | Verdict::FailedAsItMust => exit::BROKEN,
-        Verdict::Blind => exit::BLIND,
+        Verdict::Broken | Verdict::FailedAsItMust => exit::FAILED,
+        Verdict::Blind => exit::INCONCLUSIVE,
     })
 }
 

@@ -30,14 +30,14 @@ use error::{CliError, USAGE_ADVICE};
 fn main() -> ExitCode {
     let command = match Args::try_parse() {
         Ok(args) => args.command,
-        Err(error) => return not_understood(&error),
+        Err(error) => return report_parse_error(&error),
     };
     log_to_stderr(&command);
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
             let error = CliError::context("starting threads")(error);
-            return ExitCode::from(exit::tell(&error, command.json(), &[]));
+            return ExitCode::from(exit::report(&error, command.json(), &[]));
         }
     };
     let code = runtime.block_on(run(command));
@@ -70,13 +70,13 @@ async fn run(command: Command) -> ExitCode {
         }
         Command::Role => return lab::role().await,
     };
-    let code = done.unwrap_or_else(|error| exit::tell(&error, json, &notes));
-    written(code)
+    let code = done.unwrap_or_else(|error| exit::report(&error, json, &notes));
+    finish(code)
 }
 
 /// The exit code, unless what was asked for could not be written.
-fn written(code: u8) -> ExitCode {
-    match output::unwritten() {
+fn finish(code: u8) -> ExitCode {
+    match output::write_error() {
         Some(error) if code == exit::OK => {
             output::err(format!("error: the standard output cannot be written: {error}"));
             output::err("make room there, or send it somewhere else");
@@ -87,38 +87,39 @@ fn written(code: u8) -> ExitCode {
 }
 
 /// Help and version, or what is wrong with the command line.
-fn not_understood(error: &clap::Error) -> ExitCode {
+fn report_parse_error(error: &clap::Error) -> ExitCode {
     let code = u8::try_from(error.exit_code()).unwrap_or(exit::USAGE);
     let text = error.render().to_string();
-    let quoted = exit::without_passwords(&text);
+    let redacted = exit::without_passwords(&text);
     // As it is, with its colours, unless it is an error that quotes what nobody shall see.
-    if !error.use_stderr() || quoted == text {
-        output::printed(error.print());
+    if !error.use_stderr() || redacted == text {
+        output::record_write(error.print());
     } else {
-        output::err(quoted.trim_end());
+        output::err(redacted.trim_end());
     }
     if error.use_stderr() && std::env::args_os().any(|word| word == "--json") {
         // Its first paragraph; how it is used is for people.
-        let said = quoted.split("\n\n").next().unwrap_or_default().split_whitespace();
-        let said = said.collect::<Vec<_>>().join(" ");
-        output::out(exit::object(said.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
+        let value = redacted.split("\n\n").next().unwrap_or_default().split_whitespace();
+        let value = value.collect::<Vec<_>>().join(" ");
+        output::out(exit::error_object(value.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
     }
-    written(code)
+    finish(code)
 }
 
-const LOGGED: &str = "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info";
+const DEFAULT_FILTER: &str =
+    "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info";
 
 /// What a relay warns of has no other way to who runs it.
-const LOGGED_BY_RELAY: &str = "aftercommit=warn";
+const RELAY_FILTER: &str = "aftercommit=warn";
 
 /// Errors and destinations that are silent, or what `RUST_LOG` says. The AMQP client is left out: it calls its own farewells
 /// errors. So are events that failed, of which `relay` says more.
 fn log_to_stderr(command: &Command) {
     use tracing_subscriber::EnvFilter;
-    let more = if matches!(command, Command::Relay(_)) { LOGGED_BY_RELAY } else { "" };
-    let default = || EnvFilter::new(format!("{LOGGED},{more}"));
-    let said = std::env::var_os("RUST_LOG").filter(|said| !said.is_empty());
-    let filter = match said.map(|said| said.to_str().and_then(|said| EnvFilter::try_new(said).ok())) {
+    let more = if matches!(command, Command::Relay(_)) { RELAY_FILTER } else { "" };
+    let default = || EnvFilter::new(format!("{DEFAULT_FILTER},{more}"));
+    let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());
+    let filter = match value.map(|value| value.to_str().and_then(|value| EnvFilter::try_new(value).ok())) {
         None => default(),
         Some(Some(filter)) => filter,
         // Its processes would say it again.

@@ -10,36 +10,41 @@ use serde_json::{Value, json};
 use crate::output;
 
 /// The most bytes of a body that are shown as text, and as numbers.
-const TEXT: usize = 16 * 1024;
-const NUMBERS: usize = 256;
+const MAX_TEXT_BYTES: usize = 16 * 1024;
+const MAX_HEX_BYTES: usize = 256;
 
 /// Headers by their names, where some are not the producer's.
-pub(crate) type IsShown = fn(&str) -> bool;
+pub(crate) type HeaderFilter = fn(&str) -> bool;
 
 /// What is known of a message beside it, and then the message.
-pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_shown: IsShown) {
+pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_shown: HeaderFilter) {
     let print = |name: &str, value: &str| output::out(format!("{name:16} {value}"));
     for (name, value) in fields {
         print(name, &value);
     }
-    for (name, value) in more(message) {
+    for (name, value) in extra_fields(message) {
         if let Some(value) = value {
-            print(name, &harmless(&value));
+            print(name, &escape_controls(&value));
         }
     }
     for (title, headers) in [("headers", &message.headers), ("native properties", &message.native)] {
         let shown = headers.iter().filter(|(name, _)| is_shown(name));
         let mut lines =
-            shown.map(|(name, value)| format!("  {}: {}", harmless(name), text(value))).peekable();
+            shown.map(|(name, value)| format!("  {}: {}", escape_controls(name), text(value))).peekable();
         if lines.peek().is_some() {
             output::out(format!("{title}:"));
             lines.for_each(output::out);
         }
     }
     let Some(bytes) = &message.body else { return output::out("no body") };
-    let shown = shown(bytes);
-    let more = if shown.is_cut { ", the beginning (--raw writes all)" } else { "" };
-    output::out(format!("body, {} bytes, as {}{more}:\n{}", bytes.len(), shown.form, harmless(&shown.text)));
+    let preview = preview(bytes);
+    let more = if preview.is_truncated { ", the beginning (--raw writes all)" } else { "" };
+    output::out(format!(
+        "body, {} bytes, as {}{more}:\n{}",
+        bytes.len(),
+        preview.form,
+        escape_controls(&preview.text)
+    ));
 }
 
 /// The bytes of the body, and nothing else.
@@ -51,22 +56,24 @@ pub(crate) fn raw(message: &Message) {
 }
 
 /// Adds the message to what is known beside it.
-pub(crate) fn add(message: &Message, is_shown: IsShown, object: &mut Value) {
-    for (name, value) in ["key", "schemaVersion", "traceId", "correlationId"].into_iter().zip(more(message)) {
+pub(crate) fn add(message: &Message, is_shown: HeaderFilter, object: &mut Value) {
+    for (name, value) in
+        ["key", "schemaVersion", "traceId", "correlationId"].into_iter().zip(extra_fields(message))
+    {
         object[name] = value.1.into();
     }
     object["headers"] = list(&message.headers, is_shown);
     object["nativeProperties"] = list(&message.native, is_shown);
     if let Some(bytes) = &message.body {
-        let shown = shown(bytes);
-        object["body"] = shown.text.into();
-        object["bodyForm"] = shown.form.into();
-        object["bodyIsCut"] = shown.is_cut.into();
+        let preview = preview(bytes);
+        object["body"] = preview.text.into();
+        object["bodyForm"] = preview.form.into();
+        object["bodyIsCut"] = preview.is_truncated.into();
     }
 }
 
 /// What a list has no room for.
-fn more(message: &Message) -> [(&'static str, Option<String>); 4] {
+fn extra_fields(message: &Message) -> [(&'static str, Option<String>); 4] {
     let key = message.key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned());
     [
         ("key", key),
@@ -77,32 +84,32 @@ fn more(message: &Message) -> [(&'static str, Option<String>); 4] {
 }
 
 /// What is shown of a body.
-struct Shown {
+struct Preview {
     text: String,
     /// `text`, or `hex` where it is none.
     form: &'static str,
     /// Whether there is more.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-fn shown(body: &[u8]) -> Shown {
+fn preview(body: &[u8]) -> Preview {
     let Ok(all) = std::str::from_utf8(body) else {
-        let text = body.iter().take(NUMBERS).fold(String::new(), |mut text, byte| {
+        let text = body.iter().take(MAX_HEX_BYTES).fold(String::new(), |mut text, byte| {
             // Writing to a String does not fail.
             let _ = write!(text, "{byte:02x}");
             text
         });
-        return Shown { text, form: "hex", is_cut: body.len() > NUMBERS };
+        return Preview { text, form: "hex", is_truncated: body.len() > MAX_HEX_BYTES };
     };
-    let part = &all[..all.floor_char_boundary(TEXT)];
-    Shown { text: part.to_owned(), form: "text", is_cut: part.len() < all.len() }
+    let part = &all[..all.floor_char_boundary(MAX_TEXT_BYTES)];
+    Preview { text: part.to_owned(), form: "text", is_truncated: part.len() < all.len() }
 }
 
 /// Control characters as escapes, but for the ends of lines and tabs.
-fn harmless(text: &str) -> String {
-    let is_harmful = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+fn escape_controls(text: &str) -> String {
+    let needs_escape = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
     text.chars().fold(String::with_capacity(text.len()), |mut out, c| {
-        if is_harmful(c) {
+        if needs_escape(c) {
             out.extend(c.escape_default())
         } else {
             out.push(c)
@@ -141,7 +148,7 @@ fn json_of(value: &HeaderValue) -> Value {
 }
 
 /// In the order of the wire: a name may be there twice.
-fn list(headers: &Headers, is_shown: IsShown) -> Value {
+fn list(headers: &Headers, is_shown: HeaderFilter) -> Value {
     let one = |(name, value): (&str, &HeaderValue)| json!({ "name": name, "value": json_of(value) });
     headers.iter().filter(|(name, _)| is_shown(name)).map(one).collect()
 }
@@ -165,12 +172,15 @@ mod tests {
 
     #[test]
     fn a_body_is_shown_up_to_a_bound_and_moves_no_cursor() {
-        let small = shown(b"{\n\t\"a\": \"\x1b[2J\"}");
-        assert_eq!((harmless(&small.text).as_str(), small.is_cut), ("{\n\t\"a\": \"\\u{1b}[2J\"}", false));
-        let large = shown("é".repeat(TEXT).as_bytes());
-        assert!(large.is_cut && large.text.len() == TEXT && large.form == "text");
-        let odd = shown(&[0xff; 1000]);
-        assert!(odd.is_cut && odd.text.len() == 2 * NUMBERS && odd.form == "hex");
-        assert!(!shown(b"").is_cut);
+        let small = preview(b"{\n\t\"a\": \"\x1b[2J\"}");
+        assert_eq!(
+            (escape_controls(&small.text).as_str(), small.is_truncated),
+            ("{\n\t\"a\": \"\\u{1b}[2J\"}", false)
+        );
+        let large = preview("é".repeat(MAX_TEXT_BYTES).as_bytes());
+        assert!(large.is_truncated && large.text.len() == MAX_TEXT_BYTES && large.form == "text");
+        let odd = preview(&[0xff; 1000]);
+        assert!(odd.is_truncated && odd.text.len() == 2 * MAX_HEX_BYTES && odd.form == "hex");
+        assert!(!preview(b"").is_truncated);
     }
 }

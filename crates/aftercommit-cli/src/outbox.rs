@@ -9,21 +9,21 @@ use aftercommit::core::StoreError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::outbox::OutboxCommand;
-use crate::database::{Database, Owner};
+use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
-use crate::relay::TABLES;
+use crate::relay::TABLES_ADVICE;
 
-const FINISHING: &str = "finishing the events in hand";
-const MISSING: &str = "there is no such event";
-const OWNER: Owner = Owner { name: "the outbox's database", remedy: TABLES };
+const ON_INTERRUPT: &str = "finishing the events in hand";
+const NOT_FOUND: &str = "there is no such event";
+const LABEL: DatabaseLabel = DatabaseLabel { name: "the outbox's database", advice: TABLES_ADVICE };
 
 pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
     // Ended at any point, it leaves each event as it was or as it was to be.
-    stoppable(FINISHING, async |stop| {
+    stoppable(ON_INTERRUPT, async |stop| {
         let (filter, events) = (command.filter()?, command.events());
         let url = events.database()?;
-        let opened = Database::open(&url, events.schema.as_deref(), OWNER);
+        let opened = Database::open(&url, events.schema.as_deref(), LABEL);
         let database = unless_stopped(stop, opened).await?;
         let outbox = &*database.outbox();
         let done = match command {
@@ -31,10 +31,10 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
             OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
             OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
             OutboxCommand::Retry(args) => {
-                action::run(action::Act::Retry, &args.act, filter, outbox, stop).await
+                action::run(action::Action::Retry, &args.action, filter, outbox, stop).await
             }
             OutboxCommand::Discard(args) => {
-                action::run(action::Act::Discard, args, filter, outbox, stop).await
+                action::run(action::Action::Discard, args, filter, outbox, stop).await
             }
         };
         database.close().await;
@@ -52,7 +52,7 @@ async fn unless_stopped<T>(
 
 /// For `map_err`.
 fn failed(error: StoreError) -> CliError {
-    const AGAIN: &str = "nothing is lost: run it again";
-    let remedy = if error.is_retryable() { AGAIN } else { TABLES };
-    CliError::new(error, Some(remedy))
+    const RETRY_ADVICE: &str = "nothing is lost: run it again";
+    let advice = if error.is_retryable() { RETRY_ADVICE } else { TABLES_ADVICE };
+    CliError::new(error, Some(advice))
 }

@@ -5,26 +5,26 @@ use std::io::{ErrorKind, Write};
 use std::sync::Mutex;
 
 /// Why the standard output could not be written, where that is more than a reader who has enough.
-static UNWRITTEN: Mutex<Option<std::io::Error>> = Mutex::new(None);
+static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
 
 /// A line on the standard output.
 pub(crate) fn out(text: impl Display) {
     let mut stdout = std::io::stdout().lock();
-    printed(writeln!(stdout, "{text}").and_then(|()| stdout.flush()));
+    record_write(writeln!(stdout, "{text}").and_then(|()| stdout.flush()));
 }
 
 /// Bytes on the standard output, as they are.
 pub(crate) fn raw(bytes: &[u8]) {
     let mut stdout = std::io::stdout().lock();
-    printed(stdout.write_all(bytes).and_then(|()| stdout.flush()));
+    record_write(stdout.write_all(bytes).and_then(|()| stdout.flush()));
 }
 
 /// Notes what came of writing on the standard output.
-pub(crate) fn printed(written: std::io::Result<()>) {
-    if let (Err(error), Ok(mut unwritten)) = (written, UNWRITTEN.lock())
+pub(crate) fn record_write(written: std::io::Result<()>) {
+    if let (Err(error), Ok(mut write_error)) = (written, WRITE_ERROR.lock())
         && error.kind() != ErrorKind::BrokenPipe
     {
-        unwritten.get_or_insert(error);
+        write_error.get_or_insert(error);
     }
 }
 
@@ -34,6 +34,6 @@ pub(crate) fn err(text: impl Display) {
 }
 
 /// What was to be said on the standard output and could not be.
-pub(crate) fn unwritten() -> Option<std::io::Error> {
-    UNWRITTEN.lock().ok()?.take()
+pub(crate) fn write_error() -> Option<std::io::Error> {
+    WRITE_ERROR.lock().ok()?.take()
 }

@@ -14,10 +14,10 @@ use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::output;
 use compare::{Findings, compare};
-use keys::Side;
+use keys::KeyQuery;
 
 /// How often somebody who waits is told that it goes on.
-const EVERY: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CliError> {
     // It only reads.
@@ -32,22 +32,22 @@ async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
     let [first, second] = args.databases()?;
     let mut findings = Findings::new(args.limit);
     {
-        let mut left = Side::open(&first, "--keys", &args.keys).await?;
-        let mut right = Side::open(&second, "--with-keys", &args.with_keys).await?;
+        let mut left = KeyQuery::open(&first, "--keys", &args.keys).await?;
+        let mut right = KeyQuery::open(&second, "--with-keys", &args.with_keys).await?;
         let (mut left, mut right) = (left.keys(), right.keys());
         let read = [left.count(), right.count()];
-        let telling = async {
+        let progress = async {
             loop {
-                tokio::time::sleep(EVERY).await;
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
                 let [first, second] = read.each_ref().map(|count| count.get());
                 output::err(format!("read {first} keys here and {second} there, and it goes on"));
             }
         };
         tokio::select! {
             done = compare(&mut left, &mut right, &mut findings) => done?,
-            () = telling => {}
+            () = progress => {}
         }
     }
-    let reasons = outbox::ask(&first, args.schema.as_deref(), &findings).await;
-    Ok(report::tell(&findings, &reasons, args))
+    let reasons = outbox::inspect(&first, args.schema.as_deref(), &findings).await;
+    Ok(report::print(&findings, &reasons, args))
 }

@@ -15,14 +15,14 @@ use crate::error::CliError;
 use crate::interrupt::interrupted;
 use crate::{exit, output, shell};
 
-const FINISHING: &str = "claiming no more and finishing what is on its way";
+const ON_INTERRUPT: &str = "claiming no more and finishing what is on its way";
 /// What is wrong is in the error's text, with what to do; but that speaks to programs.
-pub(crate) const TABLES: &str = "do what the error says. Where tables are missing: is that the producing service's database, with the schema \
+pub(crate) const TABLES_ADVICE: &str = "do what the error says. Where tables are missing: is that the producing service's database, with the schema \
     that it uses (--schema NAME)? `aftercommit migrate` makes them";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
     let (broker, database) = (args.broker()?, args.database()?);
-    let mut interrupted = interrupted(FINISHING)?;
+    let mut interrupted = interrupted(ON_INTERRUPT)?;
     let stop = CancellationToken::new();
     let twice = async {
         interrupted().await;
@@ -52,15 +52,15 @@ async fn relay<S: OutboxStore>(
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
     let schema = args.schema.clone();
-    let mut relay = args.told(Relay::new(outbox))?.on_failed(move |event| {
+    let mut relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
         output::err(format!(
             "the event {} failed and stays in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
             readable(&event.error, MAX_ERROR),
-            mend(&event.event_id, schema.as_deref())
+            retry_advice(&event.event_id, schema.as_deref())
         ));
     });
-    if let Some(consumer) = args.reaching()? {
+    if let Some(consumer) = args.subscription()? {
         relay = relay.reaching(consumer);
     }
     let running = relay.start(broker).await.map_err(failed)?;
@@ -69,14 +69,14 @@ async fn relay<S: OutboxStore>(
     let until = async {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = tell_changes(&signals) => {}
+            () = report_health_changes(&signals) => {}
         }
     };
     running.until(until).await.map_err(failed)
 }
 
 /// What to do about an event that failed. Whoever writes events chooses their ids, and an operator pastes this into a shell.
-fn mend(id: &str, schema: Option<&str>) -> String {
+fn retry_advice(id: &str, schema: Option<&str>) -> String {
     if id.chars().any(char::is_control) {
         return format!("{} has it", shell::outbox(schema, "list --status failed"));
     }
@@ -86,7 +86,7 @@ fn mend(id: &str, schema: Option<&str>) -> String {
 }
 
 /// Says when something does not work any more, and when it does again. Never ends.
-async fn tell_changes(signals: &[Signal]) {
+async fn report_health_changes(signals: &[Signal]) {
     let mut known = vec![None; signals.len()];
     loop {
         for (signal, known) in signals.iter().zip(&mut known) {
@@ -109,7 +109,7 @@ async fn tell_changes(signals: &[Signal]) {
 fn failed(error: RelayError) -> CliError {
     match error {
         RelayError::Config(error) => error.into(),
-        RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES)),
+        RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
         _ => CliError::new(error, None),
     }
 }
@@ -142,7 +142,7 @@ async fn sqlite(
     let path = sqlite_file(url)?;
     if !path.exists() {
         let what = format!("there is no file {}", path.display());
-        return Err(CliError::failed(what, TABLES));
+        return Err(CliError::failed(what, TABLES_ADVICE));
     }
     let inbox = SqliteInbox::open(path, SqliteInboxOptions::default()).await;
     let inbox = inbox.map_err(CliError::context("opening the database"))?;
@@ -168,9 +168,11 @@ mod tests {
 
     #[test]
     fn a_shell_takes_the_command_as_it_is_meant() {
-        assert!(mend("evt-17", None).starts_with("`aftercommit outbox retry --id evt-17` "));
-        assert!(mend("-x", Some("shop")).starts_with("`aftercommit outbox retry --schema shop --id=-x` "));
-        assert!(mend("it's $(rm x)", None).contains(r"--id 'it'\''s $(rm x)'`"));
-        assert_eq!(mend("a\nb", None), "`aftercommit outbox list --status failed` has it");
+        assert!(retry_advice("evt-17", None).starts_with("`aftercommit outbox retry --id evt-17` "));
+        assert!(
+            retry_advice("-x", Some("shop")).starts_with("`aftercommit outbox retry --schema shop --id=-x` ")
+        );
+        assert!(retry_advice("it's $(rm x)", None).contains(r"--id 'it'\''s $(rm x)'`"));
+        assert_eq!(retry_advice("a\nb", None), "`aftercommit outbox list --status failed` has it");
     }
 }

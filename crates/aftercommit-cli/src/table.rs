@@ -4,7 +4,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// The most bytes of an error in a line.
-pub(crate) const SHORT: usize = 100;
+pub(crate) const MAX_CELL: usize = 100;
 
 /// Aligned, under a line that says what is what.
 pub(crate) fn aligned<const N: usize>(

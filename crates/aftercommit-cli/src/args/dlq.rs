@@ -7,7 +7,7 @@ use aftercommit::inbox::letters::Filter;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use clap::{Subcommand, ValueEnum};
 
-use super::duration::span;
+use super::duration::parse_duration;
 use super::url;
 use crate::error::CliError;
 
@@ -38,7 +38,7 @@ pub(crate) enum DlqCommand {
     Replay(ReplayArgs),
     /// Throw letters away, and their messages with them
     #[command(after_help = DISCARD_EXAMPLES)]
-    Discard(ActArgs),
+    Discard(ActionArgs),
 }
 
 const LIST_EXAMPLES: &str = "\
@@ -64,7 +64,7 @@ impl DlqCommand {
         match self {
             Self::List(args) => &args.letters,
             Self::Show(args) => &args.letters,
-            Self::Replay(args) => &args.act.letters,
+            Self::Replay(args) => &args.action.letters,
             Self::Discard(args) => &args.letters,
         }
     }
@@ -104,14 +104,14 @@ pub(crate) struct LettersArgs {
     #[arg(long, value_name = "POSITION")]
     position: Option<String>,
     /// Only those that failed for the last time before this much time, such as 2h or 7d
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     older_than: Option<Duration>,
     /// Only those that failed for the last time within this much time
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     newer_than: Option<Duration>,
     /// When nothing came for so long and the broker reports no more, all letters count as read. For the first, three times as
     /// long
-    #[arg(long, value_name = "TIME", value_parser = span, default_value = "1s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub(crate) wait: Duration,
     /// How many letters that stay may be in hand before it gives up looking for more
     #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(u16).range(1..))]
@@ -147,11 +147,11 @@ impl From<Class> for FailureClass {
 impl LettersArgs {
     /// The broker's URL, every part of which was looked at.
     pub(crate) fn broker(&self) -> Result<String, CliError> {
-        url::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
+        url::BROKER.required(self.broker.as_deref(), "which broker?", check_broker_url)
     }
 
     /// Whether one letter is meant, which must be there.
-    pub(crate) const fn is_of_one(&self) -> bool {
+    pub(crate) const fn selects_one(&self) -> bool {
         self.id.is_some() || self.position.is_some()
     }
 
@@ -209,7 +209,7 @@ pub(crate) struct ShowArgs {
 
 /// What `replay` and `discard` share.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ActArgs {
+pub(crate) struct ActionArgs {
     #[command(flatten)]
     pub(crate) letters: LettersArgs,
     /// Needed where nothing says which letters are meant
@@ -223,7 +223,7 @@ pub(crate) struct ActArgs {
     pub(crate) dry_run: bool,
 }
 
-impl ActArgs {
+impl ActionArgs {
     /// Which letters. All of them only if that was said.
     pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         let filter = self.letters.filter();
@@ -241,7 +241,7 @@ impl ActArgs {
 #[derive(clap::Args)]
 pub(crate) struct ReplayArgs {
     #[command(flatten)]
-    pub(crate) act: ActArgs,
+    pub(crate) action: ActionArgs,
     /// The consumer's database: its inbox says which messages were handled meanwhile. `postgres://…` or `sqlite:FILE`
     /// [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
@@ -250,7 +250,7 @@ pub(crate) struct ReplayArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
     /// For how long the inbox remembers what was handled
-    #[arg(long, value_name = "TIME", value_parser = span, default_value = "7d")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "7d")]
     pub(crate) retention: Duration,
     /// Throw away the letters of messages that were handled meanwhile, such as copies: the inbox of --database says which
     #[arg(long, conflicts_with = "force")]
@@ -274,7 +274,7 @@ impl std::fmt::Debug for ReplayArgs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Not the URL: it may have a password in it.
         f.debug_struct("ReplayArgs")
-            .field("act", &self.act)
+            .field("act", &self.action)
             .field("force", &self.force)
             .finish_non_exhaustive()
     }

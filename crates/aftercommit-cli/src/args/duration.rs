@@ -6,7 +6,7 @@ const UNITS: [(&str, u64); 5] =
     [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 24 * 3_600_000)];
 
 /// A whole number and its unit.
-pub(super) fn span(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, unit)| *unit);
     let milliseconds =
@@ -17,18 +17,18 @@ pub(super) fn span(text: &str) -> Result<Duration, String> {
 }
 
 /// The same the other way round, in the largest unit that leaves no rest.
-pub(crate) fn said(span: Duration) -> String {
-    let all = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+pub(crate) fn format_duration(duration: Duration) -> String {
+    let all = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let fits = UNITS.iter().rev().find(|(_, unit)| all > 0 && all.is_multiple_of(*unit));
     let (name, unit) = fits.unwrap_or(&UNITS[1]);
     format!("{}{name}", all / unit)
 }
 
 /// In one unit, rounded down.
-pub(crate) fn roughly(age: Duration) -> String {
+pub(crate) fn format_age(age: Duration) -> String {
     let seconds = age.as_secs();
     let unit = [86_400, 3600, 60].into_iter().find(|unit| seconds >= 2 * unit).unwrap_or(1);
-    said(Duration::from_secs(seconds - seconds % unit))
+    format_duration(Duration::from_secs(seconds - seconds % unit))
 }
 
 #[cfg(test)]
@@ -38,14 +38,14 @@ mod tests {
     #[test]
     fn spans_are_read_and_said() {
         for (text, seconds) in [("90s", 90), ("2h", 7200), ("7d", 604_800), ("5m", 300), ("0s", 0)] {
-            assert_eq!(span(text), Ok(Duration::from_secs(seconds)));
-            assert_eq!(said(Duration::from_secs(seconds)), text);
+            assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)));
+            assert_eq!(format_duration(Duration::from_secs(seconds)), text);
         }
-        assert_eq!(span("250ms").map(said).as_deref(), Ok("250ms"));
+        assert_eq!(parse_duration("250ms").map(format_duration).as_deref(), Ok("250ms"));
         for text in
             ["", "2", "h", "-1s", "1.5h", "2 h", "1h30m", "99999999999999999999d", "18446744073709551615d"]
         {
-            assert!(span(text).is_err(), "{text}");
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 }

@@ -7,7 +7,7 @@ use aftercommit::inbox::admin::State;
 use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
-use super::duration::span;
+use super::duration::parse_duration;
 use super::url;
 use crate::error::CliError;
 
@@ -104,7 +104,7 @@ pub(crate) struct RecordsArgs {
 
 impl RecordsArgs {
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
     }
 
     pub(crate) fn consumer(&self) -> Option<&str> {
@@ -154,10 +154,10 @@ pub(crate) struct ListArgs {
     #[arg(long, value_enum)]
     pub(crate) state: Option<StateName>,
     /// Only messages handled or last attempted before this time ago, such as 2h or 7d
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) older_than: Option<Duration>,
     /// Only messages handled or last attempted within this time
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) newer_than: Option<Duration>,
     /// Maximum number of messages to list
     #[arg(long, value_name = "N", default_value_t = 100)]
@@ -177,7 +177,7 @@ pub(crate) struct PruneArgs {
     #[command(flatten)]
     pub(crate) records: RecordsArgs,
     /// Minimum age of the records to delete, such as 7d. A longer retention configured by the consumer takes precedence
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) older_than: Duration,
     /// Move the records to the table `inbox_archive`. Implied for a consumer whose retention archives
     #[arg(long)]
@@ -219,8 +219,9 @@ pub(crate) struct ReconcileArgs {
 impl ReconcileArgs {
     /// The URLs of both, if a look at them finds nothing.
     pub(crate) fn databases(&self) -> Result<[String; 2], CliError> {
-        let first = url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)?;
-        let second = url::WITH.needed(self.with.as_deref(), "with which database?", check_database_url)?;
+        let first =
+            url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)?;
+        let second = url::WITH.required(self.with.as_deref(), "with which database?", check_database_url)?;
         Ok([first, second])
     }
 

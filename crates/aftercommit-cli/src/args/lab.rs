@@ -36,7 +36,7 @@ pub(crate) struct RunArgs {
 
 impl RunArgs {
     /// The URLs of broker and database. All that this build lacks of them is one error.
-    pub(crate) fn places(&self, product: Option<Product>) -> Result<(String, String), CliError> {
+    pub(crate) fn urls(&self, product: Option<Broker>) -> Result<(String, String), CliError> {
         match (self.broker(product), self.database()) {
             (Err(CliError::NotCompiled(broker)), Err(CliError::NotCompiled(database))) => {
                 Err(CliError::NotCompiled([broker, database].concat()))
@@ -46,11 +46,11 @@ impl RunArgs {
     }
 
     /// The broker's URL, which must be of a product.
-    fn broker(&self, product: Option<Product>) -> Result<String, CliError> {
-        let default = product.unwrap_or(Product::Sqlqueue).url();
+    fn broker(&self, product: Option<Broker>) -> Result<String, CliError> {
+        let default = product.unwrap_or(Broker::Sqlqueue).url();
         url::BROKER.or(self.broker.as_deref(), default)?.checked(|url| {
             if let Some(product) = product {
-                product.has(url)?;
+                product.check_scheme(url)?;
             }
             broker_of(url).map_err(CliError::from)
         })
@@ -115,7 +115,7 @@ Examples:
 pub(crate) struct LabArgs {
     /// The broker's product
     #[arg(value_enum)]
-    pub(crate) product: Product,
+    pub(crate) product: Broker,
     /// The experiment
     #[arg(value_enum)]
     pub(crate) experiment: Experiment,
@@ -131,14 +131,14 @@ pub(crate) struct LabArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Product {
+pub(crate) enum Broker {
     Sqlqueue,
     Rabbitmq,
     Kafka,
     Pulsar,
 }
 
-impl Product {
+impl Broker {
     /// Where it is if nobody says.
     const fn url(self) -> &'static str {
         match self {
@@ -150,7 +150,7 @@ impl Product {
     }
 
     /// Whether a URL is one of it.
-    fn has(self, url: &str) -> Result<(), CliError> {
+    fn check_scheme(self, url: &str) -> Result<(), CliError> {
         let schemes: &[&str] = match self {
             Self::Sqlqueue => &["sqlqueue"],
             Self::Rabbitmq => &["amqp", "amqps"],

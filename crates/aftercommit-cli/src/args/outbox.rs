@@ -6,7 +6,7 @@ use aftercommit::outbox::admin::{Filter, Status};
 use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
-use super::duration::span;
+use super::duration::parse_duration;
 use super::url;
 use crate::error::CliError;
 
@@ -57,7 +57,7 @@ pub(crate) enum OutboxCommand {
     Retry(RetryArgs),
     /// Throw failed events away: nobody will ever get them, and what waits behind them goes ahead
     #[command(after_help = DISCARD_EXAMPLES)]
-    Discard(ActArgs),
+    Discard(ActionArgs),
     /// Count events by destination and status
     #[command(after_help = STATS_EXAMPLES)]
     Stats(StatsArgs),
@@ -68,7 +68,7 @@ impl OutboxCommand {
         match self {
             Self::List(args) => &args.events,
             Self::Show(args) => &args.events,
-            Self::Retry(args) => &args.act.events,
+            Self::Retry(args) => &args.action.events,
             Self::Discard(args) => &args.events,
             Self::Stats(args) => &args.events,
         }
@@ -80,7 +80,7 @@ impl OutboxCommand {
             Self::List(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Stats(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Show(_) => Ok(Filter::default()),
-            Self::Retry(args) => args.act.filter(args.pending.then_some(Status::Pending)),
+            Self::Retry(args) => args.action.filter(args.pending.then_some(Status::Pending)),
             Self::Discard(args) => args.filter(None),
         }
     }
@@ -107,7 +107,7 @@ pub(crate) struct EventsArgs {
 impl EventsArgs {
     /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
     }
 }
 
@@ -134,10 +134,10 @@ pub(crate) struct FilterArgs {
     #[arg(long, value_name = "ID")]
     aggregate: Option<String>,
     /// Only those that happened before this much time, such as 2h or 7d
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     older_than: Option<Duration>,
     /// Only those that happened within this much time
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     newer_than: Option<Duration>,
 }
 
@@ -217,7 +217,7 @@ pub(crate) struct StatsArgs {
 
 /// What `retry` and `discard` share.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ActArgs {
+pub(crate) struct ActionArgs {
     #[command(flatten)]
     pub(crate) events: EventsArgs,
     #[command(flatten)]
@@ -233,7 +233,7 @@ pub(crate) struct ActArgs {
     pub(crate) dry_run: bool,
 }
 
-impl ActArgs {
+impl ActionArgs {
     /// Which events. All that failed only if that was said.
     fn filter(&self, status: Option<Status>) -> Result<Filter, CliError> {
         let filter = self.filter.filter(status);
@@ -248,7 +248,7 @@ impl ActArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct RetryArgs {
     #[command(flatten)]
-    pub(crate) act: ActArgs,
+    pub(crate) action: ActionArgs,
     /// In place of failed events those that are pending: they need not wait for their next attempt then
     #[arg(long)]
     pending: bool,

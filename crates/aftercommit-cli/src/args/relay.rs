@@ -6,7 +6,7 @@ use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
-use super::duration::span;
+use super::duration::parse_duration;
 use super::url;
 use crate::error::CliError;
 
@@ -49,36 +49,36 @@ pub(crate) struct RelayArgs {
     #[arg(long, value_name = "N", default_value_t = 20)]
     attempts: u32,
     /// How long published events are kept, such as 12h or 30d
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
     keep_published: Duration,
 }
 
 impl RelayArgs {
     /// The relay with what was said of it.
-    pub(crate) fn told<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CliError> {
-        let orders = self.order.iter().map(|said| match said.rsplit_once('=') {
-            Some((name, order)) => Ok((Some(name), order_of(order)?)),
-            None => Ok((None, order_of(said)?)),
+    pub(crate) fn configure<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CliError> {
+        let orders = self.order.iter().map(|text| match text.rsplit_once('=') {
+            Some((name, order)) => Ok((Some(name), parse_order(order)?)),
+            None => Ok((None, parse_order(text)?)),
         });
         let orders = orders.collect::<Result<Vec<_>, CliError>>()?;
-        let usual = orders.iter().rev().find(|(name, _)| name.is_none()).map(|(_, order)| *order);
-        let all = Orders::all(usual.unwrap_or_default());
+        let default = orders.iter().rev().find(|(name, _)| name.is_none()).map(|(_, order)| *order);
+        let all = Orders::all(default.unwrap_or_default());
         let orders = orders.into_iter().filter_map(|(name, order)| Some((name?, order)));
         let orders = orders.fold(all, |orders, (name, order)| orders.with(name, order));
         Ok(relay.order(orders).attempts(self.attempts).keep_published(Some(self.keep_published)))
     }
 
     /// The consumer that must get the events, if somebody named one.
-    pub(crate) fn reaching(&self) -> Result<Option<Subscription>, CliError> {
+    pub(crate) fn subscription(&self) -> Result<Option<Subscription>, CliError> {
         let (Some(consumer), Some(source)) = (&self.consumer, &self.source) else { return Ok(None) };
-        let wrong = |error: String| CliError::Usage(error);
+        let usage = |error: String| CliError::Usage(error);
         // Its delays are its own affair, and so are the places where messages wait for them.
-        let retry = RetryPolicy::new([]).map_err(|error| wrong(error.to_string()))?;
+        let retry = RetryPolicy::new([]).map_err(|error| usage(error.to_string()))?;
         let mut subscription =
-            Subscription::new(consumer, source).map_err(|error| wrong(error.to_string()))?.with_retry(retry);
+            Subscription::new(consumer, source).map_err(|error| usage(error.to_string()))?.with_retry(retry);
         for binding in &self.binding {
             let (from, key) = binding.split_once('/').ok_or_else(|| {
-                wrong(format!("--binding {binding} has no routing key: write EXCHANGE/KEY, such as orders.events/order.created"))
+                usage(format!("--binding {binding} has no routing key: write EXCHANGE/KEY, such as orders.events/order.created"))
             })?;
             subscription = subscription.with_binding(from, key);
         }
@@ -87,12 +87,12 @@ impl RelayArgs {
 
     /// The broker's URL, if a look at it finds nothing.
     pub(crate) fn broker(&self) -> Result<String, CliError> {
-        url::BROKER.needed(self.broker.as_deref(), "which broker?", check_broker_url)
+        url::BROKER.required(self.broker.as_deref(), "which broker?", check_broker_url)
     }
 
     /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.needed(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
@@ -101,12 +101,12 @@ impl RelayArgs {
     }
 }
 
-fn order_of(said: &str) -> Result<Order, CliError> {
-    match said {
+fn parse_order(text: &str) -> Result<Order, CliError> {
+    match text {
         "strict" => Ok(Order::Strict),
         "partition" => Ok(Order::Partition),
         "none" => Ok(Order::None),
-        _ => Err(CliError::Usage(format!("--order {said:?} is none: write strict, partition or none"))),
+        _ => Err(CliError::Usage(format!("--order {text:?} is none: write strict, partition or none"))),
     }
 }
 

@@ -2,44 +2,45 @@
 
 use crate::error::CliError;
 
-pub(crate) const BROKER: Named = Named { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
-pub(crate) const DATABASE: Named = Named { option: "--database", variable: "AFTERCOMMIT_DATABASE_URL" };
+pub(crate) const BROKER: UrlSetting = UrlSetting { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
+pub(crate) const DATABASE: UrlSetting =
+    UrlSetting { option: "--database", variable: "AFTERCOMMIT_DATABASE_URL" };
 /// The other one of two.
-pub(crate) const WITH: Named = Named { option: "--with", variable: "AFTERCOMMIT_WITH_URL" };
+pub(crate) const WITH: UrlSetting = UrlSetting { option: "--with", variable: "AFTERCOMMIT_WITH_URL" };
 
 /// The two names of one setting.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Named {
+pub(crate) struct UrlSetting {
     option: &'static str,
     variable: &'static str,
 }
 
 /// A URL. It may have a password in it: no `Debug`.
-pub(crate) struct Place {
+pub(crate) struct UrlArg {
     pub(crate) url: String,
     /// What the URL is the value of.
     name: &'static str,
 }
 
-impl Named {
+impl UrlSetting {
     /// The URL that was given; an empty variable counts as none.
-    pub(crate) fn given(self, option: Option<&str>) -> Result<Option<Place>, CliError> {
+    pub(crate) fn given(self, option: Option<&str>) -> Result<Option<UrlArg>, CliError> {
         let Some(url) = option else {
-            return self.of_variable();
+            return self.read_variable();
         };
         if url.is_empty() {
             return Err(CliError::Usage(format!("{} is empty: write a URL, or leave it out", self.option)));
         }
-        Ok(Some(Place { url: url.to_owned(), name: self.option }))
+        Ok(Some(UrlArg { url: url.to_owned(), name: self.option }))
     }
 
-    fn of_variable(self) -> Result<Option<Place>, CliError> {
+    fn read_variable(self) -> Result<Option<UrlArg>, CliError> {
         let Some(url) = std::env::var_os(self.variable).filter(|url| !url.is_empty()) else {
             return Ok(None);
         };
         let url = url.into_string();
         let url = url.map_err(|_| CliError::Usage(format!("the variable {} is not UTF-8", self.variable)))?;
-        Ok(Some(Place { url, name: self.variable }))
+        Ok(Some(UrlArg { url, name: self.variable }))
     }
 
     /// For an error: that nobody has said it.
@@ -47,9 +48,9 @@ impl Named {
         CliError::Usage(format!("{which} say {} URL, or set the variable {}", self.option, self.variable))
     }
 
-    pub(crate) fn or(self, option: Option<&str>, default: &str) -> Result<Place, CliError> {
+    pub(crate) fn or(self, option: Option<&str>, default: &str) -> Result<UrlArg, CliError> {
         let given = self.given(option)?;
-        Ok(given.unwrap_or_else(|| Place { url: default.to_owned(), name: self.option }))
+        Ok(given.unwrap_or_else(|| UrlArg { url: default.to_owned(), name: self.option }))
     }
 
     /// For an error: that the value is not on the command line.
@@ -60,7 +61,7 @@ impl Named {
     }
 
     /// The URL, which must be given, if a look at it alone finds nothing; `which` asks for it.
-    pub(crate) fn needed<T, E: Into<CliError>>(
+    pub(crate) fn required<T, E: Into<CliError>>(
         self,
         option: Option<&str>,
         which: &str,
@@ -70,7 +71,7 @@ impl Named {
     }
 }
 
-impl Place {
+impl UrlArg {
     /// The URL, if a look at it alone finds nothing; what is wrong with it is said with the name of what it is the value
     /// of.
     pub(crate) fn checked<T, E: Into<CliError>>(

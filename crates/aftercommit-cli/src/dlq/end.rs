@@ -3,14 +3,14 @@
 use aftercommit::inbox::letters::End;
 use serde_json::Value;
 
-use crate::args::{LettersArgs, said};
+use crate::args::{LettersArgs, format_duration};
 
 /// For people.
 pub(super) fn note(end: Option<End>, args: &LettersArgs) -> String {
     match end {
         Some(End::Silence) => format!(
             "nothing more came for {}: that was all, but for what somebody else has in hand (--wait waits longer)",
-            said(args.wait)
+            format_duration(args.wait)
         ),
         Some(End::Limit) => "stopped at the limit: there may be more (--limit)".to_owned(),
         Some(End::Full) => format!(

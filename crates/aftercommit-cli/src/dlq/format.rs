@@ -4,7 +4,7 @@ use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::inbox::letters::Letter;
 use serde_json::{Value, json};
 
-use crate::table::{SHORT, aligned, at, or_dash, to_the_second};
+use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 
 const HEAD: [&str; 6] = ["ID", "TYPE", "CLASS", "ATTEMPTS", "LAST FAILED", "ERROR"];
 
@@ -21,7 +21,7 @@ pub(super) fn table(letters: &[Letter]) -> Vec<String> {
             or_dash(letter.class.map(|class| class.to_string())),
             or_dash(letter.attempts.map(|attempts| attempts.to_string())),
             or_dash(to_the_second(letter.last_failed_at)),
-            or_dash(letter.error.as_deref().map(|error| readable(error, SHORT))),
+            or_dash(letter.error.as_deref().map(|error| readable(error, MAX_CELL))),
         ]
     };
     aligned(HEAD, letters.iter().map(row))

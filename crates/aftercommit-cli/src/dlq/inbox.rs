@@ -3,10 +3,10 @@
 use aftercommit::inbox::letters::DeadLetters;
 
 use crate::args::ReplayArgs;
-use crate::database::{Database, Owner};
+use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 
-const OWNER: Owner = Owner { name: "the consumer's database", remedy: super::TABLES };
+const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
 
 /// With the inbox, if there is one to ask.
 pub(super) async fn with(
@@ -15,12 +15,12 @@ pub(super) async fn with(
 ) -> Result<(DeadLetters, Option<Database>), CliError> {
     let Some(url) = args.database()? else { return Ok((letters, None)) };
     let letters = letters.retention(args.retention);
-    let database = Database::open(&url, args.schema.as_deref(), OWNER).await?;
+    let database = Database::open(&url, args.schema.as_deref(), LABEL).await?;
     let letters = match database {
         #[cfg(feature = "postgres")]
-        Database::Server(ref inbox) => letters.inbox(inbox.clone()),
+        Database::Postgres(ref inbox) => letters.inbox(inbox.clone()),
         #[cfg(feature = "sqlite")]
-        Database::File(ref inbox) => letters.inbox(inbox.clone()),
+        Database::Sqlite(ref inbox) => letters.inbox(inbox.clone()),
     };
     Ok((letters, Some(database)))
 }

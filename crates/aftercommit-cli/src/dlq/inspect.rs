@@ -5,7 +5,7 @@ use aftercommit::inbox::letters::{Browsing, End, Filter, Letter, Seen};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::{MISSING, end, failed, format, open, unless_stopped};
+use super::{NOT_FOUND, end, failed, format, open, unless_stopped};
 use crate::args::{LettersArgs, ListArgs, ShowArgs};
 use crate::error::CliError;
 use crate::{exit, message, output};
@@ -13,7 +13,7 @@ use crate::{exit, message, output};
 pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     let filter = args.letters.filter().limit(args.limit);
     let mut letters = Vec::new();
-    let end = look(&args.letters, &filter, stop, |seen| letters.push(seen.letter)).await?;
+    let end = browse(&args.letters, &filter, stop, |seen| letters.push(seen.letter)).await?;
     if args.letters.json {
         let all: Vec<_> = letters.iter().map(format::object).collect();
         output::out(json!({ "letters": all, "end": end::name(end) }));
@@ -22,11 +22,11 @@ pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8
     if !letters.is_empty() {
         format::table(&letters).iter().for_each(output::out);
     }
-    output::err(format!("{}; {}", counted(&letters), end::note(end, &args.letters)));
+    output::err(format!("{}; {}", summary(&letters), end::note(end, &args.letters)));
     Ok(exit::OK)
 }
 
-fn counted(letters: &[Letter]) -> String {
+fn summary(letters: &[Letter]) -> String {
     match letters.len() {
         0 => "no dead letter".to_owned(),
         1 => "1 dead letter".to_owned(),
@@ -36,56 +36,56 @@ fn counted(letters: &[Letter]) -> String {
 
 pub(super) async fn show(args: &ShowArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     let mut found = None;
-    let end = look(&args.letters, &args.letters.filter().limit(1), stop, |seen| found = Some(seen)).await?;
+    let end = browse(&args.letters, &args.letters.filter().limit(1), stop, |seen| found = Some(seen)).await?;
     let Some(seen) = found else {
         let note = end::note(end, &args.letters);
-        output::err(format!("{MISSING}; {note}"));
+        output::err(format!("{NOT_FOUND}; {note}"));
         if args.letters.json {
-            output::out(exit::object(MISSING, Some(&note), exit::BROKEN));
+            output::out(exit::error_object(NOT_FOUND, Some(&note), exit::FAILED));
         }
-        return Ok(exit::BROKEN);
+        return Ok(exit::FAILED);
     };
     if args.raw {
         message::raw(&seen.message);
     } else if args.letters.json {
         output::out(object(&seen));
     } else {
-        message::print(format::fields(&seen.letter), &seen.message, is_foreign);
+        message::print(format::fields(&seen.letter), &seen.message, is_producer_header);
     }
     Ok(exit::OK)
 }
 
 /// Hands over each letter that is meant, and says why there were no more.
-async fn look(
+async fn browse(
     args: &LettersArgs,
     filter: &Filter,
     stop: &CancellationToken,
-    mut with: impl FnMut(Seen),
+    mut visit: impl FnMut(Seen),
 ) -> Result<Option<End>, CliError> {
     let letters = unless_stopped(stop, open(args)).await?;
     let opened = unless_stopped(stop, async { letters.browse(filter).await.map_err(failed) }).await;
     let mut browsing = opened?;
-    let read = unless_stopped(stop, read(&mut browsing, &mut with)).await;
+    let read = unless_stopped(stop, read(&mut browsing, &mut visit)).await;
     let end = browsing.end();
     // Said goodbye to, the broker gives the letters to the next reader at once.
     let closed = browsing.close().await.map_err(failed);
     read.and(closed).map(|()| end)
 }
 
-async fn read(browsing: &mut Browsing, with: &mut impl FnMut(Seen)) -> Result<(), CliError> {
+async fn read(browsing: &mut Browsing, visit: &mut impl FnMut(Seen)) -> Result<(), CliError> {
     while let Some(seen) = browsing.next().await.map_err(failed)? {
-        with(seen);
+        visit(seen);
     }
     Ok(())
 }
 
 /// The headers that the letter has beside the message's.
-fn is_foreign(name: &str) -> bool {
+fn is_producer_header(name: &str) -> bool {
     !name.starts_with(HEADER_PREFIX)
 }
 
 fn object(seen: &Seen) -> serde_json::Value {
     let mut object = format::object(&seen.letter);
-    message::add(&seen.message, is_foreign, &mut object);
+    message::add(&seen.message, is_producer_header, &mut object);
     object
 }

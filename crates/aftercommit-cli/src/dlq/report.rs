@@ -5,49 +5,57 @@ use std::time::{Duration, Instant};
 use aftercommit::inbox::letters::{End, Letter, Objection};
 use serde_json::{Value, json};
 
-use super::action::{Act, advice, named};
-use crate::args::ActArgs;
-use crate::dlq::{MISSING, end, format};
+use super::action::{Action, advice, label};
+use crate::args::ActionArgs;
+use crate::dlq::{NOT_FOUND, end, format};
 use crate::error::CliError;
 use crate::{exit, output};
 
 /// How often somebody who waits is told that it goes on.
-const EVERY: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) struct Tally<'a> {
-    args: &'a ActArgs,
-    act: Act,
+pub(super) struct Report<'a> {
+    args: &'a ActionArgs,
+    action: Action,
     done: u64,
     /// Thrown away by a replay.
     discarded: u64,
     /// For programs: those that stay, and in a dry run those that would go. No more of them than may be in hand.
     letters: Vec<Value>,
     left: u64,
-    told: Instant,
+    last_progress: Instant,
 }
 
-impl<'a> Tally<'a> {
-    pub(super) fn new(args: &'a ActArgs, act: Act) -> Self {
-        Self { args, act, done: 0, discarded: 0, letters: Vec::new(), left: 0, told: Instant::now() }
+impl<'a> Report<'a> {
+    pub(super) fn new(args: &'a ActionArgs, action: Action) -> Self {
+        Self {
+            args,
+            action,
+            done: 0,
+            discarded: 0,
+            letters: Vec::new(),
+            left: 0,
+            last_progress: Instant::now(),
+        }
     }
 
     pub(super) fn done(&mut self, letter: &Letter) {
         self.done += 1;
-        self.went(letter, self.act.words().1);
+        self.record_removal(letter, self.action.verbs().1);
     }
 
     pub(super) fn discarded(&mut self, letter: &Letter) {
         self.discarded += 1;
-        self.went(letter, Act::Discard.words().1);
+        self.record_removal(letter, Action::Discard.verbs().1);
     }
 
-    fn went(&mut self, letter: &Letter, would: &str) {
+    fn record_removal(&mut self, letter: &Letter, would: &str) {
         if self.args.dry_run {
             self.line(letter, json!({ "would": would.trim_start_matches("would ") }), || would.to_owned());
         }
-        if self.told.elapsed() >= EVERY {
-            self.told = Instant::now();
-            output::err(format!("{}, and it goes on", self.counted()));
+        if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
+            self.last_progress = Instant::now();
+            output::err(format!("{}, and it goes on", self.summary()));
         }
     }
 
@@ -71,7 +79,7 @@ impl<'a> Tally<'a> {
 
     fn line(&mut self, letter: &Letter, why: Value, text: impl FnOnce() -> String) {
         if !self.args.letters.json {
-            return output::out(format!("{} {}", text(), named(letter)));
+            return output::out(format!("{} {}", text(), label(letter)));
         }
         let mut object = format::object(letter);
         if let (Value::Object(object), Value::Object(why)) = (&mut object, why) {
@@ -80,8 +88,8 @@ impl<'a> Tally<'a> {
         self.letters.push(object);
     }
 
-    fn counted(&self) -> String {
-        let (done, would) = self.act.words();
+    fn summary(&self) -> String {
+        let (done, would) = self.action.verbs();
         let word = if self.args.dry_run { would } else { done };
         let discarded = match self.discarded {
             0 => String::new(),
@@ -91,21 +99,21 @@ impl<'a> Tally<'a> {
     }
 
     /// The end of it; the exit code.
-    pub(super) fn tell(self, end: Option<End>, error: Option<&CliError>) -> u8 {
+    pub(super) fn finish(self, end: Option<End>, error: Option<&CliError>) -> u8 {
         let letters = &self.args.letters;
         let is_missing =
-            error.is_none() && letters.is_of_one() && self.done + self.discarded + self.left == 0;
+            error.is_none() && letters.selects_one() && self.done + self.discarded + self.left == 0;
         let code = match error {
             Some(error) => exit::code(error),
             None if self.left == 0 && end != Some(End::Full) && !is_missing => exit::OK,
-            None => exit::BROKEN,
+            None => exit::FAILED,
         };
-        let missing = is_missing.then_some(MISSING);
+        let missing = is_missing.then_some(NOT_FOUND);
         if letters.json {
             output::out(json!({
                 // Told last where it is what was asked for.
                 "discarded": self.discarded,
-                (self.act.words().0): self.done,
+                (self.action.verbs().0): self.done,
                 "left": self.left,
                 "dryRun": self.args.dry_run,
                 "letters": self.letters,
@@ -115,12 +123,12 @@ impl<'a> Tally<'a> {
                 "exitCode": code,
             }));
         } else {
-            output::out(self.counted());
+            output::out(self.summary());
             missing.into_iter().for_each(output::err);
             output::err(end::note(end, letters));
         }
         if let Some(error) = error {
-            exit::say(error, &[]);
+            exit::print_error(error, &[]);
         }
         code
     }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{printable, read};
 use crate::args::inbox::{ListArgs, ShowArgs};
 use crate::error::CliError;
-use crate::table::{SHORT, aligned, at, or_dash, to_the_second};
+use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 use crate::{exit, output};
 
 pub(super) async fn list(
@@ -23,11 +23,11 @@ pub(super) async fn list(
         (args.state.map(Into::into), args.older_than, args.newer_than);
     // One more shows whether the list is complete.
     let mut entries = read(stop, inbox.list(&filter, args.limit.saturating_add(1))).await?;
-    let is_cut = entries.len() > args.limit;
+    let is_truncated = entries.len() > args.limit;
     entries.truncate(args.limit);
     if args.records.json {
         output::out(
-            json!({ "messages": Value::from_iter(entries.iter().map(object)), "end": is_cut.then_some("limit") }),
+            json!({ "messages": Value::from_iter(entries.iter().map(object)), "end": is_truncated.then_some("limit") }),
         );
         return Ok(exit::OK);
     }
@@ -38,7 +38,7 @@ pub(super) async fn list(
             entry.state.as_str().to_owned(),
             or_dash(to_the_second(entry.at)),
             entry.failures.to_string(),
-            or_dash(entry.last_error.as_deref().map(|error| readable(error, SHORT))),
+            or_dash(entry.last_error.as_deref().map(|error| readable(error, MAX_CELL))),
         ]
     };
     if !entries.is_empty() {
@@ -46,7 +46,7 @@ pub(super) async fn list(
         aligned(head, entries.iter().map(row)).iter().for_each(output::out);
     }
     let plural = if entries.len() == 1 { "" } else { "s" };
-    let more = if is_cut { "; there are more (--limit)" } else { "" };
+    let more = if is_truncated { "; there are more (--limit)" } else { "" };
     output::err(format!("{} message{plural}{more}", entries.len()));
     Ok(exit::OK)
 }
@@ -60,13 +60,13 @@ pub(super) async fn show(
     (filter.consumer, filter.id) = (args.records.consumer().map(str::to_owned), Some(args.id.clone()));
     let entries = read(stop, inbox.list(&filter, usize::MAX)).await?;
     if entries.is_empty() {
-        const MISSING: &str = "the inbox has no trace of this message";
+        const NOT_FOUND: &str = "the inbox has no trace of this message";
         const CAUSES: &str = "it was not handled yet, was dead-lettered (`aftercommit dlq show`), or was pruned (`aftercommit inbox stats`)";
-        output::err(format!("{MISSING}: {CAUSES}"));
+        output::err(format!("{NOT_FOUND}: {CAUSES}"));
         if args.records.json {
-            output::out(exit::object(MISSING, Some(CAUSES), exit::BROKEN));
+            output::out(exit::error_object(NOT_FOUND, Some(CAUSES), exit::FAILED));
         }
-        return Ok(exit::BROKEN);
+        return Ok(exit::FAILED);
     }
     if args.records.json {
         output::out(json!({ "messages": Value::from_iter(entries.iter().map(object)) }));

@@ -11,8 +11,8 @@ use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use super::{failed, printable, read};
+use crate::args::format_duration;
 use crate::args::inbox::PruneArgs;
-use crate::args::said;
 use crate::error::CliError;
 use crate::table::{at, or_dash, to_the_second};
 use crate::{exit, output};
@@ -40,10 +40,10 @@ pub(super) async fn run(
         }
     }
     // What was deleted before an error is reported with it.
-    let code = result.as_ref().map_or_else(|error| exit::say(error, &[]), |()| exit::OK);
+    let code = result.as_ref().map_or_else(|error| exit::print_error(error, &[]), |()| exit::OK);
     if args.records.json {
         let failure =
-            result.err().map(|error| exit::object(&error.to_string(), error.advice().as_deref(), code));
+            result.err().map(|error| exit::error_object(&error.to_string(), error.advice().as_deref(), code));
         let mut object = failure.unwrap_or_else(|| json!({}));
         (object["dryRun"], object["consumers"]) = (args.dry_run.into(), consumers.into());
         output::out(object);
@@ -123,7 +123,7 @@ impl Job<'_> {
         }
         Some(match (retention, to_the_second(caught_up_at)) {
             (Some(retention), _) if retention > self.args.older_than => {
-                format!("its retention is {}", said(retention))
+                format!("its retention is {}", format_duration(retention))
             }
             (Some(_), Some(time)) => format!("it last caught up with its broker at {time}"),
             (Some(_), None) => "it has not caught up with its broker yet".to_owned(),

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{printable, read};
 use crate::args::inbox::RecordsArgs;
-use crate::args::{roughly, said};
+use crate::args::{format_age, format_duration};
 use crate::error::CliError;
 use crate::table::{aligned, at, or_dash, to_the_second};
 use crate::{exit, output};
@@ -42,11 +42,12 @@ pub(super) async fn run(
 }
 
 fn row(summary: &Summary) -> [String; HEAD.len()] {
-    let ago = |time: Option<OffsetDateTime>| {
-        or_dash(
-            time.map(|time| format!("{} ago", roughly((summary.now - time).try_into().unwrap_or_default()))),
-        )
-    };
+    let ago =
+        |time: Option<OffsetDateTime>| {
+            or_dash(time.map(|time| {
+                format!("{} ago", format_age((summary.now - time).try_into().unwrap_or_default()))
+            }))
+        };
     [
         printable(&summary.consumer),
         summary.done.to_string(),
@@ -54,7 +55,7 @@ fn row(summary: &Summary) -> [String; HEAD.len()] {
         summary.unfinished.to_string(),
         summary.archived.to_string(),
         ago(summary.oldest),
-        or_dash(summary.retention.map(said)),
+        or_dash(summary.retention.map(format_duration)),
         ago(summary.caught_up_at),
         or_dash(to_the_second(summary.pruned_through)),
     ]

@@ -5,22 +5,25 @@ use std::time::Duration;
 use crate::output;
 
 /// A migration that takes so long is waiting.
-const LONG: Duration = Duration::from_secs(2);
+const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 /// Does it to its end; if that takes long, says once what is in the way.
-pub(super) async fn telling<T>(doing: impl Future<Output = T>, why: impl AsyncFnOnce() -> String) -> T {
-    let mut doing = std::pin::pin!(doing);
+pub(super) async fn with_notice<T>(
+    operation: impl Future<Output = T>,
+    blocker: impl AsyncFnOnce() -> String,
+) -> T {
+    let mut operation = std::pin::pin!(operation);
     tokio::select! {
-        done = &mut doing => return done,
-        () = tokio::time::sleep(LONG) => {}
+        done = &mut operation => return done,
+        () = tokio::time::sleep(NOTICE_AFTER) => {}
     }
-    let saying = async { output::err(format!("waiting for a lock: {}", why().await)) };
+    let notice = async { output::err(format!("waiting for a lock: {}", blocker().await)) };
     // What is done meanwhile goes on, and whoever cannot be asked keeps nobody.
     tokio::select! {
-        done = &mut doing => return done,
-        () = saying => {}
+        done = &mut operation => return done,
+        () = notice => {}
     }
-    doing.await
+    operation.await
 }
 
 /// The sessions of PostgreSQL that keep others of this role waiting.
@@ -32,11 +35,11 @@ pub(super) async fn holders(url: &str) -> String {
     const HOLDERS: &str = "SELECT DISTINCT h.pid, coalesce(h.application_name, ''), coalesce(h.state, '')
         FROM pg_stat_activity w CROSS JOIN unnest(pg_blocking_pids(w.pid)) AS b (pid) JOIN pg_stat_activity h ON h.pid = b.pid
         WHERE w.datname = current_database() AND w.usename = current_user";
-    let asked = async {
+    let query = async {
         let mut conn = PgConnection::connect_with(&postgres_server(url).ok()?).await.ok()?;
         sqlx::query_as::<_, (i32, String, String)>(HOLDERS).fetch_all(&mut conn).await.ok()
     };
-    let found = asked.await.unwrap_or_default();
+    let found = query.await.unwrap_or_default();
     let found = found.iter().map(|(pid, name, state)| {
         format!("session {pid} ({name:?}, {state}) holds it; end its transaction, or SELECT pg_terminate_backend({pid})")
     });

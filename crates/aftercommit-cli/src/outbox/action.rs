@@ -4,9 +4,9 @@ use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Batch, Entry, Filter, Status};
 use tokio_util::sync::CancellationToken;
 
-use super::report::Tally;
-use super::{MISSING, failed};
-use crate::args::outbox::ActArgs;
+use super::report::Report;
+use super::{NOT_FOUND, failed};
+use crate::args::outbox::ActionArgs;
 use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
 use time::OffsetDateTime;
@@ -15,14 +15,14 @@ use time::OffsetDateTime;
 const BATCH: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum Action {
     Retry,
     Discard,
 }
 
-impl Act {
+impl Action {
     /// What was done, what would be done.
-    pub(super) const fn words(self) -> (&'static str, &'static str) {
+    pub(super) const fn verbs(self) -> (&'static str, &'static str) {
         match self {
             Self::Retry => ("retried", "would retry"),
             Self::Discard => ("discarded", "would discard"),
@@ -31,43 +31,43 @@ impl Act {
 }
 
 pub(super) async fn run(
-    act: Act,
-    args: &ActArgs,
+    action: Action,
+    args: &ActionArgs,
     filter: Filter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    let mut tally = Tally::new(args, act);
+    let mut report = Report::new(args, action);
     let batch = Batch { filter, after: 0, most: BATCH, dry_run: args.dry_run };
-    let done = each(act, batch, outbox, &mut tally, stop).await;
-    let nothing = match &args.filter.id {
-        Some(id) if done.is_ok() && tally.is_empty() => Some(reason(outbox.show(id).await.map_err(failed)?)),
+    let done = process(action, batch, outbox, &mut report, stop).await;
+    let skip_reason = match &args.filter.id {
+        Some(id) if done.is_ok() && report.is_empty() => Some(reason(outbox.show(id).await.map_err(failed)?)),
         _ => None,
     };
-    Ok(tally.tell(done.err().as_ref(), nothing))
+    Ok(report.finish(done.err().as_ref(), skip_reason))
 }
 
-async fn each(
-    act: Act,
+async fn process(
+    action: Action,
     mut batch: Batch,
     outbox: &dyn OutboxAdmin,
-    tally: &mut Tally<'_>,
+    report: &mut Report<'_>,
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
     loop {
-        batch.most = tally.room().min(BATCH);
+        batch.most = report.remaining().min(BATCH);
         if batch.most == 0 {
             return Ok(());
         }
         if stop.is_cancelled() {
             return Err(CliError::Interrupted);
         }
-        let changed = match act {
-            Act::Retry => outbox.retry(&batch).await,
-            Act::Discard => outbox.discard(&batch).await,
+        let changed = match action {
+            Action::Retry => outbox.retry(&batch).await,
+            Action::Discard => outbox.discard(&batch).await,
         };
         let changed = changed.map_err(failed)?;
-        changed.iter().for_each(|entry| tally.done(entry));
+        changed.iter().for_each(|entry| report.done(entry));
         match changed.last() {
             Some(last) if changed.len() == batch.most => batch.after = last.position,
             _ => return Ok(()),
@@ -77,7 +77,7 @@ async fn each(
 
 /// Why nothing was done with an event that was named.
 fn reason<T>(found: Option<(Entry, T)>) -> String {
-    let Some((entry, _)) = found else { return MISSING.to_owned() };
+    let Some((entry, _)) = found else { return NOT_FOUND.to_owned() };
     match entry.status {
         Status::Published => {
             format!("the broker has it since {}", or_dash(to_the_second(entry.published_at)))

@@ -4,7 +4,7 @@ use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::{Entry, Status};
 use serde_json::{Value, json};
 
-use crate::table::{SHORT, aligned, at, or_dash, to_the_second};
+use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 
 const HEAD: [&str; 7] = ["ID", "TYPE", "DESTINATION", "STATUS", "ATTEMPTS", "OCCURRED", "WHY"];
 
@@ -17,7 +17,7 @@ fn optional(text: Option<&String>) -> Option<String> {
 }
 
 /// What an event is called in a line.
-pub(super) fn named(entry: &Entry) -> String {
+pub(super) fn label(entry: &Entry) -> String {
     format!("{} ({})", field(&entry.id), or_dash(optional(entry.event_type.as_ref())))
 }
 
@@ -27,7 +27,7 @@ pub(super) fn table(entries: &[Entry]) -> Vec<String> {
         [
             field(&entry.id),
             or_dash(entry.event_type.as_deref().map(short)),
-            place(entry),
+            destination(entry),
             entry.status.as_str().to_owned(),
             entry.attempts.to_string(),
             or_dash(to_the_second(entry.occurred_at)),
@@ -39,25 +39,25 @@ pub(super) fn table(entries: &[Entry]) -> Vec<String> {
 
 /// For a line; `show` has all of it.
 fn short(text: &str) -> String {
-    readable(text, SHORT)
+    readable(text, MAX_CELL)
 }
 
 /// Exchange and routing key, or a topic.
-fn place(entry: &Entry) -> String {
-    match (named_place(&entry.destination.name), &*entry.destination.routing_key) {
+fn destination(entry: &Entry) -> String {
+    match (destination_name(&entry.destination.name), &*entry.destination.routing_key) {
         (name, "") => name,
         (name, key) => format!("{name} {}", short(key)),
     }
 }
 
 /// An exchange or topic; a dash for the exchange without a name.
-pub(super) fn named_place(name: &str) -> String {
+pub(super) fn destination_name(name: &str) -> String {
     if name.is_empty() { "-".to_owned() } else { short(name) }
 }
 
 /// Why it is where it is.
 fn why(entry: &Entry) -> String {
-    let error = entry.last_error.as_deref().map(|error| readable(error, SHORT));
+    let error = entry.last_error.as_deref().map(|error| readable(error, MAX_CELL));
     let time = |time| or_dash(to_the_second(time));
     let state = match (entry.status, &entry.waits_for) {
         (Status::Published, _) => Some(format!("published {}", time(entry.published_at))),

@@ -5,9 +5,9 @@ use aftercommit::outbox::admin::{Filter, Group, Status};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::{MISSING, failed, format, unless_stopped};
+use super::{NOT_FOUND, failed, format, unless_stopped};
+use crate::args::format_age;
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
-use crate::args::roughly;
 use crate::error::CliError;
 use crate::table::aligned;
 use crate::{exit, message, output, shell};
@@ -19,20 +19,20 @@ pub(super) async fn list(
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     // One more tells whether there are more.
-    let asked = async { outbox.list(filter, args.limit.saturating_add(1)).await.map_err(failed) };
-    let mut entries = unless_stopped(stop, asked).await?;
-    let is_cut = entries.len() > args.limit;
+    let query = async { outbox.list(filter, args.limit.saturating_add(1)).await.map_err(failed) };
+    let mut entries = unless_stopped(stop, query).await?;
+    let is_truncated = entries.len() > args.limit;
     entries.truncate(args.limit);
     if args.events.json {
         let all: Vec<_> = entries.iter().map(format::object).collect();
-        output::out(json!({ "events": all, "end": is_cut.then_some("limit") }));
+        output::out(json!({ "events": all, "end": is_truncated.then_some("limit") }));
         return Ok(exit::OK);
     }
     if !entries.is_empty() {
         format::table(&entries).iter().for_each(output::out);
     }
-    let end = if is_cut { "; stopped at the limit: there are more (--limit)" } else { "" };
-    output::err(format!("{}{end}", counted(entries.len(), is_cut, filter)));
+    let end = if is_truncated { "; stopped at the limit: there are more (--limit)" } else { "" };
+    output::err(format!("{}{end}", summary(entries.len(), is_truncated, filter)));
     if entries.iter().any(|entry| entry.status == Status::Failed) {
         let schema = args.events.schema.as_deref();
         let (retry, discard) = (shell::outbox(schema, "retry"), shell::outbox(schema, "discard"));
@@ -43,9 +43,9 @@ pub(super) async fn list(
     Ok(exit::OK)
 }
 
-fn counted(events: usize, is_cut: bool, filter: &Filter) -> String {
+fn summary(events: usize, is_truncated: bool, filter: &Filter) -> String {
     match events {
-        0 if is_cut => "0 events".to_owned(),
+        0 if is_truncated => "0 events".to_owned(),
         0 if *filter == Filter::default() => "no event: all that was written has left".to_owned(),
         0 => "no such event".to_owned(),
         1 => "1 event".to_owned(),
@@ -58,15 +58,15 @@ pub(super) async fn show(
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    let asked = async { outbox.show(&args.id).await.map_err(failed) };
-    let Some((entry, message)) = unless_stopped(stop, asked).await? else {
-        const WHERE: &str =
+    let query = async { outbox.show(&args.id).await.map_err(failed) };
+    let Some((entry, message)) = unless_stopped(stop, query).await? else {
+        const CAUSES: &str =
             "published events are deleted after some days; a transaction that was rolled back left none";
-        output::err(format!("{MISSING}: {WHERE}"));
+        output::err(format!("{NOT_FOUND}: {CAUSES}"));
         if args.events.json {
-            output::out(exit::object(MISSING, Some(WHERE), exit::BROKEN));
+            output::out(exit::error_object(NOT_FOUND, Some(CAUSES), exit::FAILED));
         }
-        return Ok(exit::BROKEN);
+        return Ok(exit::FAILED);
     };
     if args.raw {
         message::raw(&message);
@@ -92,16 +92,16 @@ pub(super) async fn stats(
         return Ok(exit::OK);
     }
     if groups.is_empty() {
-        output::err(counted(0, false, filter));
+        output::err(summary(0, false, filter));
         return Ok(exit::OK);
     }
     let head = ["DESTINATION", "STATUS", "EVENTS", "OLDEST", "MOST ATTEMPTS", "AGGREGATES BEHIND"];
     let row = |group: &Group| {
         [
-            format::named_place(&group.destination),
+            format::destination_name(&group.destination),
             group.status.as_str().to_owned(),
             group.events.to_string(),
-            roughly(group.oldest),
+            format_age(group.oldest),
             group.attempts.to_string(),
             group.holds_up.to_string(),
         ]

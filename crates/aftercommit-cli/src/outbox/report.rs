@@ -7,34 +7,34 @@ use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::Entry;
 use serde_json::{Value, json};
 
-use super::action::Act;
-use crate::args::outbox::ActArgs;
+use super::action::Action;
+use crate::args::outbox::ActionArgs;
 use crate::error::CliError;
 use crate::outbox::format;
 use crate::{exit, output, shell};
 
 /// How often somebody who waits is told that it goes on.
-const EVERY: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-const PENDING: &str = "--pending is for those that wait for their next attempt";
+const PENDING_ADVICE: &str = "--pending is for those that wait for their next attempt";
 
-pub(super) struct Tally<'a> {
-    args: &'a ActArgs,
-    act: Act,
+pub(super) struct Report<'a> {
+    args: &'a ActionArgs,
+    action: Action,
     done: usize,
     /// For programs: those that a dry run means, and those that nobody finds any more.
     events: Vec<Value>,
     /// The next of their aggregates, where nothing else is in their way.
-    ahead: HashSet<String>,
+    unblocked: HashSet<String>,
     /// What the last one that was retried waits for.
     waits_for: Option<String>,
-    told: Instant,
+    last_progress: Instant,
 }
 
-impl<'a> Tally<'a> {
-    pub(super) fn new(args: &'a ActArgs, act: Act) -> Self {
-        let (events, ahead) = (Vec::new(), HashSet::new());
-        Self { args, act, done: 0, events, ahead, waits_for: None, told: Instant::now() }
+impl<'a> Report<'a> {
+    pub(super) fn new(args: &'a ActionArgs, action: Action) -> Self {
+        let (events, unblocked) = (Vec::new(), HashSet::new());
+        Self { args, action, done: 0, events, unblocked, waits_for: None, last_progress: Instant::now() }
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -42,7 +42,7 @@ impl<'a> Tally<'a> {
     }
 
     /// How many more may be done.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.args.limit.map_or(usize::MAX, |limit| limit.saturating_sub(self.done))
     }
 
@@ -50,34 +50,34 @@ impl<'a> Tally<'a> {
         self.done += 1;
         self.waits_for.clone_from(&entry.waits_for);
         // In the order of writing: whichever was first went before this one.
-        let is_first = self.ahead.remove(&entry.id) || entry.waits_for.is_none();
-        if let (Act::Discard, true, Some(next)) = (self.act, is_first, &entry.holds_up) {
-            self.ahead.insert(next.clone());
+        let is_first = self.unblocked.remove(&entry.id) || entry.waits_for.is_none();
+        if let (Action::Discard, true, Some(next)) = (self.action, is_first, &entry.holds_up) {
+            self.unblocked.insert(next.clone());
         }
-        if self.args.dry_run || self.act == Act::Discard {
-            self.name(entry);
+        if self.args.dry_run || self.action == Action::Discard {
+            self.record(entry);
         }
-        if self.told.elapsed() >= EVERY {
-            self.told = Instant::now();
-            output::err(format!("{}, and it goes on", self.counted()));
+        if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
+            self.last_progress = Instant::now();
+            output::err(format!("{}, and it goes on", self.summary()));
         }
     }
 
-    fn name(&mut self, entry: &Entry) {
+    fn record(&mut self, entry: &Entry) {
         if self.args.events.json {
             self.events.push(format::object(entry));
         } else {
-            output::out(format!("{} {}", self.word(), format::named(entry)));
+            output::out(format!("{} {}", self.verb(), format::label(entry)));
         }
     }
 
-    const fn word(&self) -> &'static str {
-        let (done, would) = self.act.words();
+    const fn verb(&self) -> &'static str {
+        let (done, would) = self.action.verbs();
         if self.args.dry_run { would } else { done }
     }
 
-    fn counted(&self) -> String {
-        format!("{} {}", self.word(), self.done)
+    fn summary(&self) -> String {
+        format!("{} {}", self.verb(), self.done)
     }
 
     /// The command that shows what is left.
@@ -85,35 +85,35 @@ impl<'a> Tally<'a> {
         shell::outbox(self.args.events.schema.as_deref(), "list")
     }
 
-    /// The end of it; the exit code. `nothing` says why the one that was named was left.
-    pub(super) fn tell(self, error: Option<&CliError>, nothing: Option<String>) -> u8 {
-        let code = match (error, &nothing) {
+    /// The end of it; the exit code. `skip_reason` says why the one that was named was left.
+    pub(super) fn finish(self, error: Option<&CliError>, skip_reason: Option<String>) -> u8 {
+        let code = match (error, &skip_reason) {
             (Some(error), _) => exit::code(error),
-            (None, Some(_)) => exit::BROKEN,
+            (None, Some(_)) => exit::FAILED,
             (None, None) => exit::OK,
         };
-        let is_at_limit = self.room() == 0;
+        let is_at_limit = self.remaining() == 0;
         if self.args.events.json {
             output::out(json!({
-                (self.act.words().0): self.done,
+                (self.action.verbs().0): self.done,
                 "dryRun": self.args.dry_run,
                 "events": self.events,
-                "aggregatesAhead": self.ahead.len(),
+                "aggregatesAhead": self.unblocked.len(),
                 "end": is_at_limit.then_some("limit"),
-                "error": error.map(CliError::to_string).or(nothing),
+                "error": error.map(CliError::to_string).or(skip_reason),
                 "remedy": error.and_then(CliError::advice),
                 "exitCode": code,
             }));
         } else {
-            output::out(self.counted());
-            nothing.into_iter().chain(self.follows()).for_each(output::err);
+            output::out(self.summary());
+            skip_reason.into_iter().chain(self.next_steps()).for_each(output::err);
             if code == exit::OK && self.is_empty() {
                 output::err(format!(
                     "none of those that are meant waits for that: {} says what became of them",
                     self.list()
                 ));
-                if self.act == Act::Retry {
-                    output::err(PENDING);
+                if self.action == Action::Retry {
+                    output::err(PENDING_ADVICE);
                 }
             }
             if is_at_limit {
@@ -121,33 +121,33 @@ impl<'a> Tally<'a> {
             }
         }
         if let Some(error) = error {
-            exit::say(error, &[]);
+            exit::print_error(error, &[]);
         }
         code
     }
 
     /// What happens now, by itself or not.
-    fn follows(&self) -> Option<String> {
+    fn next_steps(&self) -> Option<String> {
         if self.args.dry_run || self.is_empty() {
             return None;
         }
         let field = |id: &String| readable(id, MAX_FIELD);
-        match (self.act, self.ahead.iter().next(), &self.waits_for) {
-            (Act::Retry, _, Some(earlier)) if self.done == 1 => Some(format!(
+        match (self.action, self.unblocked.iter().next(), &self.waits_for) {
+            (Action::Retry, _, Some(earlier)) if self.done == 1 => Some(format!(
                 "it is behind {}, an earlier event of its aggregate: where order is kept it waits until that one has left or is \
                  discarded",
                 field(earlier)
             )),
-            (Act::Retry, ..) => {
+            (Action::Retry, ..) => {
                 Some(format!("a relay sends them now, if one runs; what fails again is in {}", self.list()))
             }
-            (Act::Discard, Some(next), _) if self.ahead.len() == 1 => {
+            (Action::Discard, Some(next), _) if self.unblocked.len() == 1 => {
                 Some(format!("the next event of its aggregate goes ahead now: {}", field(next)))
             }
-            (Act::Discard, Some(_), _) => {
-                Some(format!("the next events of {} aggregates go ahead now", self.ahead.len()))
+            (Action::Discard, Some(_), _) => {
+                Some(format!("the next events of {} aggregates go ahead now", self.unblocked.len()))
             }
-            (Act::Discard, None, _) => None,
+            (Action::Discard, None, _) => None,
         }
     }
 }

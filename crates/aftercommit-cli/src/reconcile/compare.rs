@@ -7,7 +7,7 @@ use crate::error::CliError;
 
 /// Keys that are as they should not be.
 #[derive(Default)]
-pub(super) struct Odd {
+pub(super) struct Anomalies {
     pub(super) count: u64,
     /// The first of them, with how many rows each has.
     pub(super) first: Vec<(String, u64)>,
@@ -15,40 +15,40 @@ pub(super) struct Odd {
 
 /// What one side has.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct SideFindings {
     /// Different ones.
     pub(super) keys: u64,
     /// Rows without a key, of which nothing can be said.
-    pub(super) without: u64,
+    pub(super) null_keys: u64,
     /// Not on the other side.
-    pub(super) alone: Odd,
+    pub(super) unmatched: Anomalies,
     /// More than once on this side.
-    pub(super) repeated: Odd,
+    pub(super) repeated: Anomalies,
 }
 
 pub(super) struct Findings {
-    pub(super) first: Found,
-    pub(super) second: Found,
+    pub(super) first: SideFindings,
+    pub(super) second: SideFindings,
     limit: usize,
 }
 
 impl Findings {
     pub(super) fn new(limit: usize) -> Self {
-        Self { first: Found::default(), second: Found::default(), limit }
+        Self { first: SideFindings::default(), second: SideFindings::default(), limit }
     }
 
     pub(super) fn agree(&self) -> bool {
         [&self.first, &self.second]
             .iter()
-            .all(|found| found.without + found.alone.count + found.repeated.count == 0)
+            .all(|found| found.null_keys + found.unmatched.count + found.repeated.count == 0)
     }
 }
 
-impl Found {
-    fn note(&mut self, key: &Key, is_alone: bool, limit: usize) {
+impl SideFindings {
+    fn note(&mut self, key: &Key, is_unmatched: bool, limit: usize) {
         self.keys += 1;
-        if is_alone {
-            self.alone.note(key, limit);
+        if is_unmatched {
+            self.unmatched.note(key, limit);
         }
         if key.times > 1 {
             self.repeated.note(key, limit);
@@ -56,7 +56,7 @@ impl Found {
     }
 }
 
-impl Odd {
+impl Anomalies {
     fn note(&mut self, key: &Key, limit: usize) {
         self.count += 1;
         if self.first.len() < limit {
@@ -70,23 +70,23 @@ pub(super) async fn compare(
     right: &mut Keys<'_>,
     findings: &mut Findings,
 ) -> Result<(), CliError> {
-    let (mut here, mut there) = (left.next().await?, right.next().await?);
+    let (mut left_key, mut right_key) = (left.next().await?, right.next().await?);
     loop {
-        let order = match (&here, &there) {
+        let order = match (&left_key, &right_key) {
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
-            (Some(here), Some(there)) => here.bytes.cmp(&there.bytes),
+            (Some(left_key), Some(right_key)) => left_key.bytes.cmp(&right_key.bytes),
         };
-        if let Some(key) = here.take_if(|_| order.is_le()) {
+        if let Some(key) = left_key.take_if(|_| order.is_le()) {
             findings.first.note(&key, order.is_lt(), findings.limit);
-            here = left.next().await?;
+            left_key = left.next().await?;
         }
-        if let Some(key) = there.take_if(|_| order.is_ge()) {
+        if let Some(key) = right_key.take_if(|_| order.is_ge()) {
             findings.second.note(&key, order.is_gt(), findings.limit);
-            there = right.next().await?;
+            right_key = right.next().await?;
         }
     }
-    (findings.first.without, findings.second.without) = (left.without, right.without);
+    (findings.first.null_keys, findings.second.null_keys) = (left.null_keys, right.null_keys);
     Ok(())
 }

@@ -9,14 +9,14 @@ use futures_util::stream::BoxStream;
 
 use crate::error::CliError;
 
-const QUERY: &str =
+const QUERY_ADVICE: &str =
     "write a query of one column that this database understands, such as \"SELECT id FROM orders\"";
 
 /// After so many rows others have their turn.
 const YIELD_EVERY: u64 = 1000;
 
 /// A connection that can only read, and what it is asked.
-pub(super) struct Side {
+pub(super) struct KeyQuery {
     connection: Reader,
     sql: String,
     option: &'static str,
@@ -24,9 +24,9 @@ pub(super) struct Side {
 
 enum Reader {
     #[cfg(feature = "postgres")]
-    Server(sqlx::PgConnection),
+    Postgres(sqlx::PgConnection),
     #[cfg(feature = "sqlite")]
-    File(sqlx::SqliteConnection),
+    Sqlite(sqlx::SqliteConnection),
 }
 
 type Rows<'c> = BoxStream<'c, Result<Option<Vec<u8>>, sqlx::Error>>;
@@ -43,18 +43,18 @@ pub(super) struct Keys<'c> {
     next: Option<Vec<u8>>,
     read: Rc<Cell<u64>>,
     /// Rows without a key.
-    pub(super) without: u64,
+    pub(super) null_keys: u64,
     option: &'static str,
 }
 
-impl Side {
+impl KeyQuery {
     /// `option` says where the query is from.
     pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, CliError> {
         let query = query.trim().trim_end_matches(';');
-        let opened = if url.starts_with("sqlite:") { file(url).await } else { server(url).await };
+        let opened = if url.starts_with("sqlite:") { sqlite(url).await } else { postgres(url).await };
         let mut connection =
             opened?.map_err(CliError::context(format!("opening the database of {option}")))?;
-        let columns = connection.columns(query).await.map_err(asking(option))?;
+        let columns = connection.columns(query).await.map_err(query_error(option))?;
         if columns != 1 {
             return Err(CliError::Usage(format!(
                 "{option}: the query has {columns} columns, and must have one"
@@ -66,7 +66,7 @@ impl Side {
 
     pub(super) fn keys(&mut self) -> Keys<'_> {
         let rows = self.connection.rows(&self.sql);
-        Keys { rows, next: None, read: Rc::default(), without: 0, option: self.option }
+        Keys { rows, next: None, read: Rc::default(), null_keys: 0, option: self.option }
     }
 }
 
@@ -94,7 +94,7 @@ impl Keys<'_> {
     }
 
     async fn row(&mut self) -> Result<Option<Vec<u8>>, CliError> {
-        while let Some(row) = self.rows.try_next().await.map_err(asking(self.option))? {
+        while let Some(row) = self.rows.try_next().await.map_err(query_error(self.option))? {
             self.read.set(self.read.get() + 1);
             // The driver does not, as long as there is something to read, and others want to say or hear something.
             if self.read.get().is_multiple_of(YIELD_EVERY) {
@@ -103,7 +103,7 @@ impl Keys<'_> {
             if row.is_some() {
                 return Ok(row);
             }
-            self.without += 1;
+            self.null_keys += 1;
         }
         Ok(None)
     }
@@ -114,9 +114,9 @@ impl Reader {
         let query = AssertSqlSafe(query.to_owned()).into_sql_str();
         match *self {
             #[cfg(feature = "postgres")]
-            Self::Server(ref mut connection) => Ok(connection.prepare(query).await?.columns().len()),
+            Self::Postgres(ref mut connection) => Ok(connection.prepare(query).await?.columns().len()),
             #[cfg(feature = "sqlite")]
-            Self::File(ref mut connection) => Ok(connection.prepare(query).await?.columns().len()),
+            Self::Sqlite(ref mut connection) => Ok(connection.prepare(query).await?.columns().len()),
         }
     }
 
@@ -125,9 +125,9 @@ impl Reader {
     fn sorted(&self, query: &str) -> String {
         let key = match *self {
             #[cfg(feature = "postgres")]
-            Self::Server(_) => "convert_to(key::text, 'UTF8')",
+            Self::Postgres(_) => "convert_to(key::text, 'UTF8')",
             #[cfg(feature = "sqlite")]
-            Self::File(_) => "CAST(CAST(key AS TEXT) AS BLOB)",
+            Self::Sqlite(_) => "CAST(CAST(key AS TEXT) AS BLOB)",
         };
         format!("WITH aftercommit_keys (key) AS ({query}\n) SELECT {key} FROM aftercommit_keys ORDER BY 1")
     }
@@ -136,35 +136,35 @@ impl Reader {
         let sql = AssertSqlSafe(sql.to_owned());
         match *self {
             #[cfg(feature = "postgres")]
-            Self::Server(ref mut connection) => sqlx::query_scalar(sql).persistent(false).fetch(connection),
+            Self::Postgres(ref mut connection) => sqlx::query_scalar(sql).persistent(false).fetch(connection),
             #[cfg(feature = "sqlite")]
-            Self::File(ref mut connection) => sqlx::query_scalar(sql).persistent(false).fetch(connection),
+            Self::Sqlite(ref mut connection) => sqlx::query_scalar(sql).persistent(false).fetch(connection),
         }
     }
 }
 
 /// For `map_err`.
-fn asking(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
-    CliError::context_or(format!("running the query of {option}"), QUERY)
+fn query_error(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
+    CliError::context_or(format!("running the query of {option}"), QUERY_ADVICE)
 }
 
 #[cfg(feature = "postgres")]
-async fn server(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn postgres(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
     let server = aftercommit::sql::postgres_server(url)?;
     let opened = async {
         let mut connection = sqlx::PgConnection::connect_with(&server).await?;
         connection.execute("BEGIN READ ONLY").await?;
-        Ok(Reader::Server(connection))
+        Ok(Reader::Postgres(connection))
     };
     Ok(opened.await)
 }
 
 #[cfg(feature = "sqlite")]
-async fn file(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn sqlite(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
     let path = aftercommit::sql::sqlite_file(url)?;
-    crate::database::file_is_there(&path)?;
+    crate::database::require_file(&path)?;
     let file = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).read_only(true);
-    Ok(sqlx::SqliteConnection::connect_with(&file).await.map(Reader::File))
+    Ok(sqlx::SqliteConnection::connect_with(&file).await.map(Reader::Sqlite))
 }
 
 #[cfg(not(feature = "postgres"))]

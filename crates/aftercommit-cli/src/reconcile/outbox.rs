@@ -18,19 +18,19 @@ pub(super) struct Reasons {
 }
 
 /// Nothing where there is no outbox.
-pub(super) async fn ask(url: &str, schema: Option<&str>, findings: &Findings) -> Reasons {
-    if findings.first.alone.count == 0 {
+pub(super) async fn inspect(url: &str, schema: Option<&str>, findings: &Findings) -> Reasons {
+    if findings.first.unmatched.count == 0 {
         return Reasons::default();
     }
-    let asked = async {
+    let result = async {
         let outbox = open(url, schema).await?;
-        look(&*outbox, findings).await.map_err(|error| match error.fault() {
+        query_outbox(&*outbox, findings).await.map_err(|error| match error.fault() {
             // Whoever names a schema means that there is one.
             Fault::Schema if schema.is_none() => None,
             _ => Some(CliError::context("asking the first one's outbox")(error)),
         })
     };
-    asked.await.unwrap_or_else(|error: Option<CliError>| {
+    result.await.unwrap_or_else(|error: Option<CliError>| {
         if let Some(error) = error {
             output::err(error.to_string());
         }
@@ -38,14 +38,14 @@ pub(super) async fn ask(url: &str, schema: Option<&str>, findings: &Findings) ->
     })
 }
 
-async fn look(outbox: &dyn OutboxAdmin, findings: &Findings) -> Result<Reasons, StoreError> {
+async fn query_outbox(outbox: &dyn OutboxAdmin, findings: &Findings) -> Result<Reasons, StoreError> {
     let groups = outbox.stats(&Filter::default()).await?;
-    let count = |is_meant: fn(Status) -> bool| {
-        groups.iter().filter(|group| is_meant(group.status)).map(|group| group.events).sum()
+    let count = |matches: fn(Status) -> bool| {
+        groups.iter().filter(|group| matches(group.status)).map(|group| group.events).sum()
     };
     let unsent = Some((count(|_| true), count(|status| status == Status::Failed)));
     let mut events = Vec::new();
-    for (key, _) in &findings.first.alone.first {
+    for (key, _) in &findings.first.unmatched.first {
         events.push(event_of(outbox, key).await?);
     }
     Ok(Reasons { events, unsent })
@@ -64,19 +64,20 @@ async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<Entry>, 
 }
 
 async fn open(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    if url.starts_with("sqlite:") { file(url) } else { server(url, schema).await }
+    if url.starts_with("sqlite:") { sqlite(url) } else { postgres(url, schema).await }
 }
 
 #[cfg(feature = "postgres")]
-async fn server(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    use crate::database::{Database, Owner};
-    const OWNER: Owner = Owner { name: "the first one's outbox", remedy: crate::relay::TABLES };
-    Ok(Database::open(url, schema, OWNER).await?.outbox())
+async fn postgres(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+    use crate::database::{Database, DatabaseLabel};
+    const LABEL: DatabaseLabel =
+        DatabaseLabel { name: "the first one's outbox", advice: crate::relay::TABLES_ADVICE };
+    Ok(Database::open(url, schema, LABEL).await?.outbox())
 }
 
 /// On connections that can only read.
 #[cfg(feature = "sqlite")]
-fn file(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+fn sqlite(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use aftercommit::sql::SqliteInbox;
     use aftercommit::sql::sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
     let path = aftercommit::sql::sqlite_file(url).map_err(CliError::from)?;

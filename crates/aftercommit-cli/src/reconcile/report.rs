@@ -4,15 +4,15 @@ use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::{Entry, Status};
 use serde_json::{Value, json};
 
-use super::compare::{Findings, Found, Odd};
+use super::compare::{Anomalies, Findings, SideFindings};
 use super::outbox::Reasons;
 use crate::args::ReconcileArgs;
-use crate::table::SHORT;
+use crate::table::MAX_CELL;
 use crate::{exit, output, shell};
 
 /// The exit code.
-pub(super) fn tell(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs) -> u8 {
-    let code = if findings.agree() { exit::OK } else { exit::BROKEN };
+pub(super) fn print(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs) -> u8 {
+    let code = if findings.agree() { exit::OK } else { exit::FAILED };
     if args.json {
         output::out(json!({
             "agree": findings.agree(),
@@ -27,10 +27,14 @@ pub(super) fn tell(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs)
     for (side, found, events) in
         [("the first", &findings.first, &*reasons.events), ("the second", &findings.second, &[])]
     {
-        odd(&format!("only in {side}"), &found.alone, |index, _| events.get(index)?.as_ref().map(reason));
-        odd(&format!("more than once in {side}"), &found.repeated, |_, times| Some(format!("{times} times")));
-        if found.without > 0 {
-            output::out(format!("rows without a key in {side}: {}", found.without));
+        print_anomalies(&format!("only in {side}"), &found.unmatched, |index, _| {
+            events.get(index)?.as_ref().map(reason)
+        });
+        print_anomalies(&format!("more than once in {side}"), &found.repeated, |_, times| {
+            Some(format!("{times} times"))
+        });
+        if found.null_keys > 0 {
+            output::out(format!("rows without a key in {side}: {}", found.null_keys));
         }
     }
     let (first, second) = (findings.first.keys, findings.second.keys);
@@ -45,16 +49,16 @@ pub(super) fn tell(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs)
     code
 }
 
-fn odd(title: &str, odd: &Odd, more: impl Fn(usize, u64) -> Option<String>) {
-    if odd.count == 0 {
+fn print_anomalies(title: &str, anomalies: &Anomalies, more: impl Fn(usize, u64) -> Option<String>) {
+    if anomalies.count == 0 {
         return;
     }
-    output::out(format!("{title}: {}", odd.count));
-    for (index, (key, times)) in odd.first.iter().enumerate() {
+    output::out(format!("{title}: {}", anomalies.count));
+    for (index, (key, times)) in anomalies.first.iter().enumerate() {
         let more = more(index, *times).map(|more| format!("  {more}")).unwrap_or_default();
         output::out(format!("  {}{more}", readable(key, MAX_FIELD)));
     }
-    let left = odd.count.saturating_sub(odd.first.len() as u64);
+    let left = anomalies.count.saturating_sub(anomalies.first.len() as u64);
     if left > 0 {
         output::out(format!("  and {left} more (--limit)"));
     }
@@ -65,7 +69,7 @@ fn reason(event: &Entry) -> String {
     let id = readable(&event.id, MAX_FIELD);
     match (event.status, &event.last_error) {
         (Status::Published, _) => format!("its event {id} was published"),
-        (Status::Failed, Some(error)) => format!("its event {id} has failed: {}", readable(error, SHORT)),
+        (Status::Failed, Some(error)) => format!("its event {id} has failed: {}", readable(error, MAX_CELL)),
         (status, _) => format!("its event {id} has not left: {}", status.as_str()),
     }
 }
@@ -78,7 +82,7 @@ fn advice(findings: &Findings, reasons: &Reasons, schema: Option<&str>) -> Vec<S
             shell::outbox(schema, "list")
         ));
     }
-    if findings.first.alone.count > 0 {
+    if findings.first.unmatched.count > 0 {
         lines.push(
             "what was published and is not in the second is on its way, or among its consumer's dead letters: `aftercommit dlq list --source NAME --consumer NAME`"
                 .to_owned(),
@@ -87,8 +91,8 @@ fn advice(findings: &Findings, reasons: &Reasons, schema: Option<&str>) -> Vec<S
     lines
 }
 
-fn object(found: &Found, events: &[Option<Entry>]) -> Value {
-    let alone = found.alone.first.iter().enumerate().map(|(index, (key, _))| {
+fn object(found: &SideFindings, events: &[Option<Entry>]) -> Value {
+    let unmatched = found.unmatched.first.iter().enumerate().map(|(index, (key, _))| {
         let event = events.get(index).and_then(Option::as_ref);
         json!({
             "key": key,
@@ -100,9 +104,9 @@ fn object(found: &Found, events: &[Option<Entry>]) -> Value {
     let repeated = found.repeated.first.iter().map(|(key, times)| json!({ "key": key, "times": times }));
     json!({
         "keys": found.keys,
-        "withoutKey": found.without,
-        "alone": found.alone.count,
-        "aloneKeys": alone.collect::<Vec<_>>(),
+        "withoutKey": found.null_keys,
+        "alone": found.unmatched.count,
+        "aloneKeys": unmatched.collect::<Vec<_>>(),
         "repeated": found.repeated.count,
         "repeatedKeys": repeated.collect::<Vec<_>>(),
     })
