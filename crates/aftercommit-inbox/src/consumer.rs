@@ -88,8 +88,7 @@ impl<S: InboxStore> Consumer<S> {
     {
         let store = Arc::new(store);
         let mode = Mode::Leased(Arc::new(Leasing::new(Arc::clone(&store), handler)));
-        let settings = Settings { is_leased: true, ..Settings::default() };
-        Self { store, mode, retention: None, settings, on_parked: None }
+        Self { store, mode, retention: None, settings: Settings::default(), on_parked: None }
     }
 
     fn with(store: S, handler: AnyHandler<S>) -> Self {

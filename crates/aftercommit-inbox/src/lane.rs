@@ -6,8 +6,6 @@ mod disposition;
 mod execute;
 mod generated_id;
 pub(crate) mod job;
-mod order;
-mod origin;
 mod plan;
 pub(crate) mod transaction;
 
@@ -15,9 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, backoff, chain};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::batch_size::BatchSize;
+use self::job::Job;
+use self::transaction::BATCH_BUDGET;
 use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
@@ -29,6 +30,9 @@ use crate::lease::sessions::Sessions;
 use crate::metrics::Metrics;
 use crate::settle::Settler;
 use crate::store::{InboxStore, Session, StoreError};
+
+/// The maximum number of messages that a lane takes at once in order to record their starts together.
+const MAX_LOOKAHEAD: usize = 32;
 
 /// One connection and everything a batch needs on its way through it.
 pub(crate) struct Lane<S: InboxStore> {
@@ -111,7 +115,7 @@ impl<S: InboxStore> Lane<S> {
                 .collect(),
         );
         if !batch.jobs.is_empty() {
-            let started = tokio::time::Instant::now();
+            let started = Instant::now();
             if let Mode::Leased(leasing) = self.mode.clone() {
                 for job in batch.jobs {
                     self.process_leased(&leasing, job).await;
@@ -126,6 +130,19 @@ impl<S: InboxStore> Lane<S> {
             self.dispatch.block(self.index, &mut self.blocked);
         }
         self.metrics.lost(self.dispatch.done(&begun));
+    }
+
+    /// Decides on the jobs, with a start on record for each suspect meanwhile.
+    pub(crate) async fn process_jobs(&mut self, jobs: Vec<Job>) {
+        let (began, taken) = (Instant::now(), jobs.len());
+        let started = self.record_first_starts(&jobs).await;
+        let _guard = (!started.is_empty()).then(|| self.forget_at_shutdown(started.clone()));
+        self.run_in_order(jobs, &started).await;
+        self.forget_starts(&started).await;
+        // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
+        let next = if began.elapsed() < BATCH_BUDGET { taken * 2 } else { taken / 2 };
+        let look_ahead = !started.is_empty() && self.settings.max_wait.is_zero() && !self.mode.is_leased();
+        self.lookahead = if look_ahead { next.min(MAX_LOOKAHEAD) } else { 0 };
     }
 
     /// Takes a connection from the pool, unless the lane has one.

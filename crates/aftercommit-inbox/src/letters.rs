@@ -1,7 +1,6 @@
 //! A consumer's dead letters, as an operator sees them: looked at, sent to their consumer again, or thrown away.
 
 mod browsing;
-mod end;
 mod error;
 mod filter;
 mod inbox;
@@ -17,11 +16,11 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Subscription};
 
 pub use browsing::{Browsing, Seen};
-pub use end::End;
 pub use error::LettersError;
 pub use filter::Filter;
 pub use letter::Letter;
 pub use objection::Objection;
+pub use reader::End;
 pub use taking::{Replayed, Taken, Taking};
 
 use crate::store::InboxStore;

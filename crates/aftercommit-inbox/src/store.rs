@@ -339,3 +339,11 @@ pub struct Failures {
     /// When the last was recorded, by the database's clock.
     pub last_at: OffsetDateTime,
 }
+
+impl Failures {
+    /// Creates the result of [`Session::record_failure`].
+    #[must_use]
+    pub const fn new(count: u32, first_at: OffsetDateTime, last_at: OffsetDateTime) -> Self {
+        Self { count, first_at, last_at }
+    }
+}

@@ -15,7 +15,6 @@ pub(crate) struct Settings {
     pub(crate) check_every: Duration,
     pub(crate) stuck_after: Duration,
     pub(crate) ids: IdPolicy,
-    pub(crate) is_leased: bool,
     pub(crate) lease: Duration,
 }
 
@@ -30,7 +29,6 @@ impl Default for Settings {
             check_every: Duration::from_secs(60),
             stuck_after: Duration::from_secs(900),
             ids: IdPolicy::default(),
-            is_leased: false,
             lease: Duration::from_secs(30),
         }
     }
@@ -67,31 +65,25 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
-    /// Works out how many lanes and how much prefetch there will be.
-    ///
-    /// # Errors
-    /// [`ConfigError`] naming the setting that is 0, larger than the database allows, or too small
-    /// for another.
+    /// Validates the settings for transactional mode, and returns the number of lanes and the prefetch.
     pub(crate) fn sizes(&self, max_sessions: usize, prefetch: Option<u16>) -> Result<Sizes, ConfigError> {
-        for (what, zero) in [
-            ("lanes", self.lanes == Some(0)),
-            ("max batch", self.max_batch == 0),
-            ("the handler's deadline", self.deadline == Some(Duration::ZERO)),
-            ("the time for shutdown", self.shutdown.is_zero()),
-            ("the time between topology checks", self.check_every.is_zero()),
-            ("the time after which a lane counts as stuck", self.stuck_after.is_zero()),
-        ] {
-            if zero {
-                return Err(ConfigError::Zero { what });
-            }
-        }
-        self.check_times()?;
-        let (lanes, per_lane) = if self.is_leased {
-            self.check_lease()?;
-            (self.lanes.unwrap_or(LEASE_LANES), PREFETCH_PER_LEASE_LANE)
-        } else {
-            (self.transactional_lanes(max_sessions.max(1))?, PREFETCH_PER_LANE)
-        };
+        self.check()?;
+        self.with_prefetch(self.transactional_lanes(max_sessions.max(1))?, PREFETCH_PER_LANE, prefetch)
+    }
+
+    /// Like [`sizes`](Self::sizes), for lease mode.
+    pub(crate) fn lease_sizes(&self, prefetch: Option<u16>) -> Result<Sizes, ConfigError> {
+        self.check()?;
+        self.check_lease()?;
+        self.with_prefetch(self.lanes.unwrap_or(LEASE_LANES), PREFETCH_PER_LEASE_LANE, prefetch)
+    }
+
+    fn with_prefetch(
+        &self,
+        lanes: usize,
+        per_lane: usize,
+        prefetch: Option<u16>,
+    ) -> Result<Sizes, ConfigError> {
         let least = lanes.saturating_mul(self.max_batch);
         let default = least.saturating_mul(BATCHES_PER_LANE).max(lanes.saturating_mul(per_lane));
         let prefetch = prefetch.unwrap_or_else(|| u16::try_from(default).unwrap_or(u16::MAX));
@@ -132,7 +124,19 @@ impl Settings {
         Err(ConfigError::Invalid { what, reason })
     }
 
-    fn check_times(&self) -> Result<(), ConfigError> {
+    fn check(&self) -> Result<(), ConfigError> {
+        for (what, zero) in [
+            ("lanes", self.lanes == Some(0)),
+            ("max batch", self.max_batch == 0),
+            ("the handler's deadline", self.deadline == Some(Duration::ZERO)),
+            ("the time for shutdown", self.shutdown.is_zero()),
+            ("the time between topology checks", self.check_every.is_zero()),
+            ("the time after which a lane counts as stuck", self.stuck_after.is_zero()),
+        ] {
+            if zero {
+                return Err(ConfigError::Zero { what });
+            }
+        }
         if self.max_wait > MAX_BATCH_WAIT {
             let reason = format!("a message would wait {:?} for a full batch", self.max_wait);
             return Err(ConfigError::Invalid { what: "max wait", reason });
@@ -157,23 +161,23 @@ mod tests {
 
     #[test]
     fn lease_mode_has_more_lanes_than_connections_and_refuses_what_it_cannot_honour() {
-        let leased = || Settings { is_leased: true, ..Settings::default() };
-        assert_eq!(leased().sizes(1, None), Ok(Sizes { lanes: 16, prefetch: 80 }));
+        let default = Settings::default;
+        assert_eq!(default().lease_sizes(None), Ok(Sizes { lanes: 16, prefetch: 80 }));
         assert_eq!(
-            Settings { lanes: Some(200), ..leased() }.sizes(8, None),
+            Settings { lanes: Some(200), ..default() }.lease_sizes(None),
             Ok(Sizes { lanes: 200, prefetch: 1000 })
         );
         for (settings, named) in [
-            (Settings { lease: Duration::ZERO, ..leased() }, "the lease duration"),
-            (Settings { lease: Duration::MAX, ..leased() }, "the lease duration"),
-            (Settings { max_batch: 2, ..leased() }, "max batch"),
+            (Settings { lease: Duration::ZERO, ..default() }, "the lease duration"),
+            (Settings { lease: Duration::MAX, ..default() }, "the lease duration"),
+            (Settings { max_batch: 2, ..default() }, "max batch"),
             (
-                Settings { ids: IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() }, ..leased() },
+                Settings { ids: IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() }, ..default() },
                 "MakeUp",
             ),
-            (Settings { lanes: Some(usize::MAX), ..leased() }, "prefetch"),
+            (Settings { lanes: Some(usize::MAX), ..default() }, "prefetch"),
         ] {
-            let error = settings.sizes(8, None).unwrap_err().to_string();
+            let error = settings.lease_sizes(None).unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
     }

@@ -33,7 +33,11 @@ pub(crate) async fn start<S: InboxStore>(
     mut subscription: Subscription,
 ) -> Result<Running, ConsumerError> {
     let Consumer { store, mode, retention, settings, on_parked } = consumer;
-    let sizes = settings.sizes(store.max_sessions(), subscription.prefetch)?;
+    let sizes = if mode.is_leased() {
+        settings.lease_sizes(subscription.prefetch)?
+    } else {
+        settings.sizes(store.max_sessions(), subscription.prefetch)?
+    };
     subscription.prefetch = Some(sizes.prefetch);
     store.check().await?;
     if let Mode::Leased(leasing) = &mode {
@@ -52,7 +56,7 @@ pub(crate) async fn start<S: InboxStore>(
     let source = broker.source(&subscription).await?;
     let capabilities = source.capabilities();
     let max_delay = capabilities.delay.longest();
-    let dispatch = Arc::new(if settings.is_leased {
+    let dispatch = Arc::new(if mode.is_leased() {
         Dispatch::with_free_lanes(sizes.lanes)
     } else {
         Dispatch::new(sizes.lanes)
@@ -95,7 +99,7 @@ pub(crate) async fn start<S: InboxStore>(
     let settings = Arc::new(settings);
     let lanes = TaskTracker::new();
     let lane_failure = LaneFailure::new(stop.clone());
-    let sessions = settings.is_leased.then(|| Sessions::new(store.max_sessions()));
+    let sessions = mode.is_leased().then(|| Sessions::new(store.max_sessions()));
     let mut ready = Vec::with_capacity(sizes.lanes);
     for (index, busy) in busy.into_iter().enumerate() {
         // Opened now, so that a pool that cannot give so many says so at the start.

@@ -20,6 +20,10 @@ pub(crate) enum Mode<S: InboxStore> {
 }
 
 impl<S: InboxStore> Mode<S> {
+    pub(crate) const fn is_leased(&self) -> bool {
+        matches!(self, Self::Leased(_))
+    }
+
     pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
             Self::Transactional(handler) => handler.decode(message),

@@ -13,16 +13,12 @@ use std::time::Duration;
 
 use aftercommit_core::{FailureClass, MessageId, Redelivered, chain};
 use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job, Verdict, decode_caught};
-use crate::lane::transaction::BATCH_BUDGET;
 use crate::store::{InboxStore, Session as _};
-
-/// The maximum number of messages that a lane takes at once in order to record their starts together.
-const MAX_LOOKAHEAD: usize = 32;
 
 /// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
 const MAX_ISOLATION: Duration = Duration::from_secs(60);
@@ -54,22 +50,9 @@ async fn lock_isolation() -> DropGuard {
 }
 
 impl<S: InboxStore> Lane<S> {
-    /// Decides on the jobs, with a start on record for each suspect meanwhile.
-    pub(crate) async fn process_jobs(&mut self, jobs: Vec<Job>) {
-        let (began, taken) = (Instant::now(), jobs.len());
-        let started = self.record_first_starts(&jobs).await;
-        let _guard = (!started.is_empty()).then(|| self.forget_at_shutdown(started.clone()));
-        self.run_in_order(jobs, &started).await;
-        self.forget_starts(&started).await;
-        // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
-        let next = if began.elapsed() < BATCH_BUDGET { taken * 2 } else { taken / 2 };
-        let look_ahead = !started.is_empty() && self.settings.max_wait.is_zero() && !self.settings.is_leased;
-        self.lookahead = if look_ahead { next.min(MAX_LOOKAHEAD) } else { 0 };
-    }
-
     /// Isolates the suspects that are not in `started`. Messages that fail to decode go last unless their key blocks, so
     /// that they do not split a batch.
-    async fn run_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
+    pub(super) async fn run_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
         let mut batch = Vec::with_capacity(jobs.len());
         let mut undecodable = Vec::new();
         let mut admitted = admit(started).await;
@@ -140,7 +123,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Returns the sorted keys of the suspects that had no start on record.
-    async fn record_first_starts(&mut self, jobs: &[Job]) -> Vec<MessageId> {
+    pub(super) async fn record_first_starts(&mut self, jobs: &[Job]) -> Vec<MessageId> {
         let mut keys: Vec<_> = jobs.iter().filter(|job| self.is_suspect(job)).map(Job::counter_key).collect();
         // The last permitted start must be isolated, or a crash would dead-letter the other suspects too.
         if keys.is_empty() || self.retry.starts() == 1 {
@@ -158,7 +141,7 @@ impl<S: InboxStore> Lane<S> {
             .collect()
     }
 
-    async fn forget_starts(&mut self, keys: &[MessageId]) {
+    pub(super) async fn forget_starts(&mut self, keys: &[MessageId]) {
         if !keys.is_empty() {
             let keys = Vec::from_iter(keys);
             self.call_with_retry(&keys, |session, consumer, keys| session.forget_starts_of(consumer, keys))
@@ -168,7 +151,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Until the guard is dropped, a shutdown forgets these starts at once, on another connection. The process may exit
     /// before a slow handler returns, and that is not a crash.
-    fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
+    pub(super) fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
         let (store, consumer, stop) = (Arc::clone(&self.store), self.consumer.clone(), self.stop.clone());
         let done = CancellationToken::new();
         let guard = done.clone().drop_guard();

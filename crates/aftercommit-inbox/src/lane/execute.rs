@@ -1,11 +1,13 @@
 //! A lane's work on its jobs: transaction after transaction, each result told at once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{backoff, chain};
+use aftercommit_core::{Delivery, backoff, chain};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::dispatch::blocked::{DeadLetterGuard, Until};
 use crate::handler::call::{AnyHandler, Mode};
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job};
@@ -137,6 +139,40 @@ impl<S: InboxStore> Lane<S> {
                 }
             }
         }
+    }
+
+    /// Whether later messages of its key have to wait for this one.
+    pub(crate) fn keeps_order(&self, job: &Job) -> bool {
+        self.retry.blocks_keys() && job.message.key.is_some()
+    }
+
+    /// Answers the jobs that may begin. Those whose key is blocked by now stand in line.
+    pub(crate) fn hold_blocked(&mut self, jobs: Vec<Job>) -> Vec<Job> {
+        if self.blocked.is_empty() {
+            return jobs;
+        }
+        let (behind, free): (Vec<_>, Vec<_>) =
+            jobs.into_iter().partition(|job| self.blocked.has(&job.message));
+        for job in behind {
+            // Its key is blocked, so all of its deliveries are kept.
+            let _none = self.block_key(job, Until::Due(Instant::now()));
+        }
+        free
+    }
+
+    /// Blocks the key of a job that is to come again, with its deliveries first in line. Returns them if it has no key.
+    pub(crate) fn block_key(&mut self, job: Job, until: Until) -> Vec<Delivery> {
+        let Some(key) = job.message.key.as_deref() else { return job.deliveries };
+        self.blocked.block(key, until, job.deliveries, &self.metrics);
+        Vec::new()
+    }
+
+    /// Blocks the key of a message that goes to the dead letters, until the answer is dropped.
+    pub(crate) fn block_until_dead_lettered(&mut self, job: &Job) -> Option<Arc<DeadLetterGuard>> {
+        let key = job.message.key.as_deref().filter(|_| self.retry.blocks_keys())?;
+        let (key_guard, until) = self.dispatch.dead_letter_guard(self.index);
+        self.blocked.block(key, until, Vec::new(), &self.metrics);
+        Some(key_guard)
     }
 }
 

@@ -5,10 +5,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::dead_letter::header;
 use aftercommit_core::identity::{IdError, Resolved};
-use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, IdPolicy, Message, MessageId};
+use aftercommit_core::{
+    ConsumerName, Delivery, Failure, FailureClass, HeaderValue, IdPolicy, Message, MessageId, origin,
+};
 
-use super::{generated_id, origin};
+use super::generated_id;
 
 /// All deliveries of one id in a batch. The first is handled, the others share its fate.
 #[derive(Debug)]
@@ -116,7 +119,7 @@ pub(crate) fn prepare(
             job.deliveries.push(delivery);
             continue;
         }
-        let message = origin::restored(&delivery.message, consumer);
+        let message = with_first_origin(&delivery.message, consumer);
         batch.generated_ids += usize::from(generated_key.is_some());
         batch.jobs.push(Job { id, message, deliveries: vec![delivery], generated_key, has_effect: false });
     }
@@ -132,6 +135,19 @@ fn identify(delivery: &Delivery, policy: &IdPolicy) -> Result<(MessageId, Option
             Some(generated_id::counter_key(&delivery.message, delivery.redelivered)?),
         ),
     })
+}
+
+/// The message with the origin of its first delivery to this consumer.
+fn with_first_origin(message: &Arc<Message>, consumer: &ConsumerName) -> Arc<Message> {
+    // Another consumer's diagnostics, which its handler forwarded, describe another publish.
+    let is_ours =
+        message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
+    let Some(first) = is_ours.then(|| origin::recorded(&message.headers)).flatten() else {
+        return Arc::clone(message);
+    };
+    let mut copy = Message::clone(message);
+    copy.origin = first;
+    Arc::new(copy)
 }
 
 /// Decodes a message. A panic is a failure, too.

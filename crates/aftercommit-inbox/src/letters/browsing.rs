@@ -2,10 +2,9 @@ use std::sync::Arc;
 
 use aftercommit_core::Message;
 
-use super::end::End;
 use super::error::LettersError;
 use super::letter::Letter;
-use super::reader::Reader;
+use super::reader::{End, Reader};
 
 /// Dead letters that are looked at. They stay where they are.
 pub struct Browsing {

@@ -7,7 +7,6 @@ use aftercommit_core::{Backlog, Capabilities, Delivery, Signal, Source};
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::end::End;
 use super::error::LettersError;
 use super::filter::Filter;
 use super::letter::Letter;
@@ -20,6 +19,19 @@ const FIRST_TIMEOUT_FACTOR: u32 = 3;
 /// For how long the source may not be subscribed, or deliver nothing although letters remain. A broker may keep letters as long
 /// for a reader that has died.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why there are no more letters to look at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum End {
+    /// Nothing came for a while ([`DeadLetters::silence`](super::DeadLetters::silence)), and the broker reports no more: these
+    /// were all, except those that another reader holds.
+    Silence,
+    /// As many were there as the [`Filter`](super::Filter) allows. There may be more.
+    Limit,
+    /// As many are left where they are as may be ([`DeadLetters::look_at`](super::DeadLetters::look_at)). There may be more.
+    Full,
+}
 
 pub(super) struct Reader {
     source: Box<dyn Source>,

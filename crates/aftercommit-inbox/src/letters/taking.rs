@@ -7,11 +7,10 @@ use aftercommit_core::dead_letter::HEADER_PREFIX;
 use aftercommit_core::{Delivery, Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
 
 use super::DeadLetters;
-use super::end::End;
 use super::error::LettersError;
 use super::letter::Letter;
 use super::objection::{Objection, is_forgotten};
-use super::reader::Reader;
+use super::reader::{End, Reader};
 use super::skipped::Skipped;
 use crate::evidence::{Evidence, settle};
 
