@@ -1,27 +1,27 @@
-//! From a URL to a connected product.
+//! Connects to a broker by URL.
 
 use std::sync::Arc;
 
 use aftercommit_core::{Broker, BrokerError, ConfigError};
 
-/// A product that a URL can name.
+/// A kind of broker that a URL can select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Product {
-    /// The product's name in logs, metrics and docs.
+    /// The broker's name in logs, metrics and docs.
     pub name: &'static str,
     /// The schemes of its URLs.
     pub schemes: &'static [&'static str],
-    /// The feature that brings it.
+    /// The Cargo feature that enables it.
     pub feature: &'static str,
-    /// Whether this build has it.
+    /// Whether that feature is enabled in this build.
     pub compiled: bool,
-    /// Whether it has routes: messages go to an exchange, and from there into the queues that are bound to it. Otherwise who
-    /// publishes names the very place that is read, bindings are refused, and there is no routing key to choose by.
+    /// Whether messages are published to an exchange and routed to the queues bound to it. Without routes, a publisher
+    /// writes to the topic that consumers read, and bindings are refused.
     pub routes: bool,
 }
 
-/// Every product that can be reached by URL, in this build or another.
+/// Every broker that a URL can select, including those that this build lacks.
 pub const PRODUCTS: &[Product] = &[
     Product {
         name: "rabbitmq",
@@ -60,44 +60,44 @@ pub const PRODUCTS: &[Product] = &[
     },
 ];
 
-/// Why a URL did not lead to a product.
+/// An error from [`connect`] or [`product_of`]. It never contains a password.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// No product has this scheme.
-    #[error("no product has URLs with the scheme {scheme:?}; known are {}", known())]
+    /// No broker uses this URL scheme.
+    #[error("unsupported broker URL scheme {scheme:?}; expected one of {}", known_schemes())]
     UnknownScheme {
-        /// The scheme found, without the rest of the URL, which may hold a password.
+        /// The scheme, without the rest of the URL, which may contain a password.
         scheme: String,
     },
-    /// A product has this scheme, but this build was made without it.
-    #[error("{product} is not in this build: add the feature {feature:?}")]
+    /// The broker's feature is not enabled in this build.
+    #[error("{product} is not in this build: enable the feature {feature:?}")]
     NotCompiled {
-        /// The product.
+        /// The broker's name.
         product: &'static str,
-        /// The feature that brings it.
+        /// The Cargo feature that enables it.
         feature: &'static str,
     },
-    /// The URL has no user and password, but something behind the host that looks like the end of them.
+    /// The URL has an `@` after the host, so its user name or password probably needs percent-encoding.
     #[error(
-        "the {product} URL is not valid: there is an @ behind the host; in user and password / is written %2F, @ is \
-         %40, : is %3A, # is %23, ? is %3F, % is %25"
+        "invalid {product} URL: it has an @ after the host; percent-encode the user name and password (/ as %2F, \
+         @ as %40, : as %3A, # as %23, ? as %3F, % as %25)"
     )]
     Unencoded {
-        /// The product.
+        /// The broker's name.
         product: &'static str,
     },
-    /// The product could not be reached, or its URL has a setting that cannot work.
+    /// The broker is unavailable, or its URL has an invalid setting.
     #[error(transparent)]
     Broker(#[from] BrokerError),
 }
 
-/// The product that a URL names. Every part of the URL is looked at; nothing is connected.
+/// Validates a broker URL without connecting, and returns the kind of broker that it selects.
 ///
 /// # Errors
-/// [`ConnectError`]; never with a password in it.
+/// If the scheme is unknown, its feature is disabled, or any part of the URL is invalid.
 pub fn product_of(url: &str) -> Result<&'static Product, ConnectError> {
-    // What has no colon may be a password: it is not repeated.
+    // Text without a colon may be a password, so the error does not quote it.
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
     let product = PRODUCTS
         .iter()
@@ -106,8 +106,8 @@ pub fn product_of(url: &str) -> Result<&'static Product, ConnectError> {
     if !product.compiled {
         return Err(ConnectError::NotCompiled { product: product.name, feature: product.feature });
     }
-    // Before any part of it is named in another error: it may be a part of a password.
-    if product.name != "sqlqueue" && has_end_of_password(rest) {
+    // Checked first, because a later error could quote part of the password as a host or key.
+    if product.name != "sqlqueue" && has_unencoded_password(rest) {
         return Err(ConnectError::Unencoded { product: product.name });
     }
     let settings: Result<(), ConfigError> = match product.name {
@@ -120,38 +120,51 @@ pub fn product_of(url: &str) -> Result<&'static Product, ConnectError> {
         #[cfg(feature = "sqlqueue")]
         "sqlqueue" => aftercommit_sqlqueue::Config::new(url).map(drop),
         #[cfg(feature = "memory")]
-        "memory" => nothing_behind(rest),
+        "memory" => check_memory_url(rest),
         _ => Ok(()),
     };
     settings.map_err(BrokerError::from)?;
     Ok(product)
 }
 
-/// Where a password has a `/`, `?` or `#` that is not encoded, the host's part ends there, and an `@` comes later.
-fn has_end_of_password(rest: &str) -> bool {
+/// An unencoded `/`, `?` or `#` in a password ends the authority early, which leaves the `@` after it.
+fn has_unencoded_password(rest: &str) -> bool {
     let rest = rest.strip_prefix("//").unwrap_or(rest);
-    let (host, behind) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    !host.contains('@') && behind.contains('@')
+    let (host, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    !host.contains('@') && tail.contains('@')
 }
 
 #[cfg(feature = "memory")]
-fn nothing_behind(rest: &str) -> Result<(), ConfigError> {
+fn check_memory_url(rest: &str) -> Result<(), ConfigError> {
     if rest.is_empty() {
         return Ok(());
     }
-    let reason = "there is something behind memory:, which has no settings".to_owned();
-    Err(ConfigError::Invalid { what: "the URL of the broker in memory", reason })
+    let reason = "it takes no settings; write `memory:` alone".to_owned();
+    Err(ConfigError::Invalid { what: "the in-memory broker URL", reason })
 }
 
-/// Connects to the product that a URL names: `amqp://user:password@host:5672/vhost`,
-/// `kafka://user:password@host:9092,host2:9092`, `pulsar://host:6650/tenant/namespace` (`amqps:`, `kafkas:` and `pulsar+ssl:` with
-/// TLS), `sqlqueue:path/to/queue.db` (made if it is missing), `memory:` (a new broker inside this process, with nothing in it).
+/// Connects to the broker that a URL selects.
+///
+/// | URL | Broker |
+/// |---|---|
+/// | `amqp://user:password@host:5672/vhost` | RabbitMQ; `amqps:` for TLS |
+/// | `kafka://user:password@host:9092,host2:9092` | Kafka; `kafkas:` for TLS |
+/// | `pulsar://host:6650/tenant/namespace` | Pulsar; `pulsar+ssl:` for TLS |
+/// | `sqlqueue:path/to/queue.db` | A queue file, created if it is missing |
+/// | `memory:` | A new, empty broker in this process, in real time |
+///
+/// ```no_run
+/// # async fn run() -> Result<(), aftercommit::ConnectError> {
+/// let broker = aftercommit::connect("kafka://localhost:9092").await?;
+/// assert_eq!(broker.product(), "kafka");
+/// # Ok(()) }
+/// ```
 ///
 /// # Errors
-/// [`ConnectError`]; never with a password in it.
+/// If [`product_of`] rejects the URL, or the broker is unavailable or refuses the connection.
 ///
 /// # Cancel safety
-/// A dropped future leaves nothing behind.
+/// Cancel safe: dropping the future leaves no connection open.
 pub async fn connect(url: &str) -> Result<Arc<dyn Broker>, ConnectError> {
     let product = product_of(url)?;
     match product.name {
@@ -185,6 +198,6 @@ pub async fn connect(url: &str) -> Result<Arc<dyn Broker>, ConnectError> {
     }
 }
 
-fn known() -> String {
+fn known_schemes() -> String {
     PRODUCTS.iter().flat_map(|product| product.schemes).copied().collect::<Vec<_>>().join(", ")
 }

@@ -1,23 +1,51 @@
-//! **Whatever the broker: the business write and the record that a message was handled commit in
-//! one database transaction, and only then is the broker told.** A crash anywhere leaves a
-//! redelivery, never a loss, and inside the database never a second effect.
+//! A transactional inbox and outbox for RabbitMQ, Kafka and Pulsar, with PostgreSQL or SQLite.
 //!
-//! This crate re-exports the parts behind features; none is on by default, and a feature compiles
-//! no client but its own.
+//! A [`Consumer`] commits your handler's writes and the inbox record in one database transaction, and only then
+//! acknowledges the message. A crash causes a redelivery, which is skipped as a duplicate. An [`outbox::Relay`] publishes
+//! the events that your transactions append to the outbox. `docs/guarantees.md` states the guarantees and their limits.
 //!
-//! | feature | what it brings |
+//! # Examples
+//!
+#![cfg_attr(feature = "sqlite", doc = "```no_run")]
+#![cfg_attr(not(feature = "sqlite"), doc = "```ignore")]
+//! use aftercommit::sql::{SqliteInbox, sqlx};
+//! use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed};
+//!
+//! #[derive(serde::Deserialize)]
+//! struct Order {
+//!     id: String,
+//! }
+//!
+//! async fn ship(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
+//!     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(&order.id).execute(db).await?;
+//!     Ok(Handled::Applied)
+//! }
+//!
+//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+//! let inbox = SqliteInbox::open("shipping.db", Default::default()).await?;
+//! inbox.migrate().await?;
+//! let broker = aftercommit::connect("amqp://localhost").await?;
+//! let orders = Subscription::new("shipping", "shipping.orders")?.with_binding("orders", "order.created");
+//! broker.declare(&orders).await?;
+//! let consumer = Consumer::new(inbox, typed(|db, order, _| Box::pin(ship(db, order))));
+//! consumer.run(broker, orders, shutdown_signal()).await?;
+//! # Ok(()) }
+//! ```
+//!
+//! # Features
+//!
+//! None is enabled by default, and each compiles only its own client.
+//!
+//! | Feature | Provides |
 //! |---|---|
-//! | `rabbitmq` | [`rabbitmq`](mod@rabbitmq): RabbitMQ, on lapin |
-//! | `kafka` | [`kafka`](mod@kafka): Kafka, on rdkafka |
-//! | `pulsar` | [`pulsar`](mod@pulsar): Pulsar, on the pulsar crate |
-//! | `sqlqueue` | [`sqlqueue`](mod@sqlqueue): a durable queue in an SQLite file, for several processes on one machine |
-//! | `memory` | [`memory`](mod@memory): the reference broker, in memory; by URL it lives in real time |
-//! | `postgres` | [`sql::PgInbox`]: inbox and outbox in PostgreSQL, on sqlx |
-//! | `postgres-tls` | TLS to PostgreSQL, by rustls with ring and the system's certificates |
-//! | `sqlite` | [`sql::SqliteInbox`]: inbox and outbox in an SQLite file, on sqlx |
-//!
-//! Start at [`Consumer`] for the way in, and at [`outbox::Relay`] for the way out. What is promised and what is not stands
-//! in the book's `guarantees.md`.
+//! | `rabbitmq` | [`rabbitmq`](mod@rabbitmq), on lapin |
+//! | `kafka` | [`kafka`](mod@kafka), on rdkafka |
+//! | `pulsar` | [`pulsar`](mod@pulsar), on the pulsar crate |
+//! | `sqlqueue` | [`sqlqueue`](mod@sqlqueue): a durable queue in an SQLite file, shared by processes on one machine |
+//! | `memory` | [`memory`](mod@memory): an in-memory broker for tests |
+//! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
+//! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
+//! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
 #![cfg_attr(
     not(all(
         feature = "rabbitmq",

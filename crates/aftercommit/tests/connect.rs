@@ -1,4 +1,4 @@
-//! URLs lead to products, or to an error that says what to do.
+//! A URL selects a broker, or fails with an error that names the fix.
 
 use aftercommit::{ConnectError, PRODUCTS, connect};
 
@@ -50,7 +50,7 @@ async fn a_password_that_is_not_encoded_is_explained_and_not_shown() {
     aftercommit::product_of("amqp://user:a%2Fb@host/v@1?heartbeat=5").unwrap();
 }
 
-/// Several hosts are separated by commas, and so may parts of a password be.
+/// Commas separate hosts, and can also occur in a password.
 #[cfg(feature = "kafka")]
 #[tokio::test]
 async fn a_password_before_several_hosts_that_is_not_encoded_is_explained_and_not_shown() {
@@ -76,7 +76,6 @@ async fn a_kafka_that_is_not_there_is_named() {
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
 }
 
-/// The token is where a password would be elsewhere, and never shown.
 #[cfg(feature = "pulsar")]
 #[tokio::test]
 async fn a_pulsar_that_is_not_there_is_named_and_its_token_is_not() {
@@ -99,7 +98,6 @@ async fn a_pulsar_that_is_not_there_is_named_and_its_token_is_not() {
     }
 }
 
-/// What is not understood is said, and by its name.
 #[tokio::test]
 async fn an_unknown_key_is_an_error() {
     let urls: &[&str] = &[
