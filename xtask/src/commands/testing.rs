@@ -8,15 +8,20 @@ mod scheduler;
 mod tiers;
 
 use std::io::Write as _;
+use std::process::Command;
 use std::time::Instant;
 
 use xtask::Result;
 
+use super::cargo::{output, root};
 use super::failures::Failures;
 use super::totals::Totals;
 use super::{facade, metadata, servers, setup};
 use binary::Binary;
 pub(crate) use tiers::Selection;
+
+/// The id of the comparison of the public API with the last release.
+const SEMVER: &str = "workspace/semver";
 
 /// `cargo xtask test [--full] [--list] [FILTER...]`, or with arguments for `cargo test`.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
@@ -43,12 +48,19 @@ pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
         job.command.envs(variables.iter().cloned());
     }
     let (mut totals, mut failures) = scheduler::run(jobs)?;
-    // After the jobs: the compiler would take both cores from tests with timeouts.
-    for (id, feature) in catalog.builds.iter().filter(|(id, _)| selection.includes(id)) {
-        let built = facade::build(feature.as_deref()).inspect_err(|e| failures.add(id, &e.to_string()));
-        let result = Totals::one(built.is_ok());
+    let mut record = |id: &str, result: Result<()>| {
+        let result = Totals::one(result.inspect_err(|e| failures.add(id, &e.to_string())).is_ok());
         println!("tests: {id}: {result}");
         totals += result;
+    };
+    // After the jobs: the compiler would take both cores from tests with timeouts.
+    for (id, feature) in catalog.builds.iter().filter(|(id, _)| selection.includes(id)) {
+        record(id, facade::build(feature.as_deref()));
+    }
+    if selection.includes(SEMVER) {
+        println!("tests: {SEMVER}: comparing with the last release; the first run takes several minutes");
+        let checked = output(&mut Command::new(root().join("xtask/semver-check")));
+        record(SEMVER, checked.map(drop));
     }
     println!("tests: finished in {} s, not counting the build", start.elapsed().as_secs());
     let omitted =
@@ -89,8 +101,10 @@ impl Catalog {
             })
             .collect();
         let tests = binaries.iter().flat_map(|binary| binary.tests.iter().map(|test| binary.id(test)));
-        let ids: Vec<_> =
-            tests.chain([plan::DOCTESTS.to_owned()]).chain(builds.iter().map(|(id, _)| id.clone())).collect();
+        let ids: Vec<_> = tests
+            .chain([plan::DOCTESTS, SEMVER].map(str::to_owned))
+            .chain(builds.iter().map(|(id, _)| id.clone()))
+            .collect();
         tiers::check_patterns(&ids)?;
         selection.check(&ids)?;
         Ok(Self { binaries, builds, ids })
