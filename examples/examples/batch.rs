@@ -1,64 +1,92 @@
-//! `inventory-service` with a batch handler: three statements for up to 100 orders instead of three for each.
-//!
-//!     cargo run -p aftercommit-examples --example batch
+//! Reserves stock with a batch handler: three statements for up to 100 orders.
 
-use std::process::ExitCode;
-use std::sync::Arc;
+use std::path::PathBuf;
 
-use aftercommit::inbox::{InboxStore, json};
-use aftercommit::{BatchHandler, Consumer, Failure, Handled, Message, connect};
-use aftercommit_examples::{
-    Args, BoxError, Database, OrderCreated, Story, Warehouse, exit_code, log_to_stderr, on_database,
-};
-use async_trait::async_trait;
+use aftercommit::inbox::json;
+use aftercommit::sql::{SqliteInbox, sqlx};
+use aftercommit::{BatchHandler, Consumer, Failure, Handled, Message, Subscription, shutdown_signal};
+use clap::Parser;
+use serde::Deserialize;
+
+#[derive(Parser)]
+struct Args {
+    /// Broker URL, such as amqp://localhost, kafka://localhost:9092 or pulsar://localhost
+    #[arg(long, default_value = "sqlqueue:queue.db")]
+    broker: String,
+    /// SQLite file
+    #[arg(long, default_value = "batch.db")]
+    database: PathBuf,
+    /// Items in stock when the database is created
+    #[arg(long, default_value_t = 1000)]
+    stock: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Order {
+    order_id: String,
+}
+
+const TABLES: &str = "
+    CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, available INTEGER NOT NULL);
+    CREATE TABLE IF NOT EXISTS reservations (order_id TEXT NOT NULL, status TEXT NOT NULL)";
 
 struct Reserve;
 
-fn order(message: &Message) -> Result<Arc<OrderCreated>, Failure> {
-    message.decode_once(json::<OrderCreated>)
-}
-
-#[async_trait]
-impl<S> BatchHandler<S> for Reserve
-where
-    S: InboxStore,
-    S::Connection: Warehouse,
-{
-    /// A message that does not decode never reaches `handle`, and costs its neighbours nothing.
+#[async_trait::async_trait]
+impl BatchHandler<SqliteInbox> for Reserve {
+    /// A message that fails here is dead-lettered alone and does not roll back its batch.
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        order(message).map(drop)
+        message.decode_once(json::<Order>).map(drop)
     }
 
-    async fn handle(&self, db: &mut S::Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
-        let orders = messages.iter().map(|message| order(message)).collect::<Result<Vec<_>, _>>()?;
-        let taken = db.take(orders.len()).await?;
-        // First come, first served: what is left over is rejected, and committed with the others.
-        let status = |place| if place < taken { "reserved" } else { "rejected" };
-        let rows: Vec<_> = orders
-            .iter()
-            .enumerate()
-            .map(|(place, order)| (&*order.event_id, &*order.order_id, status(place)))
-            .collect();
-        db.write(&rows).await?;
-        let handled = |place| if place < taken { Handled::Applied } else { Handled::Rejected };
-        Ok((0..orders.len()).map(handled).collect())
-    }
-}
+    async fn handle(
+        &self,
+        db: &mut sqlx::SqliteConnection,
+        messages: &[&Message],
+    ) -> Result<Vec<Handled>, Failure> {
+        let orders = messages.iter().map(|message| message.decode_once(json::<Order>));
+        let orders = orders.collect::<Result<Vec<_>, _>>()?;
 
-async fn run(args: Args) -> Result<bool, BoxError> {
-    let broker = connect(&args.broker).await?;
-    let database = Database::open(args.database.as_deref()).await?;
-    let story = Story::of_orders(args.orders)?;
-    on_database!(database.clone(), store => {
-        story.tell(broker, &database, Consumer::batch(store, Reserve).max_batch(100)).await
-    })
+        // On PostgreSQL, add FOR UPDATE. SQLite has only one writer at a time.
+        let select = sqlx::query_scalar("SELECT available FROM stock WHERE item = 'widget'");
+        let available: u32 = select.fetch_one(&mut *db).await?;
+        let reserved = available.min(orders.len().try_into()?);
+        let update = sqlx::query("UPDATE stock SET available = available - $1 WHERE item = 'widget'");
+        update.bind(reserved).execute(&mut *db).await?;
+
+        let mut results = vec![Handled::Applied; reserved.try_into()?];
+        results.resize(orders.len(), Handled::Rejected);
+        let mut insert = sqlx::QueryBuilder::<sqlx::Sqlite>::new("INSERT INTO reservations ");
+        insert.push_values(orders.iter().zip(&results), |mut row, (order, handled)| {
+            let status = if *handled == Handled::Applied { "reserved" } else { "rejected" };
+            row.push_bind(&order.order_id).push_bind(status);
+        });
+        insert.build().execute(db).await?;
+        Ok(results)
+    }
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    log_to_stderr();
-    exit_code(match Args::from_env() {
-        Ok(args) => run(args).await,
-        Err(error) => Err(error),
-    })
+async fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
+    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
+    inbox.migrate().await?;
+    sqlx::raw_sql(TABLES).execute(inbox.pool()).await?;
+    let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
+    stock.bind(args.stock).execute(inbox.pool()).await?;
+
+    // Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+    let orders = if aftercommit::product_of(&args.broker)?.routes {
+        Subscription::new("batch-service", "batch.orders")?.with_binding("orders.events", "order.created")
+    } else {
+        Subscription::new("batch-service", "orders.events")?
+    };
+    let broker = aftercommit::connect(&args.broker).await?;
+    broker.declare(&orders).await?;
+
+    println!("consuming from {}; stop with Ctrl-C", orders.source);
+    let consumer = Consumer::batch(inbox, Reserve).max_batch(100);
+    Ok(consumer.run(broker, orders, shutdown_signal()).await?)
 }

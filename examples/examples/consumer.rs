@@ -1,4 +1,4 @@
-//! One parcel for each order, whatever crashes.
+//! Creates exactly one parcel for each order.
 use aftercommit::{Consumer, Failure, Handled, Retention, Subscription, sql::PgInbox, sql::sqlx, typed};
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]

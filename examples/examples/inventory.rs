@@ -1,62 +1,73 @@
-//! `inventory-service`: one reservation per order, or a rejection when the stock is used up.
-//!
-//!     cargo run -p aftercommit-examples --example inventory
-//!
-//! A broker in memory lives in one process, so this publishes its own orders, some of them twice and some broken,
-//! and checks what came of them; so it does on a real broker, unless it is told `--orders 0`: then it consumes what
-//! `publish_orders` and others publish, until Ctrl-C.
+//! Reserves one item for each order, or rejects the order when the stock is used up.
 
-use std::process::ExitCode;
-use std::sync::Arc;
+use std::path::PathBuf;
 
-use aftercommit::inbox::InboxStore;
-use aftercommit::{Broker, Consumer, Failure, Handled, connect, shutdown_signal, typed};
-use aftercommit_examples::{
-    Args, BoxError, Database, OrderCreated, Story, Warehouse, exit_code, log_to_stderr, on_database, placed,
-    subscription,
-};
+use aftercommit::sql::{SqliteInbox, sqlx};
+use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed};
+use clap::Parser;
+use serde::Deserialize;
 
-/// One message, inside the transaction that holds its claim. The same code on every database.
-async fn reserve(db: &mut impl Warehouse, order: &OrderCreated) -> Result<Handled, Failure> {
-    let there_is_one = db.take(1).await? == 1;
-    let status = if there_is_one { "reserved" } else { "rejected" };
-    db.write(&[(&order.event_id, &order.order_id, status)]).await?;
-    Ok(if there_is_one { Handled::Applied } else { Handled::Rejected })
+#[derive(Parser)]
+struct Args {
+    /// Broker URL, such as amqp://localhost, kafka://localhost:9092 or pulsar://localhost
+    #[arg(long, default_value = "sqlqueue:queue.db")]
+    broker: String,
+    /// SQLite file
+    #[arg(long, default_value = "inventory.db")]
+    database: PathBuf,
+    /// Items in stock when the database is created
+    #[arg(long, default_value_t = 1000)]
+    stock: u32,
 }
 
-fn consumer<S>(store: S) -> Consumer<S>
-where
-    S: InboxStore,
-    S::Connection: Warehouse,
-{
-    Consumer::new(store, typed(|db: &mut S::Connection, order, _| Box::pin(reserve(db, order))))
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Order {
+    order_id: String,
 }
 
-async fn run(args: Args) -> Result<bool, BoxError> {
-    let broker = connect(&args.broker).await?;
-    let database = Database::open(args.database.as_deref()).await?;
-    if args.orders == 0 {
-        return until_ctrl_c(broker, database).await;
-    }
-    let story = Story::of_orders(args.orders)?;
-    on_database!(database.clone(), store => story.tell(broker, &database, consumer(store)).await)
-}
+const TABLES: &str = "
+    CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, available INTEGER NOT NULL);
+    CREATE TABLE IF NOT EXISTS reservations (order_id TEXT NOT NULL, status TEXT NOT NULL)";
 
-async fn until_ctrl_c(broker: Arc<dyn Broker>, database: Database) -> Result<bool, BoxError> {
-    const ITEMS: usize = 1_000_000;
-    database.stock(ITEMS).await?;
-    let orders = placed(&*broker, &subscription()?)?;
-    broker.declare(&orders).await?;
-    eprintln!("consuming from {} until Ctrl-C", orders.source);
-    on_database!(database, store => consumer(store).run(broker, orders, shutdown_signal()).await)?;
-    Ok(true)
+/// Runs inside the inbox transaction, so a redelivery never decrements the stock twice.
+async fn reserve(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
+    let take =
+        sqlx::query("UPDATE stock SET available = available - 1 WHERE item = 'widget' AND available > 0");
+    let (status, handled) = match take.execute(&mut *db).await?.rows_affected() {
+        // A rejection is a result, not a failure: it is committed and not retried.
+        0 => ("rejected", Handled::Rejected),
+        _ => ("reserved", Handled::Applied),
+    };
+    sqlx::query("INSERT INTO reservations VALUES ($1, $2)")
+        .bind(&order.order_id)
+        .bind(status)
+        .execute(db)
+        .await?;
+    Ok(handled)
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    log_to_stderr();
-    exit_code(match Args::from_env() {
-        Ok(args) => run(args).await,
-        Err(error) => Err(error),
-    })
+async fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
+    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
+    inbox.migrate().await?;
+    sqlx::raw_sql(TABLES).execute(inbox.pool()).await?;
+    let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
+    stock.bind(args.stock).execute(inbox.pool()).await?;
+
+    // Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+    let orders = if aftercommit::product_of(&args.broker)?.routes {
+        Subscription::new("inventory-service", "inventory.orders")?
+            .with_binding("orders.events", "order.created")
+    } else {
+        Subscription::new("inventory-service", "orders.events")?
+    };
+    let broker = aftercommit::connect(&args.broker).await?;
+    broker.declare(&orders).await?;
+
+    println!("consuming from {}; stop with Ctrl-C", orders.source);
+    let consumer = Consumer::new(inbox, typed(|db, order, _| Box::pin(reserve(db, order))));
+    Ok(consumer.run(broker, orders, shutdown_signal()).await?)
 }

@@ -1,45 +1,47 @@
-//! `order-service`: publishes orders to a real broker, and waits until each is confirmed. Start a consumer first: a
-//! message that no queue or topic takes is an error.
-//!
-//!     cargo run -p aftercommit-examples --features rabbitmq --example publish_orders -- \
-//!         --broker amqp://guest:guest@127.0.0.1:25472 --orders 100
+//! Publishes `order.created` events and waits for the broker to confirm each one.
 
-use std::process::ExitCode;
-
-use aftercommit::connect;
 use aftercommit::core::PublishError;
-use aftercommit_examples::{
-    Args, BoxError, EVENTS, OrderCreated, exit_code, log_to_stderr, new_run, publish,
-};
+use aftercommit::{Destination, Message, Outgoing};
+use clap::Parser;
 
-async fn run(args: Args) -> Result<bool, BoxError> {
-    if args.broker.starts_with("memory:") {
-        return Err("a broker in memory lives in one process: name a real one with --broker".into());
-    }
-    let broker = connect(&args.broker).await?;
-    let run = new_run();
-    let orders = (0..args.orders).map(|number| OrderCreated::example(&run, number).message());
-    let orders = orders.collect::<Result<Vec<_>, _>>()?;
-    publish(&*broker, EVENTS, &orders).await.map_err(with_next_step)?;
-    println!("published and confirmed: {} orders, {run}-0 …", orders.len());
-    Ok(true)
-}
-
-/// No queue of a consumer, or no topic, no positive answer.
-fn with_next_step(error: BoxError) -> BoxError {
-    match error.downcast_ref() {
-        Some(PublishError::Unroutable { .. } | PublishError::Refused { later: true, .. }) => {
-            format!("{error}\n  start the consumer first: it makes what the orders go to").into()
-        }
-        _ => error,
-    }
+#[derive(Parser)]
+struct Args {
+    /// Broker URL, such as amqp://localhost, kafka://localhost:9092 or pulsar://localhost
+    #[arg(long, default_value = "sqlqueue:queue.db")]
+    broker: String,
+    /// Exchange or topic
+    #[arg(long, default_value = "orders.events")]
+    to: String,
+    /// Number of orders. They are numbered from 1, so a second run publishes duplicates
+    #[arg(long, default_value_t = 100)]
+    orders: u32,
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    log_to_stderr();
-    exit_code(match Args::from_env() {
-        Ok(args) => run(args).await,
-        Err(error) => Err(error),
-    })
+async fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    let mut destination = Destination::new(args.to);
+    if aftercommit::product_of(&args.broker)?.routes {
+        destination = destination.with_routing_key("order.created");
+    }
+    let broker = aftercommit::connect(&args.broker).await?;
+    let publisher = broker.publisher().await?;
+
+    for number in 1..=args.orders {
+        let order_id = format!("order-{number}");
+        // Consumers deduplicate by the id. The key keeps the events of one order in sequence.
+        let mut message = Message::new(serde_json::json!({ "orderId": order_id }).to_string())
+            .with_id(format!("{order_id}-created"))
+            .with_key(order_id)
+            .with_type("order.created");
+        message.schema_version = Some("1".into());
+        match publisher.publish(Outgoing::new(destination.clone(), message)).await {
+            Err(error @ (PublishError::Unroutable { .. } | PublishError::Refused { later: true, .. })) => {
+                anyhow::bail!("{error}; start the consumer first, which declares the queue or topic")
+            }
+            result => result?,
+        };
+    }
+    println!("published {} orders", args.orders);
+    Ok(())
 }

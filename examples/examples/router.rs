@@ -1,152 +1,72 @@
-//! One queue, several kinds of events: a handler per type and schema version, and dead letters for the others.
-//!
-//!     cargo run -p aftercommit-examples --example router
+//! Handles each event type and schema version with its own handler. Any other message is dead-lettered.
 
-use std::process::ExitCode;
+use std::path::PathBuf;
 
-use aftercommit::inbox::InboxStore;
-use aftercommit::{Consumer, Failure, Handled, Message, Router, Subscription, connect, typed};
-use aftercommit_examples::{
-    Args, BoxError, Database, Figures, OrderCreated, Rows, Story, Warehouse, exit_code, log_to_stderr,
-    new_run, on_database,
-};
-use serde::{Deserialize, Serialize};
+use aftercommit::sql::{SqliteInbox, sqlx};
+use aftercommit::{Consumer, Failure, Handled, Router, Subscription, shutdown_signal, typed};
+use clap::Parser;
+use serde::Deserialize;
 
-/// Apart from `orders.events`, whose consumers know one version only.
-const CHANGES: &str = "orders.changes";
-
-/// Version 2 of `order.created` says what it costs in one place.
-#[derive(Serialize, Deserialize)]
-struct OrderCreated2 {
-    event: String,
-    order: String,
-    total: (f64, String),
+#[derive(Parser)]
+struct Args {
+    /// Broker URL, such as amqp://localhost, kafka://localhost:9092 or pulsar://localhost
+    #[arg(long, default_value = "sqlqueue:queue.db")]
+    broker: String,
+    /// SQLite file
+    #[arg(long, default_value = "router.db")]
+    database: PathBuf,
 }
 
-#[derive(Serialize, Deserialize)]
-struct OrderCancelled {
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Order {
+    order_id: String,
+}
+
+/// Version 2 of `order.created` renamed the field.
+#[derive(Deserialize)]
+struct OrderV2 {
     order: String,
 }
 
-async fn reserve(db: &mut impl Warehouse, event: &str, order: &str) -> Result<Handled, Failure> {
-    if db.take(1).await? == 0 {
-        return Err(Failure::invariant("there is always stock in this story"));
-    }
-    db.write(&[(event, order, "reserved")]).await?;
+async fn create(db: &mut sqlx::SqliteConnection, order_id: &str) -> Result<Handled, Failure> {
+    sqlx::query("INSERT INTO orders VALUES ($1, 'open')").bind(order_id).execute(db).await?;
     Ok(Handled::Applied)
 }
 
-async fn cancel(db: &mut impl Warehouse, order: &str) -> Result<Handled, Failure> {
-    if db.cancel(order).await? {
-        return Ok(Handled::Applied);
+async fn cancel(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
+    let update = sqlx::query("UPDATE orders SET status = 'cancelled' WHERE order_id = $1");
+    match update.bind(&order.order_id).execute(db).await?.rows_affected() {
+        // A retry would not find it either, so this failure dead-letters the message at once.
+        0 => Err(Failure::invariant(format!("cannot cancel unknown order {}", order.order_id))),
+        _ => Ok(Handled::Applied),
     }
-    // Another attempt would not find it either: a dead letter at once.
-    Err(Failure::invariant(format!("no reservation of {order} to cancel")))
-}
-
-fn router<S>() -> Router<S>
-where
-    S: InboxStore,
-    S::Connection: Warehouse,
-{
-    Router::new()
-        .on(
-            "order.created",
-            1,
-            typed(|db: &mut S::Connection, order: &OrderCreated, _| {
-                Box::pin(reserve(db, &order.event_id, &order.order_id))
-            }),
-        )
-        .on(
-            "order.created",
-            2,
-            typed(|db: &mut S::Connection, order: &OrderCreated2, _| {
-                Box::pin(reserve(db, &order.event, &order.order))
-            }),
-        )
-        .on(
-            "order.cancelled",
-            1,
-            typed(|db: &mut S::Connection, event: &OrderCancelled, _| Box::pin(cancel(db, &event.order))),
-        )
-}
-
-/// As many orders as asked for, every second one in version 2; then every fourth one is cancelled, an unknown order is
-/// cancelled, and somebody publishes a version that nobody handles.
-fn story(count: usize) -> Result<Story, BoxError> {
-    let run = new_run();
-    let (mut created, mut cancelled) = (Vec::new(), Vec::new());
-    for number in 0..count {
-        let order = OrderCreated::example(&run, number);
-        created.push(if number % 2 == 0 { order.message()? } else { version_2(&order)? });
-        if number % 4 == 0 {
-            cancelled.push(cancellation(&run, number)?);
-        }
-    }
-    cancelled.push(cancellation(&run, count)?);
-    let mut newer = OrderCreated::example(&run, count + 1).message()?;
-    newer.schema_version = Some("3".into());
-    cancelled.push(newer);
-
-    let gone = count.div_ceil(4);
-    let expected = Figures {
-        published: (count + gone + 2) as u64,
-        applied: (count + gone) as u64,
-        dead_letters: 2,
-        rows: Rows { reserved: (count - gone) as u64, rejected: 0, cancelled: gone as u64 },
-        ..Figures::default()
-    };
-    let subscription = Subscription::new("inventory-router", "inventory.changes")?
-        .with_binding(CHANGES, "order.created")
-        .with_binding(CHANGES, "order.cancelled");
-    Ok(Story {
-        subscription,
-        exchange: CHANGES,
-        run,
-        stock: count,
-        waves: vec![created, cancelled],
-        expected,
-    })
-}
-
-fn version_2(order: &OrderCreated) -> Result<Message, BoxError> {
-    let body = OrderCreated2 {
-        event: order.event_id.clone(),
-        order: order.order_id.clone(),
-        total: (order.amount, order.currency.clone()),
-    };
-    let mut message = order.message()?;
-    message.body = Some(serde_json::to_vec(&body)?.into());
-    message.schema_version = Some("2".into());
-    Ok(message)
-}
-
-fn cancellation(run: &str, number: usize) -> Result<Message, BoxError> {
-    let order = OrderCreated::example(run, number).order_id;
-    let body = serde_json::to_vec(&OrderCancelled { order: order.clone() })?;
-    // The same key as the order's creation: a cancellation never overtakes it inside a process.
-    let mut message = Message::new(body)
-        .with_id(format!("{run}-{number}-cancelled"))
-        .with_type("order.cancelled")
-        .with_key(order);
-    message.schema_version = Some("1".into());
-    Ok(message)
-}
-
-async fn run(args: Args) -> Result<bool, BoxError> {
-    let broker = connect(&args.broker).await?;
-    let database = Database::open(args.database.as_deref()).await?;
-    let story = story(args.orders)?;
-    on_database!(database.clone(), store => {
-        story.tell(broker, &database, Consumer::new(store, router())).await
-    })
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    log_to_stderr();
-    exit_code(match Args::from_env() {
-        Ok(args) => run(args).await,
-        Err(error) => Err(error),
-    })
+async fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
+    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
+    inbox.migrate().await?;
+    let table = "CREATE TABLE IF NOT EXISTS orders (order_id TEXT NOT NULL, status TEXT NOT NULL)";
+    sqlx::query(table).execute(inbox.pool()).await?;
+
+    // Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+    let orders = if aftercommit::product_of(&args.broker)?.routes {
+        Subscription::new("router-service", "router.orders")?
+            .with_binding("orders.changes", "order.created")
+            .with_binding("orders.changes", "order.cancelled")
+    } else {
+        Subscription::new("router-service", "orders.changes")?
+    };
+    let broker = aftercommit::connect(&args.broker).await?;
+    broker.declare(&orders).await?;
+
+    println!("consuming from {}; stop with Ctrl-C", orders.source);
+    let router = Router::new()
+        .on("order.created", 1, typed(|db, event: &Order, _| Box::pin(create(db, &event.order_id))))
+        .on("order.created", 2, typed(|db, event: &OrderV2, _| Box::pin(create(db, &event.order))))
+        .on("order.cancelled", 1, typed(|db, event, _| Box::pin(cancel(db, event))));
+    Ok(Consumer::new(inbox, router).run(broker, orders, shutdown_signal()).await?)
 }

@@ -1,4 +1,4 @@
-//! README and book against the code: what they link to, name and quote must be there.
+//! Checks the manual against the code: everything that it links to, names or quotes must exist.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod commands;
@@ -17,6 +17,12 @@ fn the_readme_quotes_the_consumer_byte_for_byte_in_25_lines() {
     let blocks = readme.blocks("rust");
     assert_eq!(blocks, [code.as_str()], "README.md has one block of Rust, and it is {CONSUMER}");
     assert!(code.lines().count() <= 25, "{} lines", code.lines().count());
+}
+
+#[test]
+fn the_blocks_of_getting_started_are_the_tested_program() {
+    let code = std::fs::read_to_string(root().join("examples/getting-started/main.rs")).unwrap();
+    assert_eq!(Page::read("docs/getting-started.md").blocks("rust").join("\n"), code);
 }
 
 #[test]
@@ -42,9 +48,9 @@ fn trials_exist() {
 
 #[test]
 fn every_metric_is_explained_and_no_other() {
-    let (code, book) = names::metrics(&Page::read("docs/operating.md"));
+    let (code, manual) = names::metrics(&Page::read("docs/monitoring.md"));
     assert!(code.len() > 10, "{code:?}");
-    assert_eq!(code, book);
+    assert_eq!(code, manual);
 }
 
 #[test]
@@ -57,9 +63,9 @@ fn every_record_of_a_decision_is_listed() {
     }
 }
 
-/// The README's first command must need nothing but a C compiler.
+/// Without features, the examples need only a C compiler.
 #[test]
-fn the_first_command_builds_no_client_of_a_server() {
+fn the_examples_build_no_server_client_by_default() {
     let mut cargo = std::process::Command::new(env!("CARGO"));
     cargo.args([
         "tree",

@@ -12,7 +12,7 @@ pub(crate) fn check(pages: &[Page]) -> (usize, Vec<String>) {
         pages.iter().flat_map(|page| commands(page).into_iter().map(move |c| (page, c))).collect();
     let wrong = all.iter().filter_map(|(page, command)| {
         let words: Vec<_> = command.split_whitespace().collect();
-        let what = judge(&words, &packages).err()?;
+        let what = validate(&words, &packages).err()?;
         Some(format!("{}: {command}: {what}", page.path))
     });
     (all.len(), wrong.collect())
@@ -41,7 +41,7 @@ fn manifest(folder: &str) -> Option<String> {
     fs::read_to_string(root().join(folder).join("Cargo.toml")).ok()
 }
 
-fn judge(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), String> {
+fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), String> {
     let ours: Vec<_> = words.iter().copied().take_while(|word| *word != "--").collect();
     let option =
         |name: &str| ours.iter().position(|word| *word == name).and_then(|at| ours.get(at + 1)).copied();
@@ -63,9 +63,11 @@ fn judge(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), Stri
             }
         }
         ["run", ..] if folder == Some("crates/aftercommit-cli") => {
-            // What stands behind `--` is parsed by the program's own tests.
+            // The arguments after `--` are parsed by the program's own tests.
             features_exist("crates/aftercommit-cli", option("--features").unwrap_or_default())
         }
+        // In the reader's own project.
+        ["run"] | ["new" | "test" | "install", ..] => Ok(()),
         ["run", ..] => {
             let (Some("examples"), Some(example)) = (folder, option("--example")) else {
                 return Err(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::pages::{Page, root};
 
 const SUITES: &str = "crates/aftercommit-conformance/src";
-const MEASURES: &str = "crates/aftercommit-inbox/src/measures.rs";
+const METRICS: &str = "crates/aftercommit-inbox/src/metrics.rs";
 
 /// How many trials of the suites are named, and those that do not exist.
 pub(crate) fn trials(pages: &[Page]) -> (usize, Vec<String>) {
@@ -35,7 +35,7 @@ pub(crate) fn trials(pages: &[Page]) -> (usize, Vec<String>) {
 
 /// The metrics in the code, and those that begin a row of a table.
 pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
-    let code = fs::read_to_string(root().join(MEASURES)).unwrap();
+    let code = fs::read_to_string(root().join(METRICS)).unwrap();
     let quoted = code.split('"').skip(1).step_by(2).filter(|text| text.starts_with("aftercommit_"));
     let rows = page.text.lines().filter_map(|line| line.strip_prefix("| `aftercommit_"));
     let rows = rows.filter_map(|row| Some(format!("aftercommit_{}", row.split('`').next()?)));

@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A page of the book.
+/// A page of the manual.
 #[derive(Debug)]
 pub(crate) struct Page {
     /// From the workspace's root.
@@ -13,10 +13,10 @@ pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// README.md and everything under docs/.
+/// The top-level pages and everything under docs/.
 pub(crate) fn pages() -> Vec<Page> {
-    let mut paths = vec!["README.md".to_owned()];
-    for folder in ["docs", "docs/adr"] {
+    let mut paths = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(str::to_owned).to_vec();
+    for folder in ["docs", "docs/adr", "docs/internals"] {
         for entry in fs::read_dir(root().join(folder)).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             paths.extend(name.ends_with(".md").then(|| format!("{folder}/{name}")));
@@ -31,14 +31,14 @@ impl Page {
         Self { path: path.to_owned(), text }
     }
 
-    /// The insides of the fenced blocks with this word behind the fence.
+    /// The contents of the fenced blocks in this language.
     pub(crate) fn blocks(&self, language: &str) -> Vec<&str> {
         let fence = format!("\n```{language}\n");
         let begun = self.text.split(fence.as_str()).skip(1);
         begun.map(|rest| &rest[..=rest.find("\n```").expect("a block that is not closed")]).collect()
     }
 
-    /// What stands between backticks in the text, outside fenced blocks.
+    /// The inline code spans outside fenced blocks.
     pub(crate) fn spans(&self) -> Vec<&str> {
         let prose = self.text.split("\n```").step_by(2);
         prose.flat_map(|text| text.split('`').skip(1).step_by(2)).collect()

@@ -1,0 +1,54 @@
+//! Runs the examples as a reader does: as processes, on each broker.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod process;
+mod scenarios;
+#[cfg(all(feature = "kafka", feature = "pulsar", feature = "rabbitmq", feature = "postgres"))]
+mod servers;
+
+use process::Project;
+
+#[test]
+fn inventory_and_batch_reserve_each_order_once() {
+    for example in ["inventory", "batch"] {
+        scenarios::reservations(&Project::on_queue_file(), example);
+    }
+}
+
+#[test]
+fn the_router_dead_letters_what_it_cannot_handle() {
+    scenarios::router(&Project::on_queue_file());
+}
+
+#[test]
+fn each_order_is_charged_once_although_responses_are_lost() {
+    scenarios::payments(&Project::on_queue_file());
+}
+
+#[test]
+fn every_order_of_the_shop_gets_one_reply() {
+    scenarios::shop(&Project::on_queue_file());
+    scenarios::shop(&Project::new("memory:"));
+}
+
+#[test]
+fn getting_started_ships_each_order_once() {
+    scenarios::getting_started(&Project::on_queue_file());
+}
+
+#[test]
+fn publishing_before_the_consumer_has_started_fails_with_advice() {
+    scenarios::publishing_first(&Project::on_queue_file());
+}
+
+#[test]
+fn an_unknown_scheme_is_named() {
+    let error = Project::new("amqq://localhost").run("inventory", &[]).unwrap_err();
+    assert!(error.contains("unsupported broker URL scheme \"amqq\""), "{error}");
+}
+
+#[cfg(not(all(feature = "kafka", feature = "pulsar", feature = "rabbitmq", feature = "postgres")))]
+#[test]
+fn servers() {
+    panic!("this build lacks the server features: run `cargo xtask test -p aftercommit-examples`");
+}

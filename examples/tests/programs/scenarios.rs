@@ -1,0 +1,135 @@
+//! What each example must do, on any broker.
+
+use aftercommit::inbox::letters::Filter;
+use aftercommit::sql::sqlx::{self, Connection};
+use aftercommit::{DeadLetters, Destination, FailureClass, Message, Outgoing, Subscription};
+
+use crate::process::{Project, until};
+
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Runtime::new().unwrap().block_on(future)
+}
+
+impl Project {
+    fn number(&self, file: &str, sql: &'static str) -> i64 {
+        let url = format!("sqlite:{}", self.folder.path().join(file).display());
+        block_on(async {
+            let mut db = sqlx::SqliteConnection::connect(&url).await.unwrap();
+            sqlx::query_scalar(sql).fetch_one(&mut db).await.unwrap()
+        })
+    }
+
+    fn has_routes(&self) -> bool {
+        aftercommit::product_of(&self.broker).unwrap().routes
+    }
+
+    fn publish(&self, to: &str, event_type: &str, version: &str, id: Option<&str>, body: &str) {
+        let mut message = Message::new(body.to_owned()).with_type(event_type);
+        message.id = id.map(|id| id.to_owned().into());
+        message.schema_version = Some(version.into());
+        let routing_key = if self.has_routes() { event_type } else { "" };
+        let outgoing = Outgoing::new(Destination::new(to).with_routing_key(routing_key), message);
+        block_on(async {
+            let broker = aftercommit::connect(&self.broker).await.unwrap();
+            broker.publisher().await.unwrap().publish(outgoing).await.unwrap();
+        });
+    }
+
+    /// Waits until the consumer has exactly these dead letters, in any order.
+    fn expect_dead_letters(&self, consumer: &str, source: &str, classes: [FailureClass; 2]) {
+        let read = async || {
+            let broker = aftercommit::connect(&self.broker).await.unwrap();
+            let letters = DeadLetters::new(broker, Subscription::new(consumer, source).unwrap());
+            let (mut browsing, mut found) = (letters.browse(&Filter::new()).await.unwrap(), Vec::new());
+            while let Some(seen) = browsing.next().await.unwrap() {
+                found.push(seen.letter.class.unwrap());
+            }
+            browsing.close().await.unwrap();
+            found
+        };
+        until("two dead letters", || block_on(read()).len() >= 2);
+        let found = block_on(read());
+        assert!(found == classes || found == [classes[1], classes[0]], "{found:?}");
+    }
+
+    /// Publishes the first quarter of the orders twice.
+    pub(crate) fn publish_with_duplicates(&self, orders: u32) {
+        for count in [orders / 4, orders] {
+            self.run("publish_orders", &["--orders", &count.to_string()]).unwrap();
+        }
+    }
+}
+
+/// `inventory` or `batch`: 200 orders with duplicates, stock for 190, and two messages that cannot be handled.
+pub(crate) fn reservations(project: &Project, example: &str) {
+    let (process, line) = project.start(example, &["--stock", "190"]);
+    let source = line.trim_start_matches("consuming from ").split(';').next().unwrap();
+    // On Kafka, the second example finds what was published for the first.
+    if example == "inventory" || !project.broker.starts_with("kafka") {
+        project.publish("orders.events", "order.created", "1", None, r#"{"orderId": "no-id"}"#);
+        project.publish("orders.events", "order.created", "1", Some("broken"), "{");
+        project.publish_with_duplicates(200);
+    }
+    let number = |sql| project.number(&format!("{example}.db"), sql);
+    until("200 reservations", || number("SELECT count(DISTINCT order_id) FROM reservations") == 200);
+    project.expect_dead_letters(&format!("{example}-service"), source, [FailureClass::Poison; 2]);
+    process.stop("INT");
+    assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'reserved'"), 190);
+    assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'rejected'"), 10);
+    assert_eq!(number("SELECT available FROM stock"), 0);
+}
+
+pub(crate) fn router(project: &Project) {
+    let (process, line) = project.start("router", &[]);
+    let source = line.trim_start_matches("consuming from ").split(';').next().unwrap();
+    let publish = |kind, version, id, body| project.publish("orders.changes", kind, version, Some(id), body);
+    let number = |sql| project.number("router.db", sql);
+    project.run("publish_orders", &["--to", "orders.changes", "--orders", "20"]).unwrap();
+    publish("order.created", "2", "a", r#"{"order": "order-21"}"#);
+    until("21 orders", || number("SELECT count(*) FROM orders") == 21);
+    publish("order.cancelled", "1", "b", r#"{"orderId": "order-21"}"#);
+    publish("order.cancelled", "1", "c", r#"{"orderId": "unknown"}"#);
+    publish("order.created", "3", "d", r#"{"order": "order-22"}"#);
+    until("the cancellation", || number("SELECT count(*) FROM orders WHERE status = 'cancelled'") == 1);
+    project.expect_dead_letters("router-service", source, [FailureClass::Invariant, FailureClass::Poison]);
+    process.stop("TERM");
+    assert_eq!(number("SELECT count(*) FROM orders WHERE status = 'open'"), 20);
+}
+
+pub(crate) fn payments(project: &Project) {
+    let (provider, line) = project.start("payment_provider", &["--port", "0"]);
+    let (process, _) = project.start("payments", &["--provider", line.trim_start_matches("listening on ")]);
+    project.publish_with_duplicates(50);
+    let number = |sql| project.number("payments.db", sql);
+    until("50 payments", || number("SELECT count(DISTINCT order_id) FROM payments") == 50);
+    process.stop("TERM");
+    let repeated = (0..55).filter(|_| provider.line().starts_with("repeated")).count();
+    assert_eq!(repeated, 5, "only requests whose response was dropped are sent again");
+    assert_eq!(
+        (number("SELECT count(*) FROM payments"), number("SELECT count(DISTINCT charge_id) FROM payments")),
+        (50, 50)
+    );
+}
+
+pub(crate) fn shop(project: &Project) {
+    assert_eq!(project.run("shop", &["--orders", "200"]).unwrap(), "reserved 190\nrejected 10\n");
+}
+
+/// The steps of docs/getting-started.md.
+pub(crate) fn getting_started(project: &Project) {
+    for id in ["1001", "1001", "1002"] {
+        assert_eq!(project.run("getting-started", &[id]).unwrap(), format!("order {id} is published\n"));
+    }
+    let (process, _) = project.start("getting-started", &[]);
+    let mut lines = [process.line(), process.line()];
+    lines.sort();
+    assert_eq!(lines, ["order 1001 has shipped", "order 1002 has shipped"]);
+    assert_eq!(process.stop("INT"), [""; 0]);
+    assert_eq!(project.number("shipping.db", "SELECT count(*) FROM parcels"), 2);
+}
+
+/// Publishing fails with advice while no consumer has declared the destination.
+pub(crate) fn publishing_first(project: &Project) {
+    let error = project.run("publish_orders", &[]).unwrap_err();
+    assert!(error.contains("orders.events") && error.contains("start the consumer first"), "{error}");
+}

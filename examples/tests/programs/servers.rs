@@ -1,0 +1,179 @@
+//! The examples have fixed topic names, so each test has a private node or virtual host.
+
+use std::process::Command;
+use std::time::Duration;
+
+use aftercommit::Subscription;
+use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, PgConnection};
+use xtask::services::{kafka, postgres, pulsar, rabbitmq};
+
+use crate::process::{Process, Project, until};
+use crate::scenarios::{self, block_on};
+
+/// Generous timeouts for a busy machine.
+const TIMEOUTS: &str = "request_timeout=60000&publish_deadline=60000&close_within=25000";
+
+/// `all_acknowledged` is called after `inventory` has stopped.
+fn every_example(project: &Project, all_acknowledged: impl FnOnce() -> bool) {
+    scenarios::publishing_first(project);
+    scenarios::reservations(project, "inventory");
+    assert!(all_acknowledged());
+    scenarios::reservations(project, "batch");
+    scenarios::router(project);
+    scenarios::shop(project);
+}
+
+#[test]
+fn every_example_on_kafka() {
+    let node = kafka::Node::start(kafka::NodeOptions::default()).unwrap();
+    let url = format!("kafka://{}?partitions=4&session_timeout=20000&{TIMEOUTS}", node.bootstrap());
+    every_example(&Project::new(url), || {
+        let lag = node.operator().unwrap().lag("orders.events.inventory-service", "orders.events").unwrap();
+        lag.len() == 4 && lag.values().all(|lag| lag.offsets() == 0)
+    });
+}
+
+#[test]
+fn every_example_on_pulsar() {
+    let node = pulsar::Node::start(pulsar::NodeOptions::default()).unwrap();
+    let url = format!("{}&partitions=4&connect_timeout=60000&{TIMEOUTS}", node.url());
+    every_example(&Project::new(url), || {
+        let backlog = node.operator().backlog("orders.events", "inventory-service").unwrap();
+        (backlog.entries, backlog.unacked) == (0, 0)
+    });
+}
+
+#[test]
+fn every_example_on_rabbitmq() {
+    let host = VirtualHost::new();
+    every_example(&Project::new(host.url()), || host.is_empty("inventory.orders"));
+}
+
+#[test]
+fn getting_started_on_rabbitmq() {
+    let host = VirtualHost::new();
+    scenarios::getting_started(&Project::new(host.url()));
+}
+
+/// Starts the README's consumer, publishes 200 orders with duplicates, and expects one parcel for each.
+fn readme_consumer(publish: impl FnOnce(&Project)) {
+    let (host, database) = (VirtualHost::new(), Database::new());
+    let project = Project::new(host.url());
+    let consumer = Process::start(project.command("consumer", &[]).env("DATABASE_URL", database.url()));
+    until("the consumer's binding", || host.is_bound("shipping"));
+    publish(&project);
+    until("200 orders", || database.count("(SELECT DISTINCT order_id FROM parcels) orders") == 200);
+    consumer.stop("TERM");
+    assert_eq!((database.count("parcels"), database.count("inbox_messages")), (200, 200));
+    assert!(host.is_empty("shipping"), "every message is acknowledged");
+}
+
+#[test]
+fn the_readme_consumer_writes_a_parcel_for_each_order() {
+    readme_consumer(|project| project.publish_with_duplicates(200));
+}
+
+/// Publishes 200 orders and resends the first 50 of them. The last message is a new order.
+const PIKA: &str = r#"
+import json, sys, pika
+channel = pika.BlockingConnection(pika.URLParameters(sys.argv[1].split("?")[0])).channel()
+channel.confirm_delivery()
+for n in [*range(100), *range(50), *range(100, 200)]:
+    properties = pika.BasicProperties(message_id=f"event-{n}", delivery_mode=2)
+    body = json.dumps({"orderId": f"order-{n}"})
+    channel.basic_publish("orders.events", "order.created", body, properties, mandatory=True)
+channel.connection.close()
+"#;
+
+#[test]
+fn the_readme_consumer_applies_each_order_from_pika_once() {
+    readme_consumer(|project| {
+        let mut python = Command::new(xtask::python::with_pika().unwrap());
+        assert!(python.args(["-c", PIKA, &project.broker]).status().unwrap().success());
+    });
+}
+
+fn unique_name() -> String {
+    format!("examples_{}", uuid::Uuid::new_v4().simple())
+}
+
+struct VirtualHost(String);
+
+impl VirtualHost {
+    fn new() -> Self {
+        let name = unique_name();
+        rabbitmq::operator().unwrap().create_vhost(&name).unwrap();
+        Self(name)
+    }
+
+    fn url(&self) -> String {
+        let url = rabbitmq::url().unwrap();
+        let server = url.split('/').take(3).collect::<Vec<_>>().join("/");
+        format!("{server}/{}?connection_timeout=60000", self.0)
+    }
+
+    fn is_bound(&self, queue: &str) -> bool {
+        let bindings = rabbitmq::operator().unwrap().get(&format!("bindings/{}", self.0)).unwrap();
+        bindings
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|b| b["source"] == "orders.events" && b["destination"] == queue)
+    }
+
+    fn is_empty(&self, queue: &str) -> bool {
+        block_on(async {
+            let broker = aftercommit::connect(&self.url()).await.unwrap();
+            let mut source = broker.source(&Subscription::new("test", queue).unwrap()).await.unwrap();
+            let received = tokio::time::timeout(Duration::from_millis(500), source.recv(100)).await;
+            source.close().await.unwrap();
+            received.is_err()
+        })
+    }
+}
+
+impl Drop for VirtualHost {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            rabbitmq::operator().unwrap().delete_vhost(&self.0).unwrap();
+        }
+    }
+}
+
+struct Database(String);
+
+impl Database {
+    fn new() -> Self {
+        let name = unique_name();
+        Self::administer(format!("CREATE DATABASE {name}"));
+        Self(name)
+    }
+
+    fn administer(sql: String) {
+        block_on(async {
+            let db = PgConnection::connect(&postgres::url().unwrap()).await;
+            let mut db = db.expect("PostgreSQL is unavailable: run `cargo xtask services up`");
+            sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await.unwrap();
+        });
+    }
+
+    fn url(&self) -> String {
+        format!("{}/{}", postgres::url().unwrap().rsplit_once('/').unwrap().0, self.0)
+    }
+
+    fn count(&self, table: &str) -> i64 {
+        block_on(async {
+            let mut db = PgConnection::connect(&self.url()).await.unwrap();
+            let sql = AssertSqlSafe(format!("SELECT count(*) FROM {table}"));
+            sqlx::query_scalar(sql).fetch_one(&mut db).await.unwrap()
+        })
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            Self::administer(format!("DROP DATABASE {} WITH (FORCE)", self.0));
+        }
+    }
+}
