@@ -1,5 +1,5 @@
-# Kafka for people who have Docker: `docker compose -f docker/kafka/compose.yaml up --wait`
-# The port is that of `cargo xtask services up`, where tests look by default. Without Docker use that.
+# Kafka for the tests, in Docker: `docker compose -f docker/kafka/compose.yaml up --wait`
+# It uses the port of `cargo xtask services up`, which needs no Docker.
 services:
   kafka:
     image: apache/kafka:4.4.0

@@ -1,16 +1,16 @@
-# PostgreSQL for people who have Docker: `docker compose -f docker/postgres/compose.yaml up --wait`
-# The port is that of `cargo xtask services up`, where tests look by default. Without Docker use that.
+# PostgreSQL for the tests, in Docker: `docker compose -f docker/postgres/compose.yaml up --wait`
+# It uses the port of `cargo xtask services up`, which needs no Docker.
 services:
   postgres:
     image: postgres:18
-    # A COMMIT that can vanish turns the promise into a loss: aftercommit refuses other settings at start.
+    # A commit that is not durable can lose a message, so aftercommit refuses other settings at startup.
     command: ["postgres", "-c", "fsync=on", "-c", "synchronous_commit=on", "-c", "max_connections=300"]
     ports:
       - "127.0.0.1:25432:5432"
     environment:
       POSTGRES_USER: aftercommit
       POSTGRES_DB: aftercommit
-      # For tests on this machine only: whoever reaches the port is superuser.
+      # For tests on this machine only: any client that reaches the port is a superuser.
       POSTGRES_HOST_AUTH_METHOD: trust
       POSTGRES_INITDB_ARGS: "--encoding=UTF8 --locale=C.UTF-8"
     volumes:

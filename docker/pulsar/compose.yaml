@@ -1,5 +1,5 @@
-# Pulsar for people who have Docker: `docker compose -f docker/pulsar/compose.yaml up --wait`
-# The ports are those of `cargo xtask services up`, where tests look by default. Without Docker use that.
+# Pulsar for the tests, in Docker: `docker compose -f docker/pulsar/compose.yaml up --wait`
+# It uses the ports of `cargo xtask services up`, which needs no Docker.
 services:
   pulsar:
     image: apachepulsar/pulsar:4.2.4

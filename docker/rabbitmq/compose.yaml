@@ -1,9 +1,9 @@
-# RabbitMQ for people who have Docker: `docker compose -f docker/rabbitmq/compose.yaml up --wait`
-# The ports are those of `cargo xtask services up`, where tests look by default. Without Docker use that.
+# RabbitMQ for the tests, in Docker: `docker compose -f docker/rabbitmq/compose.yaml up --wait`
+# It uses the ports of `cargo xtask services up`, which needs no Docker.
 services:
   rabbitmq:
     image: rabbitmq:4.2-management
-    # Queues belong to a node's name: it must stay the same when the container is made anew.
+    # Queues belong to a node's name: it must stay the same when the container is recreated.
     hostname: aftercommit
     ports:
       - "127.0.0.1:25472:5672"

@@ -22,8 +22,8 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     let mut steps = Steps::default();
     steps.command("fmt", &mut cargo(&["fmt", "--all", "--check"]));
     let packages = metadata::packages()?;
-    steps.step("direction of dependencies", || complain(&direction::violations(&packages)));
-    steps.step("no product's name in the core", || complain(&direction::mentions()?));
+    steps.step("direction of dependencies", || fail_if_any(&direction::violations(&packages)));
+    steps.step("forbidden names", || fail_if_any(&direction::mentions()?));
     for feature in facade::features(&packages)? {
         steps.step(&format!("clients of {}", feature.unwrap_or("no feature")), || {
             facade::check_clients(feature)
@@ -59,8 +59,8 @@ fn tool(name: &str, args: &[&str]) -> Command {
     command
 }
 
-fn complain(sentences: &[String]) -> Result<()> {
-    if sentences.is_empty() { Ok(()) } else { Err(Error::new(sentences.join("\n"))) }
+fn fail_if_any(violations: &[String]) -> Result<()> {
+    if violations.is_empty() { Ok(()) } else { Err(Error::new(violations.join("\n"))) }
 }
 
 #[derive(Default)]
@@ -86,8 +86,8 @@ impl Steps {
         self.step(name, || output(command).map(drop));
     }
 
-    /// Advisories come from a database that is fetched from elsewhere than the crates: where it cannot be had, that is
-    /// said, and counted neither as passed nor as failed.
+    /// The advisory database is not on the crate registry. If it is unreachable, that is reported and counts as neither
+    /// passed nor failed.
     fn deny(&mut self) {
         if output(&mut tool("cargo-deny", &["--version"])).is_err() {
             self.step("deny", || {

@@ -1,4 +1,4 @@
-//! The facade's promise: each feature builds alone, and a dependent that takes one compiles no other client.
+//! Checks that each feature builds alone, and a dependent that takes one compiles no other client.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -10,7 +10,7 @@ use super::metadata::Package;
 
 const FACADE: &str = "aftercommit";
 
-/// Crates that talk to a product or a database, each for one feature.
+/// Crates that are broker or database clients, each for one feature.
 const CLIENTS: &[&str] =
     &["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "libsqlite3-sys"];
 
@@ -46,10 +46,10 @@ pub(crate) fn build(feature: Option<&str>) -> Result<()> {
     output(&mut check).map(drop)
 }
 
-/// What is checked never runs, and with other features than the whole workspace has, C libraries are compiled again.
+/// The result never runs, and each feature set compiles the C libraries again.
 const QUICK_SQLITE: &str = "profile.dev.package.libsqlite3-sys.opt-level=0";
 
-/// Kafka's C library takes minutes; cargo leaves it out where it is told what the build script would say.
+/// librdkafka takes minutes to build. Cargo skips a build script whose output is configured.
 fn without_librdkafka() -> Result<String> {
     let version = output(Command::new("rustc").arg("-vV"))?;
     let host = version.lines().find_map(|line| line.strip_prefix("host: "));

@@ -1,8 +1,8 @@
-//! What failed tests said, kept for the end of a long run.
+//! Collects the output of failed tests for the end of a long run.
 
 use std::fmt;
 
-/// Lines of one failure that are repeated: its beginning tells what and where, its end what it came to.
+/// How many lines from the start and the end of a failure are repeated.
 const HEAD: usize = 25;
 const TAIL: usize = 25;
 

@@ -10,7 +10,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ),
     (
         "services up|down|status [NAME...]",
-        "starts, stops, shows the servers that tests share; without a name all of them",
+        "starts, stops or shows the shared test servers; all of them without NAME",
         "cargo xtask services up postgres",
     ),
     (
@@ -26,12 +26,12 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("ci [--full]", "formatting, lints, docs and dependency checks, then the tests", "cargo xtask ci"),
     (
         "matrix",
-        "runs all suites and the crash lab on every product with every database, and writes docs/matrix.md",
+        "runs all suites and the crash lab on every broker with every database, and writes docs/matrix.md",
         "cargo xtask matrix",
     ),
     (
         "bench [ARGS...]",
-        "services up, then the benchmarks; ARGS go to them, --help shows which there are",
+        "services up, then the benchmarks; --help lists the arguments",
         "cargo xtask bench inbox --broker kafka",
     ),
 ];
@@ -39,7 +39,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
 const SOAK: &[(&str, &str, &str)] = &[
     (
         "soak [--product rabbitmq|kafka|pulsar] [--minutes N] [--messages N] [--seed S]",
-        "minutes of random kills and outages of servers of its own, for each product in turn",
+        "minutes of random kills and outages of private servers, for each broker in turn",
         "cargo xtask soak --product kafka --minutes 5",
     ),
     (
@@ -49,7 +49,7 @@ const SOAK: &[(&str, &str, &str)] = &[
     ),
     (
         "soak --outage [--product sqlqueue|rabbitmq|rabbitmq_classic|kafka|pulsar]",
-        "services up, then two minutes without the database under load, and two without the broker, for all products at once",
+        "services up, then two minutes without the database under load, and two without the broker, for all brokers at once",
         "cargo xtask soak --outage",
     ),
 ];
@@ -62,7 +62,7 @@ Environment:
                             +73 (management), +74 (distribution), +75 (epmd), kafka +92, +93 (controller),
                             pulsar +94, +95 (REST), +96 (bookie)
   AFTERCOMMIT_SERVICES_DIR  folder of the servers' data, logs and pid files (/var/tmp/aftercommit-services-UID)
-  AFTERCOMMIT_PROGRAMS_DIR  folder of what setup fetches and Debian lacks (/var/tmp/aftercommit-programs-UID)
+  AFTERCOMMIT_PROGRAMS_DIR  folder of the programs that setup downloads (/var/tmp/aftercommit-programs-UID)
   AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL (with AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL), AFTERCOMMIT_KAFKA_URL,
   AFTERCOMMIT_PULSAR_URL
                             set: tests use that server, and none is started for it

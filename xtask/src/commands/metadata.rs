@@ -1,4 +1,4 @@
-//! What `cargo metadata` says about the packages of the workspace.
+//! The workspace's packages, from `cargo metadata`.
 
 use serde_json::Value;
 use xtask::{Error, Result};

@@ -17,7 +17,7 @@ mod totals;
 
 use xtask::Result;
 
-/// Runs the command; whether all went well.
+/// Runs the command; returns whether it succeeded.
 pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
     let (command, rest) = args.split_first().map_or(("help", args), |(c, rest)| (c.as_str(), rest));
     match command {
@@ -29,6 +29,6 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "matrix" => matrix::run(rest),
         "soak" => run::soak(rest),
         "help" | "--help" | "-h" => Ok(help::print()),
-        unknown => Err(xtask::Error::new(format!("no command {unknown}: see `cargo xtask --help`"))),
+        unknown => Err(xtask::Error::new(format!("unknown command {unknown}: see `cargo xtask --help`"))),
     }
 }

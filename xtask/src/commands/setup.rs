@@ -52,7 +52,7 @@ fn progress(text: &str) {
     println!("setup: {text}");
 }
 
-/// What no package has.
+/// Downloads what is not available as a package.
 fn fetch() -> Result<()> {
     python::fetch_pulsar_client(&progress)?;
     services::in_parallel(services::ALL, |service| {
@@ -174,7 +174,10 @@ impl Drop for NoAutostart {
         if let Some(file) = &self.0
             && let Err(e) = fs::remove_file(file)
         {
-            eprintln!("warning: {} stays and keeps packages from starting services: {e}", file.display());
+            eprintln!(
+                "warning: failed to remove {}, which keeps packages from starting services: {e}",
+                file.display()
+            );
         }
     }
 }
@@ -188,7 +191,7 @@ fn install_cargo_deny() -> Result<()> {
     let version = cargo(&["deny", "--version"]).stderr(Stdio::null()).output();
     let known = version.map(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned()).unwrap_or_default();
     if known.ends_with(&format!(" {CARGO_DENY}")) {
-        println!("setup: {known}: there");
+        println!("setup: {known} is installed");
         return Ok(());
     }
     println!("setup: cargo install cargo-deny --version {CARGO_DENY}");

@@ -10,9 +10,8 @@ use crate::commands::cargo::could_not_start;
 use crate::commands::failures::Failures;
 use crate::commands::totals::Totals;
 
-const LOOK: Duration = Duration::from_millis(50);
-/// How often a job that is running says so.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Something that runs tests and prints `test result: …`.
 #[derive(Debug)]
@@ -21,7 +20,6 @@ pub(super) struct Job {
     pub(super) command: Command,
 }
 
-/// What came of a job.
 pub(super) struct Outcome {
     pub(super) totals: Totals,
     pub(super) failures: Failures,
@@ -29,7 +27,7 @@ pub(super) struct Outcome {
 }
 
 impl Job {
-    /// Runs it to its end with its output in a file of this folder, which can be looked at meanwhile.
+    /// Runs the job with its output in a file in `folder`, where it can be followed.
     pub(super) fn run(mut self, folder: &Path) -> Result<Outcome> {
         let start = Instant::now();
         let log = log(folder, &self.name);
@@ -37,17 +35,17 @@ impl Job {
         let file = File::create(&log).map_err(writing)?;
         self.command.stderr(file.try_clone().map_err(writing)?).stdout(file);
         let mut child = self.command.spawn().map_err(|e| could_not_start(&self.command, &e))?;
-        let mut said = start;
+        let mut reported = start;
         let status = loop {
             let status = child.try_wait();
             match status.map_err(|e| Error::new(format!("waiting for {}: {e}", self.name)))? {
                 Some(status) => break status,
-                None => thread::sleep(LOOK),
+                None => thread::sleep(POLL_INTERVAL),
             }
-            if said.elapsed() >= SIGN_OF_LIFE {
-                said = Instant::now();
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                reported = Instant::now();
                 println!(
-                    "tests: {} is running for {} s; its output is in {}",
+                    "tests: {} has been running for {} s; its output is in {}",
                     self.name,
                     start.elapsed().as_secs(),
                     log.display()
