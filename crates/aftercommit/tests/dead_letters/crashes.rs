@@ -1,4 +1,4 @@
-//! A run that replays two letters and leaves two, ended at every point: nothing is lost, and nothing stays that was to go.
+//! Crashes a replay of two out of four dead letters at every step. Nothing is lost, and a second run completes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::stage::{DEAD, QUEUE, broker, ids, park_all, subscription};
 
 const ALL: [&str; 4] = ["keep-1", "a", "keep-2", "b"];
 
-/// How a broker remembers what is settled.
+/// How the broker stores acknowledgements.
 type Way = fn(MemoryBroker) -> Arc<dyn Broker>;
 
 const WAYS: [Way; 2] = [|broker| Arc::new(broker), |broker| Arc::new(Positions(Arc::new(broker)))];
@@ -49,7 +49,7 @@ async fn ended_at_any_point_it_can_be_run_again() {
                 let server = server().await;
                 let (process, script) = (server.connect(), Script::record().with(point.number, fault));
                 tokio::select! {
-                    // The last answers come when all is done.
+                    // The last responses arrive after all the work is done.
                     _ = replay(Arc::new(FaultyBroker::new(way(process.clone()), script.clone()))) => {}
                     _ = script.crashed() => {}
                 }
@@ -62,7 +62,7 @@ async fn ended_at_any_point_it_can_be_run_again() {
                 );
                 replay(way(server.connect())).await.unwrap();
                 let (queue, dead) = (ids(&server, QUEUE).await, ids(&server, DEAD).await);
-                // A fault makes one more of one of them.
+                // A fault can duplicate one of them.
                 assert!(queue.len() + dead.len() <= ALL.len() + 1, "{point:?} {fault:?}: {queue:?} {dead:?}");
                 assert_eq!(names(queue), ["a", "b"].map(str::to_owned).into(), "{point:?} {fault:?}");
                 assert_eq!(
@@ -75,7 +75,7 @@ async fn ended_at_any_point_it_can_be_run_again() {
     }
 }
 
-/// Letters that stay do not come round for ever, and those that are given up meanwhile wait for the next run.
+/// Skipped dead letters are read only once, and new ones wait for the next run.
 #[tokio::test(start_paused = true)]
 async fn where_a_position_is_remembered_a_run_ends() {
     let server = server().await;

@@ -1,4 +1,4 @@
-//! What the inbox has to say, with a consumer that applies what is replayed.
+//! Replays that are checked against the inbox.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ impl Shop {
         Self { broker: broker(Time::Real).await, inbox, _folder: folder }
     }
 
-    /// A consumer that applies everything, once the world is as it must be.
+    /// Runs a consumer that applies every message.
     async fn consumer(&self, mended: &Arc<AtomicBool>) -> Running {
         let mended = Arc::clone(mended);
         let handler = handler_fn(move |db: &mut sqlx::SqliteConnection, message: &Message| {
@@ -68,7 +68,7 @@ impl Shop {
     }
 }
 
-/// H27: once, however often it is replayed, and said when it would be in vain.
+/// H27: a message is applied once however often it is replayed, and a redundant replay is reported.
 #[tokio::test]
 async fn what_failed_is_applied_once_however_often_it_is_replayed() {
     let (shop, mended) = (Shop::new().await, Arc::new(AtomicBool::new(false)));
@@ -86,7 +86,7 @@ async fn what_failed_is_applied_once_however_often_it_is_replayed() {
     taking.close().await.unwrap();
     shop.until("applied", async || shop.effects().await == 1 && depth(QUEUE).await == 0).await;
 
-    // As a crash between publish and confirm leaves it.
+    // The state after a crash between publish and acknowledgement.
     publisher
         .publish(aftercommit::Outgoing::new(shop.broker.dead_letter(&subscription()), copy))
         .await
@@ -107,7 +107,7 @@ async fn what_failed_is_applied_once_however_often_it_is_replayed() {
     consumer.until(async {}).await.unwrap();
 }
 
-/// H27: it was applied after it failed, the inbox was pruned, and its letter is still there.
+/// H27: the message was applied after it failed, the inbox was pruned, and its dead letter remains.
 #[tokio::test]
 async fn a_letter_older_than_the_inbox_remembers_is_not_replayed_unasked() {
     let shop = Shop::new().await;
@@ -123,7 +123,7 @@ async fn a_letter_older_than_the_inbox_remembers_is_not_replayed_unasked() {
     taking.close().await.unwrap();
 }
 
-/// Left behind by a parking that could not forget them, they would end the replay at its first failure.
+/// Attempt counts left over from dead-lettering would end the replay at its first failure.
 #[tokio::test]
 async fn a_replay_begins_with_no_attempt_spent() {
     let shop = Shop::new().await;

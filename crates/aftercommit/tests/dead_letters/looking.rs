@@ -64,7 +64,7 @@ async fn what_is_not_there_is_an_error() {
     assert!(letters(&broker).browse(&Filter::new()).await.unwrap_err().is_retryable());
 }
 
-/// An outage is no silence.
+/// An outage must not be mistaken for the end of the dead letters.
 #[tokio::test(start_paused = true)]
 async fn a_source_that_is_away_is_waited_for_and_given_up() {
     let broker = three().await;

@@ -1,4 +1,4 @@
-//! Dead letters in an operator's hands, on the broker in memory.
+//! Browsing, replaying and discarding dead letters, on the in-memory broker.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod crashes;

@@ -1,4 +1,4 @@
-//! A broker that remembers a position in its dead letters, not each of them.
+//! Dead letters on a broker that stores an offset instead of each acknowledgement.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ use aftercommit::core::{
 use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
 use async_trait::async_trait;
 
-/// Its dead letters forget a settlement behind an open letter when the reader ends.
+/// When the reader closes, acknowledgements after the first unsettled dead letter are lost.
 #[derive(Clone)]
 pub(crate) struct Positions(pub(crate) Arc<dyn Broker>);
 
@@ -64,7 +64,7 @@ struct Account {
 }
 
 impl Account {
-    /// Those up to which nothing is open.
+    /// The dead letters before the first unsettled one.
     fn covered(&mut self) -> Vec<Box<dyn Acker>> {
         let mut covered = Vec::new();
         while let Some(acker) = self.ahead.remove(&self.position) {

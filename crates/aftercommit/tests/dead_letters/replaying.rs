@@ -50,7 +50,7 @@ async fn only_what_is_meant_is_done() {
         (0, vec!["b".into(), "c".into(), "keep".into()])
     );
     let mut taking = letters(&broker).take(&poison).await.unwrap();
-    // Dropped, it stays.
+    // A dead letter that is dropped stays queued.
     drop(taking.next().await.unwrap().unwrap());
     taking.next().await.unwrap().unwrap().replay().await.unwrap();
     taking.close().await.unwrap();
@@ -58,7 +58,7 @@ async fn only_what_is_meant_is_done() {
     assert_eq!(ids(&broker, DEAD).await, ["b", "keep"]);
 }
 
-/// Its consumer is still broken and gives it up again, faster than we read.
+/// The consumer dead-letters each replayed message again, faster than the replay reads.
 #[tokio::test(start_paused = true)]
 async fn a_letter_that_comes_back_is_not_sent_round_and_round() {
     let broker = broker(Time::Virtual).await;
@@ -81,7 +81,7 @@ async fn a_letter_that_comes_back_is_not_sent_round_and_round() {
     assert_eq!(broker.depth(DEAD).unwrap().total(), 2);
 }
 
-/// H21: where the queue is gone, nothing is confirmed, and so nothing leaves.
+/// H21: if the queue is missing, the replay is not confirmed and the dead letter stays.
 #[tokio::test(start_paused = true)]
 async fn a_replay_that_nobody_takes_leaves_the_letter() {
     let broker = broker(Time::Virtual).await;
@@ -94,7 +94,7 @@ async fn a_replay_that_nobody_takes_leaves_the_letter() {
     assert_eq!(ids(&broker, DEAD).await, ["a"]);
 }
 
-/// H27: each letter is in one operator's hands alone.
+/// H27: each dead letter goes to only one operator.
 #[tokio::test(start_paused = true)]
 async fn two_operators_at_once_send_each_message_once() {
     let broker = broker(Time::Virtual).await;

@@ -12,7 +12,7 @@ pub(crate) const QUEUE: &str = "orders";
 pub(crate) const DEAD: &str = "orders.billing.dead";
 
 pub(crate) fn subscription() -> Subscription {
-    // A tier would be asked for otherwise, and no letter goes there.
+    // The default policy would need a retry tier, which these tests do not use.
     Subscription::new("billing", QUEUE).unwrap().with_retry(RetryPolicy::new([]).unwrap())
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn letters(broker: &MemoryBroker) -> DeadLetters {
     DeadLetters::new(Arc::new(broker.connect()), subscription())
 }
 
-/// What a message of this id, that failed so long ago, looks like when it was given up.
+/// The dead letter of a message that failed this long ago.
 pub(crate) fn parked(message: &Message, class: FailureClass, ago: Duration) -> Outgoing {
     let mut diagnostics = Diagnostics::new(subscription().consumer, class, "broken");
     let id = message.id.as_deref().map(|id| String::from_utf8_lossy(id).into_owned());
@@ -41,7 +41,7 @@ pub(crate) async fn park(broker: &dyn Broker, message: &Message, class: FailureC
     broker.publisher().await.unwrap().publish(letter).await.unwrap();
 }
 
-/// Messages of these ids, given up as poison, or for an invariant where the id says `keep`.
+/// Dead letters with these ids, of class invariant if the id contains `keep` and poison otherwise.
 pub(crate) async fn park_all(broker: &dyn Broker, ids: &[&str]) {
     for id in ids {
         let class = if id.starts_with("keep") { FailureClass::Invariant } else { FailureClass::Poison };
@@ -49,7 +49,7 @@ pub(crate) async fn park_all(broker: &dyn Broker, ids: &[&str]) {
     }
 }
 
-/// All that is in a queue, which stays there.
+/// Reads a queue without removing anything.
 pub(crate) async fn content(broker: &MemoryBroker, queue: &str) -> Vec<Arc<Message>> {
     let depth = broker.depth(queue).unwrap();
     assert_eq!(depth.unsettled, 0, "somebody has {queue} in hand");
@@ -73,7 +73,7 @@ pub(crate) async fn ids(broker: &MemoryBroker, queue: &str) -> Vec<String> {
     ids
 }
 
-/// Ids of the letters that are left to take.
+/// The ids of the remaining dead letters.
 pub(crate) async fn rest(taking: &mut Taking) -> Vec<String> {
     let mut ids = Vec::new();
     while let Some(taken) = taking.next().await.unwrap() {

@@ -78,7 +78,7 @@ impl Broker for Throttled {
     }
 }
 
-/// Delivers one letter per interval.
+/// Delivers one dead letter per interval.
 struct Slow {
     inner: Box<dyn Source>,
     interval: Duration,
