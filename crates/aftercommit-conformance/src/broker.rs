@@ -1,9 +1,8 @@
-//! The trials that a [`Broker`](aftercommit_core::Broker) must pass.
+//! The tests that a [`Broker`](aftercommit_core::Broker) implementation must pass.
 //!
-//! A product gives a [`BrokerFixture`]: how to connect, how to look at a queue from outside, how to
-//! cut a connection. The trials are the promises on the traits of `aftercommit-core`, one each.
-//! What a product cannot do is stated by the fixture with its reason ([`BrokerFixture::absent`]) and
-//! listed as absent; it never passes silently.
+//! Implement [`BrokerFixture`] and [`Stage`], then call [`main`]. Each test checks one requirement of the traits in
+//! `aftercommit-core`. A test that needs an [`Ability`] listed in [`BrokerFixture::absent`] is reported as absent with
+//! the reason, never as passed.
 
 mod context;
 mod fixture;
@@ -26,7 +25,7 @@ use tokio::runtime::Runtime;
 
 use crate::trial::{self, Absent, Trial};
 
-/// Every trial of the suite, bound to a fixture.
+/// Returns every test of the suite, bound to `fixture`.
 pub fn trials(fixture: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
     let absent = fixture.absent();
     let lacks = |case: &trials::Case| absent.iter().find(|(ability, _)| case.needs.contains(ability));
@@ -46,7 +45,7 @@ pub fn trials(fixture: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
         .collect()
 }
 
-/// Runs the suite as tests with the trials' names, each on a runtime of its own.
+/// Runs the suite as a test binary, each test on its own runtime.
 pub fn main(fixture: &Arc<dyn BrokerFixture>, runtime: fn() -> std::io::Result<Runtime>) -> ExitCode {
     trial::main(trials(fixture), runtime)
 }

@@ -1,7 +1,7 @@
-//! Decorators that make calls over a seam crash, fail, lose their answer or wait.
+//! Decorators that inject crashes, errors, lost responses and delays into broker, store and handler calls.
 //!
-//! A [`Script`] numbers every point before and after a call over a seam. A clean run with
-//! [`Script::record`] lists the points; a test then runs again with a fault at each of them:
+//! A [`Script`] numbers the points before and after each call (see [`Seam`]). Record a run without faults to list the
+//! points, then repeat it with a fault at each one:
 //!
 //! ```
 //! use aftercommit_conformance::faults::{Fault, Script};
@@ -14,14 +14,14 @@
 //!     let script = Script::record().with(point.number, Fault::Crash);
 //!     tokio::select! {
 //!         () = scenario(script.clone()) => {}
-//!         _ = script.crashed() => {} // the scenario is dropped here, as a process that dies
+//!         _ = script.crashed() => {} // drops the scenario, like a killed process
 //!     }
-//!     // … a new process on a new connection finishes the work: nothing is lost …
+//!     // Finish the work on a new connection and check that nothing was lost.
 //! }
 //! # }
 //! ```
 //!
-//! Product code has no fault points; these decorators stand around it.
+//! The production crates contain no fault hooks; all injection happens in these wrappers.
 
 mod acker;
 mod broker;

@@ -1,9 +1,7 @@
-//! The trials that the consumer core must pass on every product with every database.
+//! The tests that the consumer must pass on every combination of broker and database.
 //!
-//! A caller gives a [`BrokerFixture`] and [`Books`]: the product, and the database with a table of
-//! effects that has no unique key, since that would hide a broken inbox. The trials start the real
-//! consumer, publish to it, do to it what happens in the field, and count effects from a connection
-//! of their own.
+//! Provide a [`BrokerFixture`] for the broker and [`Books`] for the database. The tests start a real consumer, publish
+//! to it, inject failures and count the handler's [`Effect`]s over a separate connection.
 //!
 //! ```ignore
 //! fn main() -> std::process::ExitCode {
@@ -33,12 +31,12 @@ use tokio::runtime::Runtime;
 use crate::broker::{Ability, BrokerFixture};
 use crate::trial::{self, Absent, Trial};
 
-/// Every trial of the suite, bound to a product and a database.
+/// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
     bind_all(trials::all(), broker, books)
 }
 
-/// The tests of lease mode and retention, for a store that has both.
+/// Returns the tests of lease mode and retention, for a store that supports both.
 pub fn lease_and_retention_trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial>
 where
     B::Store: LeaseStore + InboxAdmin + Clone,
@@ -71,8 +69,7 @@ fn bind_all<B: Books>(
     bound.collect()
 }
 
-/// Runs the suite as tests with the trials' names, each on a runtime of its own, which must run in
-/// real time: databases do.
+/// Runs the suite as a test binary, each test on its own runtime. The runtime must use real time, as the database does.
 pub fn main<B: Books>(
     broker: &Arc<dyn BrokerFixture>,
     books: &Arc<B>,
@@ -91,7 +88,7 @@ fn bind<B: Books>(case: &trials::Case<B::Store>, broker: Arc<dyn BrokerFixture>,
             let ledger = books.open(name).await?;
             let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&ledger)).await?;
             run(ctx).await?;
-            // After a failure things are left as they were found, and consumers still run on them.
+            // Skipped after a failure: consumers may still be running, and the resources remain for inspection.
             stage.strike().await?;
             ledger.strike().await
         })

@@ -1,6 +1,6 @@
-//! Suites that any broker or store of aftercommit must pass, fault decorators and a fault proxy.
+//! Conformance test suites and fault injection for aftercommit brokers and stores.
 //!
-//! A product calls its suite once, from a test target without the standard harness:
+//! Run a suite from a test target with `harness = false`. `docs/adding-a-broker.md` lists the steps for a new broker.
 //!
 //! ```no_run
 //! # #[cfg(feature = "suites")] {
@@ -8,24 +8,26 @@
 //! use std::sync::Arc;
 //! use aftercommit_conformance::{broker, trial};
 //!
-//! // `fn main()` of the test target, with the product's own fixture
+//! // Call this from the test target's `main`, with your fixture.
 //! fn run(fixture: Arc<dyn broker::BrokerFixture>) -> ExitCode {
 //!     broker::main(&fixture, trial::runtime)
 //! }
 //! # }
 //! ```
 //!
-//! | module | what it holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`trial`] | a trial as data: run by the test harness or by a program |
-//! | [`broker`] | the trials that a [`Broker`](aftercommit_core::Broker) must pass |
-//! | [`faults`] | decorators that crash, fail or lose an answer at a chosen call |
-//! | [`inbox`] | the trials that the consumer core must pass on a product with a database |
-//! | [`outbox`] | the trials that an [`OutboxStore`](aftercommit_outbox::OutboxStore) must pass |
-//! | [`poll`] | pacing for a loop that polls a server |
-//! | [`proxy`] | a TCP proxy that breaks connections on command |
-//! | [`relay`] | the trials that the relay must pass on a product with a database |
-//! | [`store`] | the trials that an [`InboxStore`](aftercommit_inbox::InboxStore) must pass |
+//! | [`broker`] | Tests for a [`Broker`](aftercommit_core::Broker) |
+//! | [`store`] | Tests for an [`InboxStore`](aftercommit_inbox::InboxStore) |
+//! | [`outbox`] | Tests for an [`OutboxStore`](aftercommit_outbox::OutboxStore) |
+//! | [`inbox`] | Tests for the consumer on a broker and a database |
+//! | [`relay`] | Tests for the relay on a broker and a database |
+//! | [`trial`] | The test type and its runner |
+//! | [`faults`] | Decorators that inject a fault at a chosen call |
+//! | [`proxy`] | A TCP proxy that cuts, stalls or delays connections |
+//! | [`poll`] | Pacing for loops that poll a server |
+//!
+//! Every module except [`faults`] needs the default feature `suites`.
 
 #[cfg(feature = "suites")]
 pub mod broker;

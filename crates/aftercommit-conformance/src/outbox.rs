@@ -1,7 +1,7 @@
-//! The trials that an [`OutboxStore`] must pass.
+//! The tests that an [`OutboxStore`] implementation must pass.
 //!
-//! A database gives an [`OutboxFixture`]: how to make a store over fresh tables, how to write as an application does, how to
-//! let time pass for what is stored. The trials are the promises on [`OutboxStore`], one each.
+//! Implement [`OutboxFixture`] and [`OutboxStage`], then call [`main`]. Each test checks one requirement of
+//! [`OutboxStore`].
 
 mod broken;
 mod context;
@@ -21,10 +21,10 @@ use tokio::runtime::Runtime;
 
 use crate::trial::{self, Absent, Trial};
 
-/// How long one trial may take in all.
+/// The timeout for one whole test.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// Every trial of the suite, bound to a fixture.
+/// Returns every test of the suite, bound to `fixture`.
 pub fn trials<S: OutboxStore>(fixture: &Arc<dyn OutboxFixture<S>>) -> Vec<Trial> {
     let lone = fixture.one_writer();
     let bound = trials::all::<S>().map(|case| {
@@ -39,7 +39,7 @@ pub fn trials<S: OutboxStore>(fixture: &Arc<dyn OutboxFixture<S>>) -> Vec<Trial>
     bound.collect()
 }
 
-/// Runs the suite as tests with the trials' names, each on a runtime of its own.
+/// Runs the suite as a test binary, each test on its own runtime.
 pub fn main<S: OutboxStore>(
     fixture: &Arc<dyn OutboxFixture<S>>,
     runtime: fn() -> std::io::Result<Runtime>,

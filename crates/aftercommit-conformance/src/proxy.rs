@@ -1,4 +1,4 @@
-//! A TCP proxy that breaks connections on command, to put between a client and a real server.
+//! A TCP proxy that injects network faults between a client and a real server.
 //!
 //! ```no_run
 //! use std::net::{Ipv4Addr, SocketAddr};
@@ -6,16 +6,16 @@
 //!
 //! # async fn example() -> std::io::Result<()> {
 //! let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, 5432)))?;
-//! // The server commits, the client never learns of it: `C`, length, tag is PostgreSQL's answer to COMMIT.
+//! // Drop PostgreSQL's response to COMMIT (`C`, length, tag): the server commits, but the client cannot tell.
 //! let lost = proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"C\0\0\0\x0bCOMMIT\0"));
-//! // … let a client work through proxy.addr() …
+//! // Connect a client to `proxy.addr()` and commit.
 //! lost.fired().await;
 //! # Ok(()) }
 //! ```
 //!
-//! It runs on a thread of its own with a clock of its own: controls work from any thread and any runtime (also with
-//! tokio's time paused), and each has taken effect when it returns. Encrypted connections can be cut, but patterns
-//! do not see what is inside.
+//! The proxy has its own thread and clock, so its controls work from any thread or runtime, even with tokio's time
+//! paused. Each control has taken effect when it returns. Encrypted connections can be cut, but patterns cannot match
+//! their content.
 
 mod connection;
 mod counts;
@@ -45,7 +45,7 @@ use self::engine::{Command, Order};
 use self::shared::Shared;
 use self::trigger::{Armed, Condition, Reaction};
 
-/// Which way bytes travel.
+/// The direction of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From the client to the server.
@@ -54,7 +54,7 @@ pub enum Direction {
     ToClient,
 }
 
-/// A running proxy before one server. Dropping it resets its connections and frees its port.
+/// A running proxy for one server. Dropping it resets its connections and frees its port.
 #[derive(Debug)]
 pub struct Proxy {
     addr: SocketAddr,
@@ -64,21 +64,20 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens on a free port of 127.0.0.1 and forwards each connection to `upstream`, which need not run yet:
-    /// a client that comes while the server is away is accepted and reset.
+    /// Listens on a free port of 127.0.0.1 and forwards each connection to `upstream`.
+    ///
+    /// While `upstream` is unavailable, clients are accepted and then reset.
     ///
     /// # Errors
-    ///
-    /// When no port or thread can be had.
+    /// If binding the port or spawning the thread fails.
     pub fn start(upstream: SocketAddr) -> io::Result<Self> {
         Self::start_on(0, upstream)
     }
 
-    /// The same on this port of 127.0.0.1, where a server tells its clients to connect to.
+    /// Like [`start`](Self::start) with a fixed port, for a server that advertises the proxy's address.
     ///
     /// # Errors
-    ///
-    /// When the port is taken or no thread can be had.
+    /// If the port is in use or spawning the thread fails.
     pub fn start_on(port: u16, upstream: SocketAddr) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let (orders, inbox) = tokio::sync::mpsc::unbounded_channel();
@@ -86,7 +85,7 @@ impl Proxy {
         Ok(Self { addr, shared, orders: Some(orders), thread: Some(thread) })
     }
 
-    /// Where clients connect to instead of the server.
+    /// The address for clients to connect to.
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {
         self.addr
@@ -98,23 +97,23 @@ impl Proxy {
         let _ = self.order(Command::Cut);
     }
 
-    /// Refuses new connections as a server that is down does. Existing ones stay; for an outage, `cut` as well.
+    /// Refuses new connections and keeps existing ones. To simulate an outage, also call [`cut`](Self::cut).
     pub fn refuse(&self) {
         let _ = self.order(Command::Refuse);
     }
 
-    /// Ends [`refuse`](Self::refuse), on the same port.
+    /// Accepts connections again after [`refuse`](Self::refuse), on the same port.
     ///
     /// # Errors
-    ///
-    /// When the system does not let it listen any more.
+    /// If listening on the port fails.
     pub fn accept(&self) -> io::Result<()> {
         self.order(Command::Accept)
     }
 
-    /// Loses everything both ways, and keeps all sockets open, new ones too, even when one side closes its own.
+    /// Discards all traffic in both directions and keeps every socket open, even if its peer closes. New connections
+    /// are affected too.
     ///
-    /// A connection that lost bytes never forwards again: its stream would go on with a gap, which TCP never shows.
+    /// A connection that has lost bytes never forwards again, because a TCP stream cannot have gaps.
     pub fn blackhole(&self) {
         let _ = self.order(Command::Blackhole(true));
     }
@@ -124,51 +123,52 @@ impl Proxy {
         let _ = self.order(Command::Blackhole(false));
     }
 
-    /// Delays all bytes that arrive from now on by `each_way`, in both directions, without limiting the throughput
-    /// (beyond four megabytes under way). Zero ends it. Milliseconds are the finest step.
+    /// Delays subsequent traffic by `each_way` in both directions, with millisecond resolution. Zero turns it off.
+    ///
+    /// Throughput is not limited until 4 MB are in flight.
     pub fn latency(&self, each_way: Duration) {
         let _ = self.order(Command::Latency(each_way));
     }
 
-    /// Cuts one connection once `n` bytes went in `direction` on it, counted from now or from its start, if later.
+    /// Cuts the first connection that carries `n` more bytes in `direction`.
     ///
-    /// The receiver gets exactly these and then an orderly end; the sender is reset. With 0 not even the first byte
-    /// passes. Triggers fire once: the next connection lives.
+    /// The receiver gets exactly those bytes and a clean close; the sender is reset. With 0, nothing passes. The
+    /// trigger fires once, so later connections are unaffected.
     pub fn cut_after_bytes(&self, direction: Direction, n: u64) -> Trigger {
         self.arm(direction, Condition::Bytes(n), Reaction::Cut)
     }
 
-    /// Cuts the first connection on which `pattern` comes by, before it passes: the receiver gets what came before
-    /// the match and then an orderly end; the sender is reset.
+    /// Cuts the first connection that carries `pattern`, just before the match.
     ///
-    /// When a match arrives in pieces, its beginning may have passed already.
+    /// The receiver gets the preceding bytes and a clean close; the sender is reset. If the match spans several reads,
+    /// its beginning may already have been forwarded.
     pub fn cut_before(&self, direction: Direction, pattern: Pattern) -> Trigger {
         self.arm(direction, Condition::Before(pattern), Reaction::Cut)
     }
 
-    /// Cuts the first connection on which `pattern` comes by, right behind it: the receiver surely gets the match
-    /// and then an orderly end; the sender is reset and gets no answer.
+    /// Cuts the first connection that carries `pattern`, just after the match.
+    ///
+    /// The receiver gets the match and a clean close; the sender is reset without a response.
     pub fn cut_after(&self, direction: Direction, pattern: Pattern) -> Trigger {
         self.arm(direction, Condition::After(pattern), Reaction::Cut)
     }
 
-    /// On the first connection on which `pattern` goes to the server, no more bytes reach the client, while the
-    /// server gets everything. It stays so until [`cut`](Self::cut).
+    /// Discards all further responses on the first connection that sends `pattern` to the server, until
+    /// [`cut`](Self::cut). The server still receives everything.
     pub fn swallow_answers_after(&self, pattern: Pattern) -> Trigger {
         self.arm(Direction::ToServer, Condition::After(pattern), Reaction::SwallowAnswers)
     }
 
-    /// What happened so far.
+    /// The current counts.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.shared.counts.now()
     }
 
-    /// Waits until the counts are as asked, and returns them.
+    /// Waits until the counts satisfy `condition`, and returns them.
     ///
     /// # Cancel safety
-    ///
-    /// Dropping the future loses nothing.
+    /// Cancel safe.
     pub async fn wait_until(&self, condition: impl FnMut(&Counts) -> bool) -> Counts {
         self.shared.counts.wait_until(condition).await
     }
@@ -179,7 +179,7 @@ impl Proxy {
         Trigger::new(armed)
     }
 
-    /// Waits for the answer, which takes the other thread microseconds.
+    /// Blocks until the proxy's thread responds, which takes microseconds.
     fn order(&self, command: Command) -> io::Result<()> {
         let (answer, answered) = mpsc::sync_channel(1);
         let order = Order { command, answer };
@@ -192,7 +192,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.orders = None;
         if let Some(thread) = self.thread.take() {
-            // A panic over there has been printed by its own thread.
+            // The thread has already printed any panic.
             let _ = thread.join();
         }
     }

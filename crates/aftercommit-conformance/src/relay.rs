@@ -1,7 +1,7 @@
-//! The trials that the relay must pass on every product with every database.
+//! The tests that the relay must pass on every combination of broker and database.
 //!
-//! A caller gives a [`BrokerFixture`] and an [`OutboxFixture`]. The trials start real relays, do to them what happens in the
-//! field, and compare what the outbox says with what is in the queue.
+//! Provide a [`BrokerFixture`] and an [`OutboxFixture`]. The tests start real relays, inject failures and compare the
+//! outbox table with the messages at the broker.
 
 mod context;
 mod trials;
@@ -17,7 +17,7 @@ use crate::broker::BrokerFixture;
 use crate::outbox::OutboxFixture;
 use crate::trial::{self, Absent, Trial};
 
-/// Every trial of the suite, bound to a product and a database.
+/// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<S: OutboxStore>(
     broker: &Arc<dyn BrokerFixture>,
     outbox: &Arc<dyn OutboxFixture<S>>,
@@ -40,7 +40,7 @@ pub fn trials<S: OutboxStore>(
     bound.collect()
 }
 
-/// Runs the suite as tests with the trials' names, each on a runtime of its own, which must run in real time: databases do.
+/// Runs the suite as a test binary, each test on its own runtime. The runtime must use real time, as the database does.
 pub fn main<S: OutboxStore>(
     broker: &Arc<dyn BrokerFixture>,
     outbox: &Arc<dyn OutboxFixture<S>>,
@@ -63,7 +63,7 @@ fn bind<S: OutboxStore>(
             let database = outbox.stage(name).await?;
             let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&database)).await?;
             run(ctx).await?;
-            // After a failure things are left as they were found, and relays still run on them.
+            // Skipped after a failure: relays may still be running, and the resources remain for inspection.
             stage.strike().await?;
             database.strike().await
         })

@@ -1,11 +1,10 @@
-//! The trials that an [`InboxStore`] must pass.
+//! The tests that an [`InboxStore`] implementation must pass.
 //!
-//! A database gives a [`StoreFixture`]: how to make a store over fresh tables, how to write as a
-//! handler does, how to look from outside. The trials are the promises on [`InboxStore`] and
-//! [`Session`](aftercommit_inbox::Session), one each. What a database cannot do is stated by the
-//! fixture with its reason ([`StoreFixture::absent`]) and listed as absent; it never passes silently.
+//! Implement [`StoreFixture`] and [`StoreStage`], then call [`main`]. Each test checks one requirement of
+//! [`InboxStore`] or [`Session`](aftercommit_inbox::Session). A test that needs an [`Ability`] listed in
+//! [`StoreFixture::absent`] is reported as absent with the reason, never as passed.
 //!
-//! [`Broken`] is the suite's own test: a store with one promise broken per switch.
+//! [`Broken`] tests the suite itself by introducing one defect at a time.
 
 mod broken;
 mod context;
@@ -28,7 +27,7 @@ use tokio::runtime::Runtime;
 
 use crate::trial::{self, Absent, Trial};
 
-/// Every trial of the suite, bound to a fixture.
+/// Returns every test of the suite, bound to `fixture`.
 pub fn trials<S: InboxStore>(fixture: &Arc<dyn StoreFixture<S>>) -> Vec<Trial> {
     let absent = fixture.absent();
     trials::all::<S>()
@@ -45,7 +44,7 @@ pub fn trials<S: InboxStore>(fixture: &Arc<dyn StoreFixture<S>>) -> Vec<Trial> {
         .collect()
 }
 
-/// Runs the suite as tests with the trials' names, each on a runtime of its own.
+/// Runs the suite as a test binary, each test on its own runtime.
 pub fn main<S: InboxStore>(
     fixture: &Arc<dyn StoreFixture<S>>,
     runtime: fn() -> std::io::Result<Runtime>,

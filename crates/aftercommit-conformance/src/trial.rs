@@ -1,4 +1,4 @@
-//! A trial as data, so that a suite can be listed, run by a test harness or run by a program.
+//! Tests as values, so that a suite can be listed and run by a test harness or a program.
 
 mod log;
 
@@ -16,10 +16,10 @@ use aftercommit_core::{BoxError, chain};
 
 use log::Log;
 
-/// What a trial's body is: made anew for each run.
+/// A test body: a function that creates a new future for each run.
 pub type Body = Arc<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
 
-/// One trial of a suite.
+/// One test of a suite.
 #[derive(Clone)]
 pub struct Trial {
     name: String,
@@ -29,88 +29,87 @@ pub struct Trial {
     body: Body,
 }
 
-/// Something that a product or its fixture lacks, and why. A trial that needs it is not run and
-/// says so.
+/// An ability that a broker, database or fixture lacks. A test that needs it is skipped with this reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Absent {
-    /// What is lacking.
+    /// The name of the ability.
     pub what: String,
-    /// Why.
+    /// Why it is unavailable.
     pub reason: String,
 }
 
-/// How a trial ended.
+/// The result of a test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// What it asked for holds.
+    /// The test passed.
     Passed,
-    /// It does not, and how.
+    /// The test failed, with this error.
     Failed(String),
-    /// It was not run: neither good nor bad.
+    /// The test was skipped.
     Absent(Absent),
 }
 
 impl Trial {
-    /// A trial that fails when its body does, or does not end by the deadline.
+    /// Creates a test that fails if `body` returns an error, panics or exceeds `deadline`.
     pub fn new(name: impl Into<String>, deadline: Duration, body: Body) -> Self {
         Self { name: name.into(), deadline, absent: None, alone: false, body }
     }
 
-    /// The same trial, not to be run.
+    /// Marks the test as skipped because of an absent ability.
     #[must_use]
     pub fn without(mut self, absent: Absent) -> Self {
         self.absent = Some(absent);
         self
     }
 
-    /// The same trial, to be run while no other one runs: it does something to the whole server.
-    /// [`main`] sees to that; who runs trials by program must.
+    /// Marks the test as exclusive, because it affects the whole server. [`main`] runs it with no other test in
+    /// progress; a custom runner must do the same.
     #[must_use]
     pub const fn alone(mut self) -> Self {
         self.alone = true;
         self
     }
 
-    /// Whether it must run [`alone`](Self::alone).
+    /// Returns whether the test must run [`alone`](Self::alone).
     #[must_use]
     pub const fn is_alone(&self) -> bool {
         self.alone
     }
 
-    /// The same trial with a name in front of its own, for a suite that runs in several variants.
+    /// Prefixes the name with `variant::`, for a suite that runs in several configurations.
     #[must_use]
     pub fn under(mut self, variant: &str) -> Self {
         self.name = format!("{variant}::{}", self.name);
         self
     }
 
-    /// The trial's name: `topic::what_holds`.
+    /// The test's name: `topic::test`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What it lacks, if it will not be run.
+    /// The reason why the test is skipped, if it is.
     #[must_use]
     pub const fn absent(&self) -> Option<&Absent> {
         self.absent.as_ref()
     }
 
-    /// Runs it on the current runtime.
+    /// Runs the test on the current runtime.
     ///
     /// # Cancel safety
-    /// A dropped future ends the trial in the middle; what it made at a broker may stay.
+    /// Cancelling aborts the test and may leave its resources on the server.
     pub async fn run(&self) -> Outcome {
         if let Some(absent) = &self.absent {
             return Outcome::Absent(absent.clone());
         }
-        // A product that panics has failed this trial and must not end the others.
+        // A panic fails only this test.
         let body = AssertUnwindSafe((self.body)()).catch_unwind();
         match tokio::time::timeout(self.deadline, body).await {
             Ok(Ok(Ok(()))) => Outcome::Passed,
             Ok(Ok(Err(error))) => Outcome::Failed(chain(error.as_ref())),
-            Ok(Err(panic)) => Outcome::Failed(format!("it panicked: {}", panic_text(panic.as_ref()))),
-            Err(_) => Outcome::Failed(format!("it did not end within {:?}", self.deadline)),
+            Ok(Err(panic)) => Outcome::Failed(format!("panicked: {}", panic_text(panic.as_ref()))),
+            Err(_) => Outcome::Failed(format!("timed out after {:?}", self.deadline)),
         }
     }
 }
@@ -124,21 +123,22 @@ impl std::fmt::Debug for Trial {
     }
 }
 
-/// A runtime for trials against a real server: two threads, real time.
+/// Creates a runtime for tests against a real server: two worker threads and real time.
 ///
 /// # Errors
-/// When the system gives no threads.
+/// If the runtime cannot be built.
 pub fn runtime() -> std::io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }
 
-/// Trials mostly wait: for servers, for deadlines, for something not to happen.
+/// More than one, because tests spend most of their time waiting.
 const PER_PROCESSOR: usize = 3;
 
-/// Runs trials as tests with their names, each on a runtime of its own. Trials that lack something
-/// are listed as ignored, with what they lack. `--test-threads` says how many run at a time, by default three per
-/// processor. A trial that fails shows what was logged meanwhile; with `RUST_LOG` everything is shown as it comes, with `info`
-/// also how long each trial took.
+/// Runs `trials` as a test binary, each on its own runtime.
+///
+/// Tests that need an absent ability are listed as ignored, with the reason. `--test-threads` defaults to three per
+/// processor. A failure shows the log lines captured during the test. If `RUST_LOG` is set, logs go to stderr instead;
+/// level `info` includes each test's duration.
 pub fn main(trials: Vec<Trial>, runtime: fn() -> std::io::Result<Runtime>) -> ExitCode {
     let mut arguments = libtest_mimic::Arguments::from_args();
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
@@ -158,7 +158,7 @@ fn as_test(
     let kind = trial.absent().map(|absent| format!("absent: {}, {}", absent.what, absent.reason));
     let name = trial.name().to_owned();
     let test = libtest_mimic::Trial::test(name, move || {
-        // Outside the runtime, so that waiting for one's turn is not counted as the trial's time.
+        // Lock outside the runtime, so that waiting does not count towards the test's timeout.
         let (_alone, _beside);
         if trial.is_alone() {
             _alone = server.write().unwrap_or_else(PoisonError::into_inner);
@@ -171,9 +171,9 @@ fn as_test(
         match outcome {
             Outcome::Passed => Ok(()),
             Outcome::Failed(reason) => {
-                Err(format!("{reason}\nlogged meanwhile, by all trials:\n{}", log.since(lines)).into())
+                Err(format!("{reason}\nlogs of all tests during this one:\n{}", log.since(lines)).into())
             }
-            Outcome::Absent(absent) => Err(format!("it needs {}: {}", absent.what, absent.reason).into()),
+            Outcome::Absent(absent) => Err(format!("needs {}: {}", absent.what, absent.reason).into()),
         }
     });
     match kind {
@@ -184,5 +184,5 @@ fn as_test(
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no text")
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("non-string payload")
 }

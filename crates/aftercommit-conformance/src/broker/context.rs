@@ -1,4 +1,4 @@
-//! What nearly every trial does: connect, declare, publish, take, look.
+//! Setup and assertions shared by the broker tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -14,10 +14,10 @@ use aftercommit_core::{
 use super::stage::{Depth, Stage};
 use crate::poll::Pacer;
 
-/// How soon a source that cannot make progress must say so.
+/// How soon a source that cannot make progress must report itself unhealthy.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// Fails the trial unless the condition holds.
+/// Fails the test unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($text:tt)+) => {
         if !$condition {
@@ -27,7 +27,7 @@ macro_rules! ensure {
 }
 pub(crate) use ensure;
 
-/// One consumer with its source declared, and a publisher on the same connection.
+/// A declared subscription and a publisher on one connection.
 pub(crate) struct TestContext {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) broker: Arc<dyn Broker>,
@@ -56,7 +56,7 @@ impl TestContext {
         Ok(source)
     }
 
-    /// Waits for something that must happen.
+    /// Awaits `future`, failing after [`Stage::patience`].
     pub(crate) async fn within<T>(
         &self,
         what: &str,
@@ -65,16 +65,16 @@ impl TestContext {
         let patience = self.stage.patience();
         match tokio::time::timeout(patience, future).await {
             Ok(found) => Ok(found),
-            Err(_) => Err(format!("waited {patience:?} in vain: {what}").into()),
+            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
         }
     }
 
     pub(crate) async fn send(&self, message: Message) -> Result<Receipt, BoxError> {
         let sent = self.publisher.publish(Outgoing::new(self.to.clone(), message));
-        Ok(self.within("the answer to a publish", sent).await??)
+        Ok(self.within("a publish result", sent).await??)
     }
 
-    /// Publishes `0`, `1`, … one after the other.
+    /// Publishes each number as a body, sequentially.
     pub(crate) async fn send_numbers(&self, numbers: std::ops::Range<u32>) -> Result<(), BoxError> {
         for number in numbers {
             self.send(Message::new(number.to_string())).await?;
@@ -82,7 +82,7 @@ impl TestContext {
         Ok(())
     }
 
-    /// Takes exactly so many deliveries.
+    /// Receives exactly `count` deliveries.
     pub(crate) async fn take(
         &self,
         source: &mut Box<dyn Source>,
@@ -93,15 +93,15 @@ impl TestContext {
             let what = format!("delivery {} of {count}", taken.len() + 1);
             taken.extend(self.within(&what, source.recv(count - taken.len())).await??);
         }
-        ensure!(taken.len() == count, "{} deliveries although {count} were asked for", taken.len());
+        ensure!(taken.len() == count, "received {} deliveries, requested {count}", taken.len());
         Ok(taken)
     }
 
     pub(crate) async fn take_one(&self, source: &mut Box<dyn Source>) -> Result<Delivery, BoxError> {
-        self.take(source, 1).await?.pop().ok_or_else(|| "an empty batch".into())
+        self.take(source, 1).await?.pop().ok_or_else(|| "recv returned an empty batch".into())
     }
 
-    /// Takes and acknowledges exactly so many, and answers their bodies in the order of arrival.
+    /// Receives and acknowledges `count` deliveries. Returns their bodies in arrival order.
     pub(crate) async fn consume(
         &self,
         source: &mut Box<dyn Source>,
@@ -116,8 +116,8 @@ impl TestContext {
         Ok(bodies)
     }
 
-    /// Takes and acknowledges what comes, closes, and does so again until nothing is left; answers the bodies. An ack may be
-    /// lost on the way, and what was staged is flushed by the close.
+    /// Acknowledges everything, closes the source and repeats until it is empty: an ack can be lost, and staged acks
+    /// are flushed only by the close. Returns the bodies.
     pub(crate) async fn drain(&self, mut source: Box<dyn Source>) -> Result<BTreeSet<String>, BoxError> {
         let mut bodies = BTreeSet::new();
         let draining = async {
@@ -134,7 +134,7 @@ impl TestContext {
         Ok(bodies)
     }
 
-    /// Takes and acknowledges as long as something comes within the quiet time.
+    /// Acknowledges deliveries until none arrives within [`Stage::quiet`].
     async fn settle_all(
         &self,
         source: &mut Box<dyn Source>,
@@ -152,13 +152,13 @@ impl TestContext {
         Ok(())
     }
 
-    /// Fails if anything comes within the quiet time.
+    /// Fails if a delivery arrives within [`Stage::quiet`].
     pub(crate) async fn expect_no_delivery(&self, source: &mut Box<dyn Source>) -> Result<(), BoxError> {
         match tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
             Err(_) => Ok(()),
             Ok(Ok(batch)) => {
                 let bodies: Vec<_> = batch.into_iter().map(|delivery| body(&delivery)).collect();
-                Err(format!("nothing should have come, but {bodies:?} did").into())
+                Err(format!("expected no delivery, got {bodies:?}").into())
             }
             Ok(Err(error)) => Err(error.into()),
         }
@@ -168,18 +168,17 @@ impl TestContext {
         self.stage.depth(&self.subscription).await
     }
 
-    /// Waits until the source holds so many messages, settled ones not counted.
+    /// Waits until the source's depth is `total`.
     pub(crate) async fn until_total(&self, total: u64) -> Result<(), BoxError> {
         self.until_within(total..=total).await
     }
 
-    /// Waits until the source holds what it may hold with `open` messages unsettled and `settled` others
-    /// settled, in whatever order.
+    /// Waits until the source's depth is within [`Stage::left`].
     pub(crate) async fn until_left(&self, open: u64, settled: u64) -> Result<(), BoxError> {
         self.until_within(self.stage.left(open, settled)).await
     }
 
-    /// Waits until the broker has taken back every unsettled delivery.
+    /// Waits until the broker has requeued every unsettled delivery.
     pub(crate) async fn until_released(&self) -> Result<(), BoxError> {
         let waiting = async {
             let mut pacer = Pacer::start();
@@ -189,7 +188,7 @@ impl TestContext {
             }
             Ok(())
         };
-        self.within("no unsettled delivery", waiting).await?
+        self.within("unsettled deliveries to be requeued", waiting).await?
     }
 
     async fn until_within(&self, total: RangeInclusive<u64>) -> Result<(), BoxError> {
@@ -206,12 +205,11 @@ impl TestContext {
         });
         match reached.await {
             Ok(result) => result,
-            Err(_) => Err(format!("the source holds {last:?}, and it should be {total:?} in all").into()),
+            Err(_) => Err(format!("expected a total depth of {total:?}, got {last:?}").into()),
         }
     }
 
-    /// Fails unless what comes again is right: all that is open, and of what was acknowledged only what
-    /// the answer said may come again.
+    /// Checks that all of `open` is redelivered, and of `acked` only those whose ack was staged.
     pub(crate) async fn comes_again(
         &self,
         open: &[&str],
@@ -220,7 +218,7 @@ impl TestContext {
         let mut source = self.source().await?;
         let mut came = BTreeSet::new();
         while !open.iter().all(|wanted| came.contains(*wanted)) {
-            let batch = self.within("what is open", source.recv(1)).await??;
+            let batch = self.within("the unsettled messages", source.recv(1)).await??;
             came.extend(batch.into_iter().map(|delivery| body(&delivery)));
         }
         while let Ok(batch) = tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
@@ -230,12 +228,12 @@ impl TestContext {
         for body in came.iter().filter(|body| !open.contains(&body.as_str())) {
             let answer = acked.get(body);
             let may = self.stage.settlement() == Settlement::UpTo && answer == Some(&Settled::Staged);
-            ensure!(may, "{body} came again, though its ack answered {answer:?}");
+            ensure!(may, "{body} was redelivered although its ack returned {answer:?}");
         }
         Ok(())
     }
 
-    /// Closes the source and fails unless it then holds what it may hold with so many open and settled.
+    /// Closes the source and waits until its depth is within [`Stage::left`].
     pub(crate) async fn close_left(
         &self,
         source: Box<dyn Source>,
@@ -246,40 +244,40 @@ impl TestContext {
         self.until_left(open, settled).await
     }
 
-    /// Closes the source and fails unless it then holds exactly so many messages.
+    /// Closes the source and waits until its depth is `total`.
     pub(crate) async fn close_with(&self, source: Box<dyn Source>, total: u64) -> Result<(), BoxError> {
         self.close(source).await?;
         self.until_total(total).await
     }
 
     pub(crate) async fn close(&self, source: Box<dyn Source>) -> Result<(), BoxError> {
-        Ok(self.within("close", source.close()).await??)
+        Ok(self.within("the source to close", source.close()).await??)
     }
 
     pub(crate) async fn until_up(&self, health: &Signal) -> Result<(), BoxError> {
-        self.within("health is up", until(|| health.is_up())).await
+        self.within("the source to be healthy", until(|| health.is_up())).await
     }
 
     pub(crate) async fn until_down(&self, health: &Signal) -> Result<(), BoxError> {
         let is_down = tokio::time::timeout(NOT_READY_WITHIN, until(|| !health.is_up())).await.is_ok();
-        ensure!(is_down, "health is still up after {NOT_READY_WITHIN:?}");
+        ensure!(is_down, "the source is still healthy after {NOT_READY_WITHIN:?}");
         Ok(())
     }
 }
 
-/// Looks until the condition holds. To be bounded by the caller.
+/// Polls until the condition holds. The caller sets the timeout.
 pub(crate) async fn until(holds: impl Fn() -> bool + Send) {
     while !holds() {
         pause().await;
     }
 }
 
-/// Between two looks at something that nobody announces.
+/// Sleeps for one poll interval.
 pub(crate) async fn pause() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-/// The body as text, for messages of trials.
+/// The first 40 bytes of the body, as text.
 pub(crate) fn body(delivery: &Delivery) -> String {
     delivery.message.body.as_deref().map_or_else(
         || "(absent)".to_owned(),
@@ -287,13 +285,12 @@ pub(crate) fn body(delivery: &Delivery) -> String {
     )
 }
 
-/// Acknowledges. The suite is the one place beside the inbox's evidence that may.
 #[expect(clippy::disallowed_methods, reason = "the suite tests ack itself")]
 pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     delivery.into_acker().ack().await
 }
 
-/// The numbers `from..to` as the bodies that [`TestContext::send_numbers`] sends.
+/// The bodies that [`TestContext::send_numbers`] publishes for `range`.
 pub(crate) fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }

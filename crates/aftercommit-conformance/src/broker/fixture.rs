@@ -1,4 +1,4 @@
-//! What a product gives to the suite.
+//! The broker suite's fixture and its optional abilities.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,41 +9,41 @@ use aftercommit_core::BoxError;
 
 use super::stage::Stage;
 
-/// Something that not every product, or not every fixture, can do. A trial names what it needs.
+/// An optional feature of a broker or its fixture. Each test lists the ones it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Ability {
-    /// The source keeps an order ([`Order`](aftercommit_core::Order)).
+    /// The source preserves an [`Order`](aftercommit_core::Order).
     Order,
-    /// A source can be read by several processes that share its messages.
+    /// Several processes can compete for the messages of one source.
     SharedSource,
-    /// Several sources can each get a copy of what is published to one destination.
+    /// Several sources can each receive a copy of a message published to one destination.
     Copies,
     /// [`Stage::cut`] and [`Stage::lose`].
     Cut,
     /// [`Stage::take_down`] and [`Stage::bring_up`].
     Outage,
-    /// [`Stage::restart`]. Trials that need it run alone.
+    /// [`Stage::restart`]. Tests that need it run alone.
     Restart,
     /// [`Stage::stall`] and [`Stage::go_on`].
     Stall,
-    /// There are destinations that exist and lead nowhere ([`Stage::unroutable`]).
+    /// A destination can exist but route to no queue ([`Stage::unroutable`]).
     Unroutable,
     /// A destination can be missing ([`Stage::missing`]).
     Missing,
-    /// A destination can refuse because it is full ([`Stage::full`]).
+    /// A destination can reject messages because it is full ([`Stage::full`]).
     Full,
-    /// There is a limit to a message's size ([`Stage::too_large`]).
+    /// The broker limits the message size ([`Stage::too_large`]).
     SizeLimit,
-    /// A body can be absent, which is not the same as empty.
+    /// The broker distinguishes an absent body from an empty one.
     AbsentBody,
-    /// The product has native properties beside the envelope ([`Stage::native`]).
+    /// The broker has native properties beyond the envelope ([`Stage::native`]).
     NativeProperties,
-    /// A header's name can occur more than once.
+    /// A header name can occur more than once.
     RepeatedHeaders,
-    /// A source can exist with other settings ([`Stage::occupy`]).
+    /// A source can already exist with conflicting settings ([`Stage::occupy`]).
     OtherSettings,
-    /// [`Stage::remove`] for the source, and the source can be made again.
+    /// [`Stage::remove`] for the source, which can then be declared again.
     RemovedSource,
     /// [`Stage::remove`] for the dead-letter destination.
     RemovedDeadLetter,
@@ -54,37 +54,40 @@ pub enum Ability {
 }
 
 impl Ability {
-    /// Whether publishes get no answer at times in a trial that needs these. They take the whole publish deadline then: a
-    /// fixture keeps it short there, and elsewhere longer than the busiest machine takes.
+    /// Returns whether a test with these needs leaves publishes unanswered.
+    ///
+    /// Such a publish takes the whole publish timeout. A fixture should use a short timeout for these tests, and for
+    /// all others one that a busy machine cannot exceed.
     #[must_use]
     pub fn silence_publishes(needs: &[Self]) -> bool {
         needs.iter().any(|need| matches!(need, Self::Stall | Self::Outage))
     }
 }
 
-/// One product, as the suite sees it: it sets up a stage for each trial.
+/// The broker under test. Creates a [`Stage`] for each test.
 #[async_trait]
 pub trait BrokerFixture: Send + Sync + 'static {
-    /// The product's name, as [`Broker::product`](aftercommit_core::Broker::product) says it.
+    /// The broker's name, as returned by [`Broker::product`](aftercommit_core::Broker::product).
     fn product(&self) -> &'static str;
 
-    /// Sets up a stage of its own for one trial, which needs these abilities: names that no other trial and no earlier
-    /// run uses, connections that can be cut without hurting another trial.
+    /// Creates an isolated stage for the test named `trial`, which uses the abilities in `needs`.
+    ///
+    /// Tests run in parallel. Use resource names that no other test or earlier run has used, and connections that can
+    /// be cut without affecting another test, for example through a [`Proxy`](crate::proxy::Proxy).
     ///
     /// # Errors
-    /// When the server is not there: say which, and how to start it. The trial fails.
+    /// If the server is unavailable, which fails the test. The error should name the server and how to start it.
     ///
     /// # Cancel safety
-    /// A dropped future may leave things at the server.
+    /// Cancelling may leave resources on the server.
     async fn stage(&self, trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError>;
 
-    /// What this product or this fixture lacks, each with its reason. Trials that need it are listed
-    /// as absent.
+    /// The abilities that this broker or fixture lacks, each with a reason. Tests that need one are reported as absent.
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         Vec::new()
     }
 
-    /// How long one trial may take in all, the first start of its server included.
+    /// The timeout for one whole test, including the first start of the server.
     fn deadline(&self) -> Duration {
         Duration::from_secs(600)
     }

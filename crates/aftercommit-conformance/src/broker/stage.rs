@@ -1,4 +1,4 @@
-//! Where one trial plays.
+//! The environment of one broker test.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -7,17 +7,17 @@ use async_trait::async_trait;
 
 use aftercommit_core::{BoxError, Broker, Destination, Headers, Hint, Message, Settlement, Subscription};
 
-/// What is in a queue, seen from outside the client.
+/// The message counts of a source, as reported by the broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Depth {
-    /// Waiting to be handed out.
+    /// Messages waiting for delivery.
     pub ready: u64,
-    /// Handed out and not settled.
+    /// Messages delivered but not settled.
     pub unsettled: u64,
 }
 
 impl Depth {
-    /// All that is not settled.
+    /// The sum of both counts.
     #[must_use]
     pub const fn total(self) -> u64 {
         self.ready + self.unsettled
@@ -27,108 +27,98 @@ impl Depth {
 /// A part of a subscription's topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The queue, topic or table that is read.
+    /// The queue, topic or table that the consumer reads.
     Source,
-    /// The destination of the consumer's dead letters.
+    /// The consumer's dead-letter destination.
     DeadLetter,
     /// The routes into the source.
     Route,
 }
 
-/// The surroundings of one trial: the product under test, and the hands to do to it what happens
-/// in the field. Methods for an [`Ability`](super::Ability) that the fixture declares absent are
-/// never called and need not be written.
+/// The environment of one test: connects to the broker, inspects it and injects failures.
+///
+/// Only [`connect`](Self::connect), [`subscription`](Self::subscription), [`destination`](Self::destination) and
+/// [`depth`](Self::depth) are required. Methods that belong to an [`Ability`](super::Ability) fail by default:
+/// implement them, or list the ability in [`BrokerFixture::absent`](super::BrokerFixture::absent) and they are never
+/// called.
+///
+/// # Errors
+/// A method returns an error if it cannot perform its operation, which fails the test.
+///
+/// # Cancel safety
+/// `connect`, `depth` and `pass` must be cancel safe. The others may take effect even if cancelled, and may leave
+/// resources on the server or leave it stopped.
 #[async_trait]
 pub trait Stage: Send + Sync {
-    /// Opens a new connection, over a way that [`cut`](Self::cut), [`stall`](Self::stall) and
-    /// [`take_down`](Self::take_down) act on.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves no connection behind.
+    /// Opens a new connection that is subject to [`cut`](Self::cut), [`stall`](Self::stall) and
+    /// [`take_down`](Self::take_down).
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError>;
 
-    /// A subscription of `consumer` to what is published to [`destination`](Self::destination) of
-    /// the same topic. Two consumers of one topic have two sources. Not declared yet.
+    /// Returns an undeclared subscription of `consumer` to the [`destination`](Self::destination) of `topic`. Two
+    /// consumers of one topic get separate sources.
     ///
     /// # Errors
-    /// When the names break a rule.
+    /// If a name is invalid.
     fn subscription(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError>;
 
-    /// Where to publish for a topic.
+    /// The destination that publishes to `topic`.
     fn destination(&self, topic: &str) -> Destination;
 
-    /// What is in the subscription's source, from outside the client. Current, not a statistic
-    /// of some seconds ago.
+    /// Reads the depth of the subscription's source, bypassing the client under test.
     ///
-    /// # Errors
-    /// When the server does not say, or there is no such source.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// The counts must be current, not cached statistics. Must return an error if the source does not exist.
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError>;
 
-    /// Removes what the trial made. Called at the end, whatever the result.
-    ///
-    /// # Errors
-    /// When that fails, and the trial with it.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves things at the server.
+    /// Removes the test's resources. Called after the test body, whether it passed or failed.
     async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 
-    /// The stage's clock. Default: real time.
+    /// The current time on the stage's clock. Default: real time.
     fn now(&self) -> Duration {
         static START: OnceLock<Instant> = OnceLock::new();
         START.get_or_init(Instant::now).elapsed()
     }
 
-    /// Lets time pass on the stage's clock. Default: real time.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Advances the stage's clock by `time`. Default: sleeps.
     async fn pass(&self, time: Duration) {
         tokio::time::sleep(time).await;
     }
 
-    /// How long a trial listens before it believes that nothing comes.
+    /// How long a test waits before concluding that no message will arrive.
     fn quiet(&self) -> Duration {
         Duration::from_millis(500)
     }
 
-    /// How long a trial waits for something that must come, a restart of the server and a reconnect included.
+    /// How long a test waits for an expected event. Must cover a server restart and a reconnect.
     fn patience(&self) -> Duration {
         Duration::from_secs(240)
     }
 
-    /// A delay for [`Redelivery::After`](aftercommit_core::Redelivery): long enough to measure, and for other messages
-    /// to come meanwhile on a busy machine.
+    /// The delay that tests pass to [`Redelivery::After`](aftercommit_core::Redelivery). Must be long enough to
+    /// measure, and for another message to arrive in the meantime on a busy machine.
     fn delay(&self) -> Duration {
         Duration::from_secs(5)
     }
 
-    /// How the product remembers what is settled.
+    /// How the broker records settlements. Must match the source's capabilities.
     fn settlement(&self) -> Settlement {
         Settlement::Each
     }
 
-    /// How many messages the product's client takes from the broker beyond this prefetch, though nobody gets them.
+    /// How many messages the client library may buffer beyond `prefetch`.
     fn ahead(&self, prefetch: u64) -> u64 {
         let _ = prefetch;
         0
     }
 
-    /// How much the product says of whether a message was handed out before.
+    /// How reliably the broker flags redeliveries. Must match the source's capabilities.
     fn hint(&self) -> Hint {
         Hint::Always
     }
 
-    /// What [`depth`](Self::depth) may show when `open` messages are not settled and `settled` others are: where
-    /// a position is all that is remembered, a settled message behind an open one is still there.
+    /// The totals that [`depth`](Self::depth) may report with `open` unsettled and `settled` settled messages. A broker
+    /// that stores only an offset still counts a settled message that follows an unsettled one.
     fn left(&self, open: u64, settled: u64) -> std::ops::RangeInclusive<u64> {
         match self.settlement() {
             Settlement::UpTo if open > 0 => open..=open + settled,
@@ -136,23 +126,23 @@ pub trait Stage: Send + Sync {
         }
     }
 
-    /// How long the product's publishers wait for an answer.
+    /// The publish timeout that this stage's connections are configured with.
     fn publish_deadline(&self) -> Duration {
         Duration::from_secs(10)
     }
 
-    /// A message as the product hands it out, by the mapping that the product documents for what
-    /// its wire format lacks. Default: as it was sent.
+    /// Returns `sent` as the broker delivers it, after the documented mapping of anything its wire format cannot
+    /// represent (see [`as_text`](super::as_text)). Default: unchanged.
     fn expected(&self, sent: &Message) -> Message {
         sent.clone()
     }
 
-    /// Native properties that the product restores.
+    /// Sample native properties that survive a round trip through the broker.
     fn native(&self) -> Headers {
         Headers::new()
     }
 
-    /// A body size in bytes that the product refuses.
+    /// A body size in bytes that the broker rejects.
     fn too_large(&self) -> usize {
         usize::MAX
     }
@@ -162,179 +152,85 @@ pub trait Stage: Send + Sync {
         Destination::new("aftercommit-missing")
     }
 
-    /// Makes a destination that exists and leads nowhere.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have made it.
+    /// Creates a destination that routes to no queue.
     async fn unroutable(&self) -> Result<Destination, BoxError> {
-        Err(cannot("make a destination that leads nowhere"))
+        Err(cannot("create an unroutable destination"))
     }
 
-    /// Makes a destination that refuses every message because it is full.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have made it.
+    /// Creates a destination that rejects every message because it is full.
     async fn full(&self) -> Result<Destination, BoxError> {
-        Err(cannot("make a full destination"))
+        Err(cannot("create a full destination"))
     }
 
-    /// Cuts every connection of this stage, without a goodbye. New ones are let through at once.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have cut.
+    /// Abruptly closes every connection of this stage. New connections are accepted immediately.
     async fn cut(&self) -> Result<(), BoxError> {
         Err(cannot("cut connections"))
     }
 
-    /// Takes from every subscription of this stage what its deliveries are bound to, as happens when the
-    /// connection, the lease or the assignment ends, also of those who died while it was [down](Self::take_down).
-    /// Everything unsettled comes again. Default:
+    /// Ends the connection, lease or assignment that this stage's deliveries depend on, so that everything unsettled is
+    /// redelivered. This includes consumers that died during [`take_down`](Self::take_down). Default:
     /// [`cut`](Self::cut).
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
     async fn lose(&self) -> Result<(), BoxError> {
         self.cut().await
     }
 
-    /// Cuts every connection of this stage and lets none through until
-    /// [`bring_up`](Self::bring_up).
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Cuts every connection of this stage and refuses new ones until [`bring_up`](Self::bring_up).
     async fn take_down(&self) -> Result<(), BoxError> {
         Err(cannot("take the broker down"))
     }
 
-    /// Ends [`take_down`](Self::take_down).
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Accepts connections again after [`take_down`](Self::take_down).
     async fn bring_up(&self) -> Result<(), BoxError> {
         Err(cannot("bring the broker up"))
     }
 
-    /// Restarts the server itself and returns when it serves again.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may leave the server down.
+    /// Restarts the server and waits until it is available.
     async fn restart(&self) -> Result<(), BoxError> {
         Err(cannot("restart the server"))
     }
 
-    /// From now on publishers get no answer, though connections stay open, until
-    /// [`go_on`](Self::go_on).
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Withholds responses from publishers, keeping connections open, until [`go_on`](Self::go_on).
     async fn stall(&self) -> Result<(), BoxError> {
-        Err(cannot("stall"))
+        Err(cannot("stall publishers"))
     }
 
-    /// Ends [`stall`](Self::stall).
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Resumes responses after [`stall`](Self::stall).
     async fn go_on(&self) -> Result<(), BoxError> {
-        Err(cannot("go on"))
+        Err(cannot("resume publishers"))
     }
 
-    /// Removes a part of a declared subscription, as an operator does by mistake.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have removed it.
+    /// Deletes part of a declared subscription's topology, as an operator might by mistake.
     async fn remove(&self, part: Part, subscription: &Subscription) -> Result<(), BoxError> {
         let _ = subscription;
         Err(cannot(&format!("remove the {part:?}")))
     }
 
-    /// Makes the subscription's source with settings that the product's own declaration does not
-    /// use.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have made it.
+    /// Creates the subscription's source with settings that conflict with [`Broker::declare`].
     async fn occupy(&self, subscription: &Subscription) -> Result<(), BoxError> {
         let _ = subscription;
-        Err(cannot("make a source with other settings"))
+        Err(cannot("create a source with conflicting settings"))
     }
 
-    /// Gives a declared source a limit that drops messages.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Sets a limit that drops messages on a declared source.
     async fn limit(&self, subscription: &Subscription) -> Result<(), BoxError> {
         let _ = subscription;
         Err(cannot("limit a source"))
     }
 
-    /// Ends the leases of consumers that have died. Default: nothing, for a broker that notices a closed connection.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Expires the leases of dead consumers. Default: does nothing, for a broker that detects closed connections.
     async fn expire_leases(&self) -> Result<(), BoxError> {
         Ok(())
     }
 
-    /// Makes the broker drop what is redelivered more than twice from the subscription's source and dead letters. Default:
-    /// nothing, for a broker that has no delivery limit.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Makes the broker drop a message that is redelivered more than twice from the subscription's source or dead
+    /// letters. Default: does nothing, for a broker without a delivery limit.
     async fn limit_deliveries(&self, subscription: &Subscription) -> Result<(), BoxError> {
         let _ = subscription;
         Ok(())
     }
 
-    /// Raises the size limit of the subscription's source, before it is declared, and returns the size of a body that it
-    /// accepts then. Default: nothing is changed, for a broker with one limit for all destinations.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have made the source.
+    /// Raises the size limit of the subscription's source before it is declared, and returns a body size that the
+    /// source then accepts. Default: changes nothing, for a broker with one limit for all destinations.
     async fn allow_large_messages(&self, subscription: &Subscription) -> Result<usize, BoxError> {
         let _ = subscription;
         Ok(self.too_large().saturating_sub(8 << 10).min(4 << 20))
@@ -342,5 +238,5 @@ pub trait Stage: Send + Sync {
 }
 
 fn cannot(what: &str) -> BoxError {
-    format!("this stage cannot {what}: declare the ability absent or write the method").into()
+    format!("this stage cannot {what}: implement the method or declare the ability absent").into()
 }

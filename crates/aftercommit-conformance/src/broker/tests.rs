@@ -8,7 +8,7 @@ use aftercommit_core::BoxError;
 use super::{Ability, BrokerFixture, Stage, trials};
 use crate::trial::Outcome;
 
-/// A product whose server is not there.
+/// A broker whose server is unavailable.
 struct NoServer;
 
 #[async_trait]
@@ -26,7 +26,7 @@ impl BrokerFixture for NoServer {
     }
 }
 
-/// A missing server fails, and what a product lacks is neither passed nor failed.
+/// An unavailable server fails each test, and a test that needs an absent ability neither passes nor fails.
 #[tokio::test]
 async fn nothing_passes_silently() {
     let fixture: Arc<dyn BrokerFixture> = Arc::new(NoServer);

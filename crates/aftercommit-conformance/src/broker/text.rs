@@ -1,11 +1,10 @@
-//! What becomes of typed headers where a product's headers are texts. Written apart from the core's own rendering, to
-//! which it is compared.
+//! The expected text form of typed headers. Deliberately independent of the core's rendering, which it verifies.
 
 use aftercommit_core::HeaderValue;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// A header's value as a product without types hands it out. Null stays null.
+/// Converts a header value to what a broker with text-only headers delivers. Null stays null.
 #[must_use]
 pub fn as_text(value: HeaderValue) -> HeaderValue {
     match value {
@@ -24,12 +23,12 @@ fn text(value: &HeaderValue) -> String {
         HeaderValue::ShortText(text) => text.clone(),
         HeaderValue::Timestamp(seconds) => seconds.to_string(),
         HeaderValue::List(_) | HeaderValue::Table(_) => json(value),
-        // The trials send no other kind.
+        // The tests send no other type.
         value => value.as_i64().unwrap_or_default().to_string(),
     }
 }
 
-/// In the order of the table, which a JSON library would not keep.
+/// Written by hand because `serde_json` would not preserve the order of a table.
 fn json(value: &HeaderValue) -> String {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     match value {

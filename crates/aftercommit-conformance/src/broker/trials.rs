@@ -1,4 +1,4 @@
-//! The trials, by topic.
+//! The broker tests, by topic.
 
 mod again;
 mod connection;
@@ -19,14 +19,14 @@ use aftercommit_core::BoxError;
 use super::fixture::Ability;
 use super::stage::Stage;
 
-/// One trial before it is bound to a fixture.
+/// A test that is not yet bound to a fixture.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) needs: &'static [Ability],
     pub(crate) run: fn(Arc<dyn Stage>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
-/// Lists a topic's trials: `name` or `name [Ability, …]`.
+/// Lists a topic's tests: `name` or `name [Ability, …]`.
 macro_rules! cases {
     ($topic:literal: $($name:ident $([$($need:ident),+])?),+ $(,)?) => {
         pub(super) const CASES: &[super::Case] = &[$(super::Case {

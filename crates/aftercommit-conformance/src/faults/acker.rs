@@ -1,4 +1,4 @@
-//! Settling with faults.
+//! Fault injection for ackers.
 
 use async_trait::async_trait;
 
@@ -24,7 +24,7 @@ impl FaultyAcker {
 impl Acker for FaultyAcker {
     #[expect(
         clippy::disallowed_methods,
-        reason = "a decorator passes on what somebody else was allowed to do"
+        reason = "a decorator only forwards the caller's ack"
     )]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, script } = *self;

@@ -1,4 +1,4 @@
-//! A broker whose sources and publishers have faults.
+//! Fault injection for brokers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,7 @@ use super::publisher::FaultyPublisher;
 use super::script::Script;
 use super::source::FaultySource;
 
-/// A broker that hands out sources and publishers whose calls go through one [`Script`]. Opening,
-/// declaring and checking have no faults.
+/// A broker whose sources and publishers go through one [`Script`]. Opening, declaring and checking are not affected.
 #[derive(Clone)]
 pub struct FaultyBroker {
     inner: Arc<dyn Broker>,

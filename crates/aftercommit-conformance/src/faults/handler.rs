@@ -1,4 +1,4 @@
-//! A handler with faults.
+//! Fault injection for handlers.
 
 use async_trait::async_trait;
 
@@ -7,8 +7,7 @@ use aftercommit_inbox::{Handled, Handler, InboxStore};
 
 use super::script::{Injected, Script, Seam};
 
-/// A handler whose calls go through a [`Script`]. A call that was not made, or whose answer was
-/// lost, is a transient failure.
+/// A handler whose calls go through a [`Script`]. An injected error is a transient failure.
 #[derive(Debug)]
 pub struct FaultyHandler<H> {
     inner: H,

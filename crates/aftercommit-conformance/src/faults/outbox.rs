@@ -1,4 +1,4 @@
-//! An outbox with faults.
+//! Fault injection for outbox stores.
 
 use std::time::Duration;
 

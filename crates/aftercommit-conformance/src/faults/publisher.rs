@@ -1,4 +1,4 @@
-//! Publishing with faults.
+//! Fault injection for publishers.
 
 use async_trait::async_trait;
 
@@ -6,8 +6,8 @@ use aftercommit_core::{Outgoing, PublishError, Publisher, Receipt};
 
 use super::script::{Injected, Script, Seam};
 
-/// A publisher whose calls go through a [`Script`]. A call that was not made is refused for now; a
-/// lost answer is [`PublishError::Unknown`].
+/// A publisher whose calls go through a [`Script`]. A skipped call is a retryable [`PublishError::Refused`]; a lost
+/// response is [`PublishError::Unknown`].
 pub struct FaultyPublisher {
     inner: Box<dyn Publisher>,
     script: Script,

@@ -1,4 +1,4 @@
-//! Which fault happens at which point.
+//! The script that assigns faults to points.
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
@@ -8,7 +8,7 @@ use aftercommit_core::Message;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-/// A seam: a kind of call that leaves the code under test.
+/// A kind of call from the code under test to a broker, store or handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Seam {
@@ -16,13 +16,13 @@ pub enum Seam {
     Recv,
     /// The store begins a transaction.
     Begin,
-    /// The store claims messages, or the outbox events.
+    /// The inbox claims messages, or the outbox claims events.
     Claim,
-    /// The outbox claims events that were refused before.
+    /// The outbox claims previously refused events.
     ClaimRefused,
     /// The handler runs.
     Handle,
-    /// The store's own last statement before the commit.
+    /// The store runs its proof, the last statement before the commit.
     LastStatement,
     /// The store commits.
     Commit,
@@ -32,54 +32,53 @@ pub enum Seam {
     GiveBack,
     /// [`Publisher::publish`](aftercommit_core::Publisher::publish).
     Publish,
-    /// The outbox holds events for longer.
+    /// The outbox renews the lease on claimed events.
     Renew,
-    /// The outbox writes down that events were published.
+    /// The outbox marks events as published.
     Complete,
     /// [`Source::close`](aftercommit_core::Source::close).
     Close,
 }
 
-/// On which side of the call a point lies.
+/// The position of a point relative to its call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Side {
-    /// Nothing was done yet.
+    /// The call has not started.
     Before,
-    /// It was done, and the caller does not know it yet.
+    /// The call has completed, but its result has not been returned.
     After,
 }
 
-/// One point of a run.
+/// A point in a run at which a fault can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Point {
-    /// Counted from 0 over all seams, in the order of arrival.
+    /// The index of the point across all seams, in arrival order, from 0.
     pub number: usize,
-    /// Which seam.
+    /// The kind of call.
     pub seam: Seam,
     /// Before or after the call.
     pub side: Side,
 }
 
-/// What happens at a point.
+/// A fault to inject at a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// The process is dead: this call and every later one over a seam of the same script never
-    /// returns. [`Script::crashed`] tells the test.
+    /// Simulates process death: this call and all later calls through the script never return. Await
+    /// [`Script::crashed`] to detect it.
     Crash,
-    /// Before the call: it is not made and answers an error. After it: as
-    /// [`LoseAnswer`](Self::LoseAnswer).
+    /// Before the call, skips it and returns an error. After the call, acts as [`LoseAnswer`](Self::LoseAnswer).
     Fail,
-    /// The call is made, and its answer is an error that leaves it open.
+    /// Performs the call, then returns an error that leaves its outcome unknown.
     LoseAnswer,
     /// The call waits at this point until [`Script::release`].
     Delay,
 }
 
-/// What is left to do for who called [`Script::point`]; crash and delay have happened inside it.
+/// What the caller of [`Script::point`] must do next. Crashes and delays are handled inside `point`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Action {
-    /// Go on.
+    /// Continue normally.
     Go,
     /// See [`Fault::Fail`].
     Fail,
@@ -87,22 +86,22 @@ pub enum Action {
     LoseAnswer,
 }
 
-/// Whether a call that answers an injected error was made.
+/// An injected error, which records whether the call was performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Injected {
-    /// It was not made.
-    #[error("injected: the call was not made")]
+    /// The call was skipped.
+    #[error("injected: the call was skipped")]
     NotMade,
-    /// It was made, whatever came of it.
-    #[error("injected: the answer was lost")]
+    /// The call was performed and its result discarded.
+    #[error("injected: the response was lost")]
     AnswerLost,
 }
 
-/// Numbers the points of one process's life and says what happens at them. Clones share it.
+/// Records the points of one simulated process and injects faults at them. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct Script {
     shared: Arc<Shared>,
-    /// The message that calls through this clone are about.
+    /// The id of the message that calls through this clone belong to.
     message: Option<Bytes>,
 }
 
@@ -114,7 +113,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each with the message that it is about.
+    /// Each point with the id of its message.
     trace: Vec<(Point, Option<Bytes>)>,
     faults: BTreeMap<usize, Fault>,
     planned: Vec<Planned>,
@@ -124,13 +123,13 @@ struct State {
     released: bool,
 }
 
-/// A fault at the nth point of a seam and side: of all, or of those that are about one message.
+/// A fault at the nth point of a seam and side, optionally counting only one message's points.
 #[derive(Debug)]
 struct Planned {
     seam: Seam,
     side: Side,
     message: Option<Bytes>,
-    /// Out of these the message came as often before.
+    /// Seams that the message must already have completed more than `nth` times.
     earlier: Vec<Seam>,
     nth: usize,
     fault: Fault,
@@ -151,7 +150,7 @@ impl Planned {
 }
 
 impl State {
-    /// Asked before the point joins the trace. A plan counts once.
+    /// Call before adding the point to the trace. A planned fault fires once.
     fn fault_at(&mut self, point: Point, message: Option<&Bytes>) -> Option<Fault> {
         let planned = self.planned.iter().position(|planned| planned.is_at(point, message, &self.trace));
         let planned = planned.map(|place| self.planned.remove(place).fault);
@@ -160,35 +159,36 @@ impl State {
 }
 
 impl Script {
-    /// A script without faults, that only lists its points.
+    /// Creates a script without faults, which only records its points.
     #[must_use]
     pub fn record() -> Self {
         Self::default()
     }
 
-    /// The same with a fault at a point.
+    /// Adds a fault at the point with this number.
     #[must_use]
     pub fn with(self, number: usize, fault: Fault) -> Self {
         self.lock().faults.insert(number, fault);
         self
     }
 
-    /// The same with a fault at the `nth` point (from 0) of a seam and side, for runs whose numbers
-    /// nobody knows beforehand.
+    /// Adds a fault at the `nth` point (from 0) of a seam and side. Use this when point numbers vary between runs.
     #[must_use]
     pub fn at(self, seam: Seam, side: Side, nth: usize, fault: Fault) -> Self {
         self.lock().planned.push(Planned { seam, side, message: None, earlier: Vec::new(), nth, fault });
         self
     }
 
-    /// The same, where only points are counted at which the message with this id is settled, or it or a copy of it published.
+    /// Like [`at`](Self::at), but counts only points that settle or publish the message with this id, or a copy of it.
     #[must_use]
     pub fn at_message(self, id: &str, seam: Seam, side: Side, nth: usize, fault: Fault) -> Self {
         self.at_step(id, (&[], seam, side), nth, fault)
     }
 
-    /// As [`at_message`](Self::at_message), once the message came out of each earlier seam more than `nth` times. So its copy is not
-    /// struck in its stead, which can be settled before the copy's own confirmation has arrived.
+    /// Like [`at_message`](Self::at_message), but fires only after the message has completed each of the listed earlier
+    /// seams more than `nth` times.
+    ///
+    /// This keeps the fault from hitting the message's copy, which can be settled before its own publish is confirmed.
     #[must_use]
     pub fn at_step(self, id: &str, step: (&[Seam], Seam, Side), nth: usize, fault: Fault) -> Self {
         let (earlier, seam, side) = (step.0.to_vec(), step.1, step.2);
@@ -197,18 +197,18 @@ impl Script {
         self
     }
 
-    /// The same script, for calls that are about one message.
+    /// A clone that attributes its calls to `message`.
     pub(super) fn about(&self, message: &Message) -> Self {
         Self { shared: Arc::clone(&self.shared), message: message.id.clone() }
     }
 
-    /// The points so far.
+    /// The points recorded so far.
     #[must_use]
     pub fn trace(&self) -> Vec<Point> {
         self.lock().trace.iter().map(|(point, _)| *point).collect()
     }
 
-    /// The points so far at which the message with this id was settled, or it or a copy of it published.
+    /// The recorded points that settle or publish the message with this id, or a copy of it.
     #[must_use]
     pub fn trace_of(&self, id: &str) -> Vec<Point> {
         let state = self.lock();
@@ -216,16 +216,16 @@ impl Script {
         state.trace.iter().filter(about).map(|(point, _)| *point).collect()
     }
 
-    /// Whether a fault has happened yet.
+    /// Returns whether any fault has fired.
     #[must_use]
     pub fn has_struck(&self) -> bool {
         self.lock().struck
     }
 
-    /// To be called before and after every call over a seam.
+    /// Records a point and applies its fault. Call it before and after each wrapped call.
     ///
     /// # Cancel safety
-    /// The point is counted by the first poll; a dropped future changes nothing more.
+    /// The first poll records the point; cancelling has no further effect.
     pub async fn point(&self, seam: Seam, side: Side) -> Action {
         let Some((point, fault)) = self.arrive(seam, side) else { return pending().await };
         match fault {
@@ -243,14 +243,13 @@ impl Script {
         }
     }
 
-    /// Makes a call over a seam between its two points. With a fault that reports an error, `error`
-    /// makes one of the caller's own kind.
+    /// Runs `call` between its two points. `error` converts an injected error to the caller's error type.
     ///
     /// # Errors
-    /// The call's own, or what `error` makes.
+    /// The call's own error, or an injected one.
     ///
     /// # Cancel safety
-    /// As the call's own.
+    /// Cancel safe if `call` is.
     pub async fn across<T, E>(
         &self,
         seam: Seam,
@@ -269,8 +268,8 @@ impl Script {
         answer
     }
 
-    /// Waits for [`Fault::Crash`]. What the script's process then still holds is to be dropped, and
-    /// its connection ended, as the system does for a process that died.
+    /// Waits for a [`Fault::Crash`]. The test should then drop everything the simulated process holds and close its
+    /// connections, as the operating system would.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -278,7 +277,7 @@ impl Script {
         self.until(|state| state.crashed).await
     }
 
-    /// Waits until somebody waits at a [`Fault::Delay`].
+    /// Waits until a call is blocked at a [`Fault::Delay`].
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -286,12 +285,12 @@ impl Script {
         self.until(|state| state.delayed).await
     }
 
-    /// Lets everybody go who waits at a [`Fault::Delay`], now and later.
+    /// Releases all current and future calls that reach a [`Fault::Delay`].
     pub fn release(&self) {
         self.change(|state| state.released = true);
     }
 
-    /// Counts a point. `None` when the process is dead.
+    /// Records a point. Returns `None` after a crash.
     fn arrive(&self, seam: Seam, side: Side) -> Option<(Point, Option<Fault>)> {
         let mut state = self.lock();
         if state.crashed.is_some() {
@@ -316,7 +315,7 @@ impl Script {
     async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
         loop {
             let mut changed = std::pin::pin!(self.shared.changed.notified());
-            // Registered before looking, so that no change falls between the look and the wait.
+            // Register before checking, so that no notification is missed.
             changed.as_mut().enable();
             let found = look(&self.lock());
             if let Some(found) = found {

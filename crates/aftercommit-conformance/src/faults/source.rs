@@ -1,4 +1,4 @@
-//! Receiving with faults.
+//! Fault injection for sources.
 
 use async_trait::async_trait;
 
@@ -11,11 +11,10 @@ use super::script::{Action, Injected, Script, Seam, Side};
 pub struct FaultySource {
     inner: Box<dyn Source>,
     script: Script,
-    /// The point before the current `recv`, once passed: a `recv` that is dropped and made again is
-    /// one call of the trace, so that a loop with a `select!` has the same trace each time.
+    /// The action of the point before the current `recv`. A cancelled and restarted `recv` counts as one call, so that
+    /// a `select!` loop produces the same trace on every run.
     before: Option<Action>,
-    /// What was received while the point after it was not passed yet: kept for the next `recv`, so
-    /// that the decorator is as cancel safe as what it wraps.
+    /// A result whose `After` point has not completed. Kept for the next `recv` to preserve cancel safety.
     received: Option<Result<Batch, SourceError>>,
 }
 

@@ -1,4 +1,4 @@
-//! A database with faults.
+//! Fault injection for inbox stores.
 
 mod features;
 
@@ -13,11 +13,9 @@ use aftercommit_inbox::{Failures, Fault, InboxStore, Session, StoreError};
 
 use super::script::{Injected, Script, Seam};
 
-/// A store whose begin, claim, last statement and commit go through a [`Script`], and whose
-/// database can be taken away as a whole.
+/// A store whose begin, claim, proof and commit go through a [`Script`], and which can simulate an [`Outage`].
 ///
-/// A call that was not made and an answer that was lost are [`Fault::Unavailable`], at commit
-/// [`Fault::Unknown`].
+/// Injected errors are [`Fault::Unavailable`], or [`Fault::Unknown`] for a commit.
 #[derive(Clone, Debug)]
 pub struct FaultyStore<S> {
     inner: S,
@@ -26,36 +24,36 @@ pub struct FaultyStore<S> {
     starts: Starts,
 }
 
-/// How many starts of messages a store was asked to count. Clones share it.
+/// Counts the handler starts that a store was asked to record. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub struct Starts(Arc<AtomicU64>);
 
 impl Starts {
-    /// How many so far.
+    /// The current count.
     #[must_use]
     pub fn counted(&self) -> u64 {
         self.0.load(Ordering::SeqCst)
     }
 }
 
-/// A switch that takes a database away. Clones share it.
+/// A switch that simulates a database outage. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct Outage(Arc<AtomicBool>);
 
 impl Outage {
-    /// From now on no call reaches the database, and connections are lost.
+    /// Starts the outage: calls fail without reaching the database.
     pub fn begin(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
 
-    /// The database is back. Connections from before stay lost.
+    /// Ends the outage.
     pub fn end(&self) {
         self.0.store(false, Ordering::SeqCst);
     }
 
     fn check(&self) -> Result<(), StoreError> {
         if self.0.load(Ordering::SeqCst) {
-            return Err(StoreError::new(Fault::Unavailable, "injected: the database is away"));
+            return Err(StoreError::new(Fault::Unavailable, "injected: the database is unavailable"));
         }
         Ok(())
     }
@@ -68,13 +66,13 @@ impl<S: InboxStore> FaultyStore<S> {
         Self { inner, script, outage: Outage::default(), starts: Starts::default() }
     }
 
-    /// The switch that takes the database away.
+    /// The store's outage switch.
     #[must_use]
     pub fn outage(&self) -> Outage {
         self.outage.clone()
     }
 
-    /// The starts that it was asked to count.
+    /// The store's counter of handler starts.
     #[must_use]
     pub fn starts(&self) -> Starts {
         self.starts.clone()
@@ -205,7 +203,7 @@ impl<T: Session> Session for FaultySession<T> {
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
-        // A database that goes away before COMMIT is sent leaves that as open as any other loss.
+        // The caller cannot tell whether COMMIT was sent, so the outcome is unknown.
         self.outage.check().map_err(|error| StoreError::new(Fault::Unknown, error.to_string()))?;
         self.script.across(Seam::Commit, self.inner.commit(), unknown).await
     }

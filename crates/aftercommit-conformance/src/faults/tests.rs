@@ -5,7 +5,7 @@ use aftercommit_core::Message;
 
 use super::*;
 
-/// A call that notes that it was made.
+/// A call that records that it ran.
 async fn call(script: &Script, made: &Cell<bool>) -> Result<u8, Injected> {
     let body = async {
         made.set(true);
@@ -39,7 +39,7 @@ async fn each_fault_does_what_it_says() {
 async fn a_dead_process_makes_no_more_calls() {
     let (script, made) = (Script::record().with(1, Fault::Crash), Cell::new(false));
     let crashed = tokio::select! {
-        answer = call(&script, &made) => panic!("it is dead and answered {answer:?}"),
+        answer = call(&script, &made) => panic!("a crashed call returned {answer:?}"),
         point = script.crashed() => point,
     };
     assert_eq!(crashed, Point { number: 1, seam: Seam::Commit, side: Side::After });

@@ -1,4 +1,4 @@
-//! What a database gives to the suite.
+//! The database fixture of the inbox suite.
 
 use std::sync::Arc;
 
@@ -7,117 +7,75 @@ use async_trait::async_trait;
 use aftercommit_core::{BoxError, Failure};
 use aftercommit_inbox::InboxStore;
 
-/// One database, as the suite sees it: it opens a ledger for each trial.
+/// The database under test. Creates a [`Ledger`] for each test.
 #[async_trait]
 pub trait Books: Send + Sync + 'static {
     /// The store under test.
     type Store: InboxStore;
 
-    /// The database's name, as [`InboxStore::product`] says it.
+    /// The database's name, as returned by [`InboxStore::product`].
     fn product(&self) -> &'static str;
 
-    /// Why transactions cannot run side by side, if they cannot. Trials that need that are listed as
-    /// absent with this reason.
+    /// The reason why the database cannot run write transactions in parallel, if it cannot. Tests that need them are
+    /// reported as absent.
     fn one_writer(&self) -> Option<&'static str> {
         None
     }
 
-    /// Makes a schema or file of its own for one trial, with the inbox's tables and an empty table
-    /// of effects.
+    /// Creates a separate schema or file for the test named `trial`, with the inbox tables and an empty table of
+    /// [`Effect`]s.
     ///
     /// # Errors
-    /// When the server is not there: say which, and how to start it. The trial fails.
+    /// If the server is unavailable, which fails the test. The error should name the server and how to start it.
     ///
     /// # Cancel safety
-    /// A dropped future may leave things at the server.
+    /// Cancelling may leave resources on the server.
     async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<Self::Store>>, BoxError>;
 }
 
-/// What a handler wrote for a message: the business's side of the promise. The table has no unique
-/// key.
+/// A row that a test handler writes. Its table must have no unique key, which would hide duplicates.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Effect {
-    /// Whose handler wrote it.
+    /// The consumer whose handler wrote the row.
     pub consumer: String,
-    /// For which message.
+    /// The message id.
     pub id: Vec<u8>,
-    /// What it says.
+    /// Free text, usually the message body.
     pub note: String,
 }
 
-/// The database of one trial.
+/// The database of one test.
+///
+/// # Errors
+/// A method returns an error if it cannot perform its operation. Methods that take a connection convert the driver's
+/// error with `?`, as a handler would.
+///
+/// # Cancel safety
+/// Methods that take a connection are as cancel safe as the driver. Cancelling `strike` may leave resources on the
+/// server. The others must be cancel safe.
 #[async_trait]
 pub trait Ledger<S: InboxStore>: Send + Sync {
-    /// A store over connections of its own, as another process would have it.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves no connection behind.
+    /// Creates a store with its own connections, like a separate process.
     async fn store(&self) -> Result<S, BoxError>;
 
-    /// Writes an effect, as a handler does.
-    ///
-    /// # Errors
-    /// The driver's error, converted as by `?`.
-    ///
-    /// # Cancel safety
-    /// As the driver's.
+    /// Inserts an effect on the handler's connection.
     async fn record(&self, db: &mut S::Connection, effect: &Effect) -> Result<(), Failure>;
 
-    /// Runs a statement that fails, in the worst way that this database knows: the transaction is
-    /// over or dead afterwards.
-    ///
-    /// # Errors
-    /// Always.
-    ///
-    /// # Cancel safety
-    /// As the driver's.
+    /// Runs a failing statement that aborts or ends the transaction. Always returns an error.
     async fn stumble(&self, db: &mut S::Connection) -> Result<(), Failure>;
 
-    /// Runs a statement without parameters, past the driver's own notion of a transaction.
-    ///
-    /// # Errors
-    /// The driver's error.
-    ///
-    /// # Cancel safety
-    /// As the driver's.
+    /// Runs a statement without parameters, bypassing the driver's transaction tracking.
     async fn raw(&self, db: &mut S::Connection, sql: &'static str) -> Result<(), Failure>;
 
-    /// All effects in the order of writing, from a connection that no store uses.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns all effects in insertion order, read over a connection that no store uses.
     async fn effects(&self) -> Result<Vec<Effect>, BoxError>;
 
-    /// The inbox's rows: consumer and id.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns the consumer and id of every inbox record.
     async fn handled(&self) -> Result<Vec<(String, String)>, BoxError>;
 
-    /// How many failures are counted, over all messages.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns the total of recorded failures over all messages.
     async fn failures(&self) -> Result<u64, BoxError>;
 
-    /// Removes what the trial made.
-    ///
-    /// # Errors
-    /// When that fails, and the trial with it.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves things at the server.
+    /// Removes the test's resources.
     async fn strike(&self) -> Result<(), BoxError>;
 }

@@ -1,4 +1,4 @@
-//! A consumer before and after it is started.
+//! The consumer under test, before and after it starts.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::recorder::TestRecorder;
 use crate::broker::Stage;
 use crate::faults::{FaultyStore, Outage, Script, Starts};
 
-/// A running consumer and what can be seen of it.
+/// A running consumer with its health, metrics and store controls.
 pub(crate) struct TestConsumer {
     pub(crate) running: Running,
     pub(crate) health: Health,
@@ -20,15 +20,15 @@ pub(crate) struct TestConsumer {
 }
 
 impl TestConsumer {
-    /// Fails unless the consumer counted exactly so many of an outcome.
+    /// Checks that the consumer counted `outcome` exactly `count` times.
     pub(crate) fn counted(&self, outcome: Outcome, count: u64) -> TestResult {
         let found = self.metrics.outcome(outcome);
-        ensure!(found == count, "{found} messages were {outcome}, and it should be {count}");
+        ensure!(found == count, "expected {count} {outcome} messages, got {found}");
         Ok(())
     }
 
-    /// Fails unless the consumer counted an outcome at least once for what was open and at most once more
-    /// for each of `settled`, which come again only where a position is all that is remembered.
+    /// Checks the count of `outcome` against [`Stage::left`]: a broker that stores only an offset may also redeliver
+    /// the `settled` messages.
     pub(crate) fn counted_again(
         &self,
         stage: &dyn Stage,
@@ -37,12 +37,12 @@ impl TestConsumer {
         settled: u64,
     ) -> TestResult {
         let (found, right) = (self.metrics.outcome(outcome), stage.left(open, settled));
-        ensure!(right.contains(&found), "{found} messages were {outcome}, and it should be {right:?}");
+        ensure!(right.contains(&found), "expected {right:?} {outcome} messages, got {found}");
         Ok(())
     }
 }
 
-/// A consumer before it is started, the switch of its database, and the starts that it counts there.
+/// A consumer that has not started, with the controls of its [`FaultyStore`].
 pub(crate) struct ConsumerSetup<S: InboxStore> {
     pub(crate) consumer: Consumer<FaultyStore<S>>,
     pub(crate) outage: Outage,
@@ -50,8 +50,7 @@ pub(crate) struct ConsumerSetup<S: InboxStore> {
 }
 
 impl<S: InboxStore> ConsumerSetup<S> {
-    /// A consumer with short times, over a database with the faults of a script. Only for its end it has time:
-    /// a busy broker may take long to say goodbye.
+    /// Uses a short check interval but a long shutdown timeout, because a busy broker can be slow to close.
     pub(crate) fn new(
         store: S,
         script: &Script,
@@ -64,7 +63,7 @@ impl<S: InboxStore> ConsumerSetup<S> {
         Self { consumer, outage, starts }
     }
 
-    /// Waits for this many messages and handles them as one batch.
+    /// Makes the consumer wait for `messages` and handle them as one batch.
     pub(crate) fn in_one_batch(self, messages: usize) -> Self {
         self.set(|consumer| consumer.lanes(1).max_batch(messages).max_wait(Duration::from_secs(30)))
     }
@@ -77,7 +76,7 @@ impl<S: InboxStore> ConsumerSetup<S> {
     }
 }
 
-/// The delays of trials: three attempts, in tenths of a second.
+/// The default retry delays of the tests, for three attempts in total.
 const DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(400)];
 
 #[expect(clippy::expect_used, reason = "no delay is zero")]

@@ -1,4 +1,4 @@
-//! What nearly every trial does: start consumers, publish to them, wait, count.
+//! Setup and assertions shared by the inbox tests.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -22,7 +22,7 @@ use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
 
-/// Fails the trial unless the condition holds.
+/// Fails the test unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($text:tt)+) => {
         if !$condition {
@@ -34,11 +34,11 @@ pub(crate) use ensure;
 
 pub(crate) type TestResult = Result<(), BoxError>;
 
-/// The name of the consumer that most trials have.
+/// The default consumer name.
 pub(crate) const CONSUMER: &str = "billing";
 pub(crate) const TOPIC: &str = "orders";
 
-/// One trial's surroundings: a product, a database, a declared subscription and a publisher.
+/// A broker, a database, a declared subscription and a publisher.
 pub(crate) struct TestContext<S: InboxStore> {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) ledger: Arc<dyn Ledger<S>>,
@@ -60,7 +60,7 @@ impl<S: InboxStore> TestContext<S> {
         Ok(Self { stage, ledger, broker, publisher, subscription, to, ticking })
     }
 
-    /// A handler for this scene's own consumer.
+    /// A handler for the default consumer.
     pub(crate) fn probe(&self, plan: impl Fn(&Call) -> Step + Send + Sync + 'static) -> Arc<Probe<S>> {
         self.probe_of(CONSUMER, plan)
     }
@@ -73,12 +73,12 @@ impl<S: InboxStore> TestContext<S> {
         Probe::new(consumer, Arc::clone(&self.stage), Arc::clone(&self.ledger), plan)
     }
 
-    /// A consumer over a store of its own, with short delays. It batches, which is the harder case.
+    /// A consumer with its own store. Batching is on, because that is the harder case.
     pub(crate) async fn consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
         self.consumer_of(Single(Arc::clone(probe)), &Script::record()).await
     }
 
-    /// The same with another handler, and with faults of the database.
+    /// A consumer with a custom handler and scripted store faults.
     pub(crate) async fn consumer_of(
         &self,
         handler: impl Handler<FaultyStore<S>>,
@@ -89,7 +89,7 @@ impl<S: InboxStore> TestContext<S> {
         }))
     }
 
-    /// The same with a batch handler.
+    /// A consumer with a batch handler.
     pub(crate) async fn batch_consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
         let handler = Many(Arc::clone(probe));
         Ok(ConsumerSetup::new(self.ledger.store().await?, &Script::record(), |store| {
@@ -97,12 +97,12 @@ impl<S: InboxStore> TestContext<S> {
         }))
     }
 
-    /// Starts a consumer on this scene's subscription, over a connection of its own.
+    /// Starts a consumer on the default subscription, over its own connection.
     pub(crate) async fn start(&self, setup: ConsumerSetup<S>) -> Result<TestConsumer, BoxError> {
         self.start_on(setup, self.stage.connect().await?, self.subscription.clone()).await
     }
 
-    /// The same with another policy for failing messages.
+    /// Starts a consumer with a custom retry policy.
     pub(crate) async fn start_with(
         &self,
         setup: ConsumerSetup<S>,
@@ -121,11 +121,11 @@ impl<S: InboxStore> TestContext<S> {
         let metrics = TestRecorder::default();
         let running = metrics.of(setup.consumer.start(broker, subscription)).await?;
         let health = running.health();
-        self.within("the consumer is ready", until(|| health.is_ready())).await?;
+        self.within("the consumer to be ready", until(|| health.is_ready())).await?;
         Ok(TestConsumer { running, health, metrics, outage: setup.outage, starts: setup.starts })
     }
 
-    /// The same over a broker whose calls go through a script.
+    /// Starts a consumer with scripted broker faults.
     pub(crate) async fn start_scripted(
         &self,
         setup: ConsumerSetup<S>,
@@ -135,18 +135,18 @@ impl<S: InboxStore> TestContext<S> {
         self.start_on(setup, broker, self.subscription.clone()).await
     }
 
-    /// Shuts a consumer down and waits for its end.
+    /// Shuts a consumer down and waits for it to stop.
     pub(crate) async fn stop(&self, consumer: TestConsumer) -> TestResult {
         consumer.running.shut_down();
-        Ok(self.within("the consumer ends", consumer.running.ended()).await??)
+        Ok(self.within("the consumer to stop", consumer.running.ended()).await??)
     }
 
-    /// Waits for something that must happen.
+    /// Awaits `future`, failing after [`Stage::patience`].
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
         let patience = self.stage.patience();
         match tokio::time::timeout(patience, future).await {
             Ok(found) => Ok(found),
-            Err(_) => Err(format!("waited {patience:?} in vain: {what}").into()),
+            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
         }
     }
 
@@ -156,10 +156,10 @@ impl<S: InboxStore> TestContext<S> {
 
     pub(crate) async fn try_send(&self, message: Message) -> Result<Result<(), PublishError>, BoxError> {
         let sent = self.publisher.publish(Outgoing::new(self.to.clone(), message));
-        Ok(self.within("the answer to a publish", sent).await?.map(drop))
+        Ok(self.within("a publish result", sent).await?.map(drop))
     }
 
-    /// Publishes until there is a positive answer, as one does whose connection was cut.
+    /// Retries until the publish is confirmed.
     pub(crate) async fn send_with_retry(&self, message: Message) -> TestResult {
         let sending = async {
             while let Err(error) = self.try_send(message.clone()).await? {
@@ -170,10 +170,10 @@ impl<S: InboxStore> TestContext<S> {
             }
             Ok::<_, BoxError>(())
         };
-        self.within("a positive answer to a publish", sending).await?
+        self.within("a confirmed publish", sending).await?
     }
 
-    /// Publishes the ids of a range.
+    /// Publishes one message for each number in `range`.
     pub(crate) async fn send_ids(&self, range: Range<usize>) -> TestResult {
         for number in range {
             self.send(message(&id(number))).await?;
@@ -185,7 +185,7 @@ impl<S: InboxStore> TestContext<S> {
         self.stage.depth(&self.subscription).await
     }
 
-    /// Waits until the queue holds nothing, whatever was out included.
+    /// Waits until the source has no ready or unsettled messages.
     pub(crate) async fn until_empty(&self) -> TestResult {
         self.until_total(0).await
     }
@@ -194,8 +194,7 @@ impl<S: InboxStore> TestContext<S> {
         self.until_within(total..=total).await.map(drop)
     }
 
-    /// Waits until the queue holds what it may hold with so many open and so many settled, and answers how
-    /// many that are.
+    /// Waits until the source's depth is within [`Stage::left`], and returns it.
     pub(crate) async fn until_left(&self, open: usize, settled: usize) -> Result<u64, BoxError> {
         self.until_within(self.stage.left(open.try_into()?, settled.try_into()?)).await
     }
@@ -214,11 +213,11 @@ impl<S: InboxStore> TestContext<S> {
         };
         match tokio::time::timeout(self.stage.patience(), looking).await {
             Ok(result) => result,
-            Err(_) => Err(format!("the queue holds {last:?}, and it should be {total:?} in all").into()),
+            Err(_) => Err(format!("expected a total depth of {total:?}, got {last:?}").into()),
         }
     }
 
-    /// Waits until the effects are so many or more.
+    /// Waits until there are at least `count` effects.
     pub(crate) async fn until_effects(&self, count: usize) -> TestResult {
         self.poll(&format!("{count} effects"), || async { Ok(self.ledger.effects().await?.len() >= count) })
             .await
@@ -239,7 +238,7 @@ impl<S: InboxStore> TestContext<S> {
         self.within(what, polling).await?
     }
 
-    /// Fails unless these ids and no others have one effect each, of this scene's consumer.
+    /// Checks that exactly these ids have one effect each for the default consumer.
     pub(crate) async fn each_once<I: AsRef<str>>(&self, ids: impl IntoIterator<Item = I>) -> TestResult {
         self.each_once_of(CONSUMER, ids).await
     }
@@ -257,7 +256,7 @@ impl<S: InboxStore> TestContext<S> {
             *count.entry(String::from_utf8_lossy(&effect.id).into_owned()).or_default() += 1;
         }
         let wrong: Vec<_> = count.iter().filter(|(_, more)| **more != 0).take(10).collect();
-        ensure!(wrong.is_empty(), "effects of {consumer} beyond (+) or short of (-) one each: {wrong:?}");
+        ensure!(wrong.is_empty(), "extra (+) or missing (-) effects of {consumer}: {wrong:?}");
         Ok(())
     }
 
@@ -267,7 +266,7 @@ impl<S: InboxStore> TestContext<S> {
         Ok(effects)
     }
 
-    /// Takes exactly so many dead letters of this scene's consumer.
+    /// Consumes the default consumer's dead letters and checks that there are exactly `count`.
     pub(crate) async fn letters(&self, count: usize) -> Result<Vec<Message>, BoxError> {
         self.letters_of(&self.subscription, count).await
     }
@@ -295,17 +294,17 @@ impl<S: InboxStore> TestContext<S> {
         Ok(letters)
     }
 
-    /// Whether a dead letter says so many attempts, in the form in which the product brings numbers.
+    /// Whether the attempts header equals `attempts`, in the broker's representation of numbers.
     pub(crate) fn attempts(&self, letter: &Message, attempts: i64) -> bool {
         let mut sent = Message::default();
         sent.headers.set(header::ATTEMPTS, attempts);
         self.stage.expected(&sent).headers.get(header::ATTEMPTS) == letter.headers.get(header::ATTEMPTS)
     }
 
-    /// Waits until a part says that it is down.
+    /// Waits until the health check reports `part` as not ready.
     pub(crate) async fn until_not_ready(&self, consumer: &TestConsumer, part: &str) -> TestResult {
         let complains = || consumer.health.not_ready().iter().any(|complaint| complaint.part == part);
-        self.within(&format!("a complaint of the {part}"), until(complains)).await
+        self.within(&format!("{part} to be not ready"), until(complains)).await
     }
 
     pub(crate) async fn until_ready(&self, consumer: &TestConsumer) -> TestResult {
@@ -320,7 +319,7 @@ impl<S: InboxStore> TestContext<S> {
             }
         };
         if tokio::time::timeout(self.stage.patience(), looking).await.is_err() {
-            return Err(format!("it does not become ready: {last:?}").into());
+            return Err(format!("the consumer did not become ready: {last:?}").into());
         }
         Ok(())
     }
@@ -336,7 +335,7 @@ impl<S: InboxStore> Drop for TestContext<S> {
     }
 }
 
-/// Lets the stage's time pass, where it does not by itself.
+/// Keeps a simulated stage clock advancing.
 pub(crate) async fn tick(stage: Arc<dyn Stage>) {
     loop {
         stage.pass(Duration::from_millis(20)).await;
@@ -344,7 +343,6 @@ pub(crate) async fn tick(stage: Arc<dyn Stage>) {
     }
 }
 
-/// The id of a number.
 pub(crate) fn id(number: usize) -> String {
     format!("evt-{number:04}")
 }
@@ -353,24 +351,24 @@ pub(crate) fn ids(range: Range<usize>) -> Vec<String> {
     range.map(id).collect()
 }
 
-/// A message with an id, whose body is the id.
+/// A message whose id and body are both `id`.
 pub(crate) fn message(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
 }
 
-/// Looks until the condition holds. To be bounded by the caller.
+/// Polls until the condition holds. The caller sets the timeout.
 pub(crate) async fn until(holds: impl Fn() -> bool) {
     while !holds() {
         pause().await;
     }
 }
 
-/// Between two looks at something that nobody announces.
+/// Sleeps for one poll interval.
 pub(crate) async fn pause() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-#[expect(clippy::disallowed_methods, reason = "the suite takes the dead letters out")]
+#[expect(clippy::disallowed_methods, reason = "the suite consumes the dead letters")]
 pub(crate) async fn ack(delivery: aftercommit_core::Delivery) -> TestResult {
     delivery.into_acker().ack().await?;
     Ok(())

@@ -1,4 +1,4 @@
-//! A lease handler that does what a test tells it, and the test's own access to the leases.
+//! A scripted lease handler, and direct access to leases for tests.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl<S: InboxStore> LeaseHandler<FaultyStore<S>> for LeaseProbe<S> {
     }
 }
 
-/// The effect of a handler that succeeds at once.
+/// An effect that succeeds immediately.
 pub(crate) async fn succeed(_: Lease) -> Result<(), Failure> {
     Ok(())
 }
@@ -110,7 +110,7 @@ impl<S: FullStore> TestContext<S> {
     }
 }
 
-/// A fresh token for a message, as another instance has it.
+/// A lease key with a new token, as another instance would use.
 pub(crate) fn key(id: &str) -> Result<LeaseKey, BoxError> {
     Ok(LeaseKey::new(ConsumerName::new(CONSUMER)?, MessageId::new(id)?))
 }
@@ -119,12 +119,12 @@ pub(crate) async fn acquire<S: FullStore>(store: &S, key: &LeaseKey) -> Result<A
     Ok(store.acquire_lease(&mut store.open().await?, key, HOUR).await?)
 }
 
-/// Moves a lease's expiry to the present, in place of waiting for it.
+/// Expires a lease immediately.
 pub(crate) async fn expire<S: FullStore>(store: &S, key: &LeaseKey) -> Result<bool, BoxError> {
     Ok(store.renew_lease(key, Duration::ZERO).await?)
 }
 
-/// What an operator sees of a message.
+/// The message's inbox entry.
 pub(crate) async fn entry<S: FullStore>(store: &S, id: &str) -> Result<Entry, BoxError> {
     let mut filter = Filter::default();
     filter.id = Some(id.to_owned());

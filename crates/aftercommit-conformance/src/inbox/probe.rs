@@ -1,4 +1,4 @@
-//! A handler that does what a trial tells it, and remembers its calls.
+//! A scripted handler that records its calls.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,34 +16,33 @@ use super::books::{Effect, Ledger};
 use crate::broker::Stage;
 use crate::faults::FaultyStore;
 
-/// What a call does. All of them write their effect first, so that whatever is not committed can
-/// be seen to be absent.
+/// The behaviour of one call. Every step writes its effect, so that a missing rollback is detected.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Apply,
     Reject,
     /// Fails transiently.
     Fail,
-    /// The message is broken.
+    /// Fails with a poison error.
     Poison,
-    /// The world is not as it should be.
+    /// Fails with an invariant error.
     Invariant,
-    /// Says that our own infrastructure is away.
+    /// Fails with an infrastructure error.
     Infrastructure,
     Panic,
     /// Never returns.
     Hang,
-    /// Runs a statement that fails, ignores that and goes on.
+    /// Runs a failing statement and ignores the error.
     Swallow,
-    /// Ends the transaction behind the inbox's back.
+    /// Runs SQL that ends the transaction.
     Raw(&'static str),
     /// Waits for a permit and applies.
     Wait(Arc<Semaphore>),
-    /// Waits for a permit and finds that the world is not as it should be.
+    /// Waits for a permit and fails with an invariant error.
     WaitInvariant(Arc<Semaphore>),
-    /// Takes its time and applies.
+    /// Sleeps and applies.
     Slow(Duration),
-    /// Takes its time and fails transiently.
+    /// Sleeps and fails transiently.
     SlowFail(Duration),
 }
 
@@ -52,9 +51,9 @@ pub(crate) enum Step {
 pub(crate) struct Call {
     /// The message's native id as text, or its body where it has none.
     pub(crate) id: String,
-    /// How often this id has been handled, this call included.
+    /// The number of calls for this id, including this one.
     pub(crate) nth: usize,
-    /// When it began, by the stage's clock.
+    /// The start time on the stage's clock.
     pub(crate) at: Duration,
     pub(crate) key: Option<String>,
 }
@@ -73,7 +72,7 @@ pub(crate) struct Probe<S: InboxStore> {
 #[derive(Default)]
 struct Seen {
     calls: Vec<Call>,
-    /// What each call was given.
+    /// The message of each call.
     messages: Vec<Message>,
     times: HashMap<String, usize>,
     read: HashSet<String>,
@@ -100,19 +99,19 @@ impl<S: InboxStore> Probe<S> {
         self.seen().times.get(id).copied().unwrap_or_default()
     }
 
-    /// The calls of an id, each with the message as it came.
+    /// The calls for an id, each with the delivered message.
     pub(crate) fn given(&self, id: &str) -> Vec<(Call, Message)> {
         let seen = self.seen();
         let calls = seen.calls.iter().cloned().zip(seen.messages.iter().cloned());
         calls.filter(|(call, _)| call.id == id).collect()
     }
 
-    /// Whether a message was decoded, handled or not.
+    /// Whether a message was decoded, even if it was not handled.
     pub(crate) fn has_read(&self, id: &str) -> bool {
         self.seen().read.contains(id)
     }
 
-    /// The most calls that ran at the same time.
+    /// The peak number of concurrent calls.
     pub(crate) fn max_concurrent(&self) -> usize {
         self.seen().max_concurrent
     }
@@ -151,7 +150,6 @@ impl<S: InboxStore> Probe<S> {
             note: readable(&String::from_utf8_lossy(message.body.as_deref().unwrap_or_default()), 200),
         };
         if matches!(step, Step::Swallow) {
-            // A handler that does not look at its errors, and writes on.
             let _ = self.ledger.stumble(db).await;
             let _ = self.ledger.record(db, &effect).await;
             return Ok(Handled::Applied);
@@ -163,12 +161,12 @@ impl<S: InboxStore> Probe<S> {
             Step::Fail => Err(Failure::transient("downstream\0 said 503")),
             Step::Poison => Err(Failure::poison("no such field")),
             Step::Invariant => Err(Failure::invariant("no such order")),
-            Step::Infrastructure => Err(Failure::infrastructure("our cache is away")),
-            // A panic like any other, without the hook: it writes the stack, which takes long and interests nobody.
+            Step::Infrastructure => Err(Failure::infrastructure("the cache is unavailable")),
+            // Bypasses the panic hook, whose backtrace is slow and only adds noise.
             Step::Panic => std::panic::resume_unwind(Box::new(format!("the handler panics on {}", call.id))),
             Step::Hang => std::future::pending().await,
             Step::Raw(sql) => {
-                // Whether the database lets it do so is the database's affair.
+                // Some databases refuse the statement.
                 let _ = self.ledger.raw(db, sql).await;
                 Ok(Handled::Applied)
             }
@@ -186,7 +184,7 @@ impl<S: InboxStore> Probe<S> {
             }
             Step::SlowFail(time) => {
                 tokio::time::sleep(time).await;
-                Err(Failure::transient("downstream took its time and said 503"))
+                Err(Failure::transient("downstream timed out with 503"))
             }
         }
     }
@@ -198,7 +196,7 @@ async fn wait(permits: &Semaphore) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How the suite calls a message: by its native id, or by its body.
+/// Identifies a message by its native id, or by its body if it has none.
 pub(crate) fn name_of(message: &Message) -> String {
     let id = message.id.as_deref().filter(|id| !id.is_empty());
     String::from_utf8_lossy(id.or(message.body.as_deref()).unwrap_or_default()).into_owned()
@@ -212,7 +210,7 @@ impl Drop for ActiveCall<'_> {
     }
 }
 
-/// The probe as a handler of one message.
+/// The probe as a [`Handler`].
 pub(crate) struct Single<S: InboxStore>(pub(crate) Arc<Probe<S>>);
 
 #[async_trait]
@@ -230,7 +228,7 @@ impl<S: InboxStore> Handler<FaultyStore<S>> for Single<S> {
     }
 }
 
-/// The probe as a handler of many messages.
+/// The probe as a [`BatchHandler`].
 pub(crate) struct Many<S: InboxStore>(pub(crate) Arc<Probe<S>>);
 
 #[async_trait]

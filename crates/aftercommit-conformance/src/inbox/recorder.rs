@@ -1,4 +1,4 @@
-//! What one consumer counted, read through its metrics as an operator would.
+//! A metrics recorder for one consumer or relay.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -15,13 +15,13 @@ use metrics::{
 pub(crate) struct TestRecorder(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
 impl TestRecorder {
-    /// Runs a future whose new instruments report here.
+    /// Runs `future` with this as the recorder for the metrics it registers.
     pub(crate) async fn of<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|context| with_local_recorder(self, || future.as_mut().poll(context))).await
     }
 
-    /// The sum of a counter over those of its label sets that contain `label`.
+    /// Sums a counter over the label sets that contain `label`.
     pub(crate) fn count(&self, name: &str, label: &str) -> u64 {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let hit = known.iter().filter(|(key, _)| key.starts_with(&format!("{name}{{")));
@@ -30,7 +30,7 @@ impl TestRecorder {
             .sum()
     }
 
-    /// Messages with an outcome.
+    /// The number of messages with `outcome`.
     pub(crate) fn outcome(&self, outcome: aftercommit_inbox::Outcome) -> u64 {
         self.count(aftercommit_inbox::metric::MESSAGES, &format!("outcome={};", outcome.as_str()))
     }

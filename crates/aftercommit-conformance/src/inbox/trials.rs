@@ -1,4 +1,4 @@
-//! The trials, by topic.
+//! The inbox tests, by topic.
 
 mod batch;
 mod crash;
@@ -23,11 +23,11 @@ use aftercommit_inbox::{InboxAdmin, InboxStore, LeaseStore};
 use super::context::{TOPIC, TestContext, id, message};
 use crate::broker::Ability;
 
-/// One trial before it is bound to a product and a database.
+/// A test that is not yet bound to a broker and a database.
 pub(crate) struct Case<S: InboxStore> {
     pub(crate) name: &'static str,
     pub(crate) needs: &'static [Ability],
-    /// Whether it needs transactions that run side by side.
+    /// Whether it needs parallel transactions.
     pub(crate) parallel: bool,
     pub(crate) run: fn(TestContext<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
@@ -36,8 +36,8 @@ const fn given(words: &[&str]) -> bool {
     !words.is_empty()
 }
 
-/// Lists a topic's trials: `name` or `name [Ability, …]`; `& parallel` after those that need
-/// transactions that run side by side. `where Trait` after the topic adds a bound on the store.
+/// Lists a topic's tests: `name` or `name [Ability, …]`, followed by `& parallel` if the test needs parallel
+/// transactions. `where Trait` after the topic adds a bound on the store.
 macro_rules! cases {
     ($topic:literal $(where $bound:ident)?: $($name:ident $([$($need:ident),+])? $(& $parallel:ident)?),+ $(,)?) => {
         pub(super) fn cases<S: aftercommit_inbox::InboxStore $(+ $bound)?>() -> Vec<super::Case<S>> {
@@ -78,7 +78,7 @@ pub(super) fn lease_and_retention<S: FullStore>() -> Vec<Case<S>> {
     [lease::cases(), takeover::cases(), retention::cases()].into_iter().flatten().collect()
 }
 
-/// A header as text; empty where it is not there.
+/// A header as text, or an empty string if it is missing.
 fn text(message: &Message, name: &str) -> String {
     message.headers.get(name).and_then(HeaderValue::as_str).unwrap_or_default().to_owned()
 }

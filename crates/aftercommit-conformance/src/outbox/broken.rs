@@ -1,4 +1,4 @@
-//! An outbox with one promise broken, so that the suite can be seen to notice.
+//! An outbox store with one deliberate defect, to verify that the suite detects it.
 
 mod stage;
 
@@ -15,75 +15,75 @@ use async_trait::async_trait;
 use super::stage::OutboxStage;
 pub use stage::BrokenFixture;
 
-/// Which promise is broken. One at a time.
+/// The defect to introduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Broken {
-    /// No claim has more than a thousand events, whatever was asked for.
+    /// A claim returns at most 1,000 events, whatever the requested limit.
     ClaimsFew,
-    /// What an `append` refuses is taken for written.
+    /// Errors from `append` are reported as success.
     SwallowsRefusals,
-    /// What was rolled back is there all the same.
+    /// Events survive a rollback.
     OutlivesRollbacks,
-    /// Headers are not kept.
+    /// Headers are dropped.
     LosesHeaders,
-    /// A claim has as many events as there may be, however large they are.
+    /// A claim ignores its byte limit.
     ClaimsAnySize,
-    /// What somebody holds is claimed by the next one.
+    /// Events under a live lease are claimed again.
     ClaimsHeld,
-    /// What commits later than its neighbours is passed over: a reader remembers how far it has come.
+    /// A cursor skips events that commit later than their neighbours.
     PassesOverLatecomers,
-    /// A lease never ends.
+    /// Leases never expire.
     HoldsForEver,
-    /// A lease ends early.
+    /// Leases expire early.
     HoldsTooShort,
-    /// What is old is claimed where only the new is wanted.
+    /// A claim ignores its age filter.
     ClaimsOld,
-    /// It does not matter whether events were refused before.
+    /// A claim ignores its filter on refused events.
     ClaimsRefused,
-    /// It does not matter where events go.
+    /// A claim ignores its destination filter.
     ClaimsAnywhere,
-    /// Events come in the wrong order.
+    /// Claimed events are returned in reverse order.
     TurnsOrderRound,
-    /// Every claim is the first.
+    /// The claim count is always 1.
     CountsNoClaims,
-    /// Events of an aggregate are claimed side by side.
+    /// Events of one aggregate can be claimed concurrently.
     ForgetsOrder,
-    /// Order is strict where none is wanted.
+    /// Strict ordering applies even where it is turned off.
     OrdersAll,
-    /// Aggregates compare without regard to case.
+    /// Aggregate ids are compared case-insensitively.
     FoldsCase,
-    /// An aggregate's events wait for those that go elsewhere.
+    /// An aggregate's events wait for its events to other destinations.
     MixesDestinations,
-    /// Whoever was taken over marks what is another's as published.
+    /// A stale holder can mark another holder's events as published.
     CompletesAnything,
-    /// Whoever was taken over puts back what is another's.
+    /// A stale holder can put back another holder's events.
     PutsBackAnything,
-    /// Whoever was taken over holds what is another's for longer.
+    /// A stale holder can renew another holder's lease.
     RenewsAnything,
-    /// What was renewed ends when it would have anyway.
+    /// Renewal has no effect.
     RenewsNothing,
-    /// Silence counts as a refusal.
+    /// An unanswered publish counts as an attempt.
     CountsSilence,
-    /// A refusal does not count.
+    /// A refusal does not count as an attempt.
     CountsNoRefusals,
-    /// Silence loses the place in the line.
+    /// An unanswered event loses its position in the queue.
     LosesPlaces,
-    /// What has failed is tried again.
+    /// Failed events are retried.
     RetriesFailed,
-    /// The last error is not written down.
+    /// The last error is not stored.
     LosesTexts,
-    /// What was published a moment ago is deleted.
+    /// Pruning deletes recently published events.
     PrunesYoung,
-    /// What was never published is deleted.
+    /// Pruning deletes unpublished events.
     PrunesUnpublished,
-    /// All is deleted at once.
+    /// Pruning ignores its batch limit.
     PrunesWithoutEnd,
-    /// The backlog is always empty.
+    /// The backlog is always reported as empty.
     SeesNoBacklog,
 }
 
 impl Broken {
-    /// Every switch.
+    /// Every defect.
     pub const ALL: &'static [Self] = &[
         Self::ClaimsFew,
         Self::SwallowsRefusals,
@@ -118,7 +118,7 @@ impl Broken {
         Self::SeesNoBacklog,
     ];
 
-    /// The lease that is asked for instead.
+    /// Distorts the lease duration.
     fn lease(self, lease: Duration) -> Duration {
         match self {
             Self::HoldsForEver => lease * 1000,
@@ -127,7 +127,7 @@ impl Broken {
         }
     }
 
-    /// What is asked of the outbox instead. `other`: an order that may be another one.
+    /// Distorts a claim request. `other` is storage for replacement orders.
     fn ask<'a>(self, wanted: &Wanted<'a>, other: &'a mut Orders) -> Wanted<'a> {
         let mut wanted = *wanted;
         match self {
@@ -146,7 +146,7 @@ impl Broken {
         wanted
     }
 
-    /// What is told of the events that were claimed.
+    /// Distorts the result of a claim.
     fn tell(self, events: &mut Vec<Claimed>) {
         let mut first = BTreeMap::new();
         match self {
@@ -166,7 +166,7 @@ impl Broken {
         }
     }
 
-    /// What is written down of an event that was not published.
+    /// Distorts the record of an unpublished event.
     fn write(self, event: &Unsent) -> Unsent {
         let mut event = event.clone();
         event.verdict = match (self, event.verdict) {
@@ -185,22 +185,22 @@ impl Broken {
     }
 }
 
-/// An outbox around another one, with one promise broken.
+/// Wraps an outbox store and introduces one defect.
 pub struct BrokenOutbox<S: OutboxStore> {
     inner: S,
     broken: Broken,
     stage: Arc<dyn OutboxStage<S>>,
     known: Arc<Mutex<Known>>,
-    /// A reader that remembers how far it has come reads alone: side by side it would lose events by chance.
+    /// Serialises claims that use the cursor. Concurrent ones would lose events nondeterministically.
     reading: tokio::sync::Mutex<()>,
 }
 
-/// What all outboxes of a stage know of it.
+/// State shared by all stores of a stage.
 #[derive(Debug, Default)]
 struct Known {
     appended: Vec<Event>,
     holders: BTreeMap<String, Token>,
-    /// The last event that was claimed, in the order of writing.
+    /// The cursor: the last claimed event in insertion order.
     last: Option<String>,
 }
 
@@ -217,7 +217,7 @@ impl<S: OutboxStore> BrokenOutbox<S> {
         Ok(self.stage.rows().await?.into_iter().map(|row| row.id).collect())
     }
 
-    /// Writes what was rolled back.
+    /// Inserts the events that were rolled back.
     async fn revive(&self) -> Result<(), BoxError> {
         let there = self.ids().await?;
         let mut gone = std::mem::take(&mut self.known().appended);

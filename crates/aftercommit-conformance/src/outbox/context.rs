@@ -1,4 +1,4 @@
-//! What nearly every trial does: write, commit, claim, look.
+//! Setup and assertions shared by the outbox tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ pub(crate) use crate::inbox::ensure;
 
 pub(crate) type TestResult = Result<(), BoxError>;
 
-/// The lease of every claim here.
+/// The lease duration of every claim.
 pub(crate) const LEASE: Duration = Duration::from_secs(300);
 
 /// One store over fresh tables.
@@ -30,14 +30,14 @@ impl<S: OutboxStore> TestContext<S> {
         Ok(Self { stage, store, claims: AtomicU64::new(0) })
     }
 
-    /// Writes events in a transaction, and commits it or does not.
+    /// Appends events in a transaction, then commits or rolls back.
     pub(crate) async fn write(&self, events: &[Event], commit: bool) -> TestResult {
         let mut writer = self.stage.writer(true).await?;
         self.store.append(writer.connection(), events).await?;
         writer.end(commit).await
     }
 
-    /// Claims up to `most` events, in strict order, under a token of its own.
+    /// Claims events in strict order, under a new token.
     pub(crate) async fn claim(&self, most: usize) -> Result<Held, BoxError> {
         self.claim_by(&Orders::default(), most).await
     }
@@ -52,26 +52,26 @@ impl<S: OutboxStore> TestContext<S> {
         Ok(Held { token, events })
     }
 
-    /// Marks all of a claim as published. Answers how many still were its own.
+    /// Marks a whole claim as published. Returns how many events it still held.
     pub(crate) async fn complete(&self, held: &Held) -> Result<usize, BoxError> {
         Ok(self.store.complete(&held.token, &held.ids()).await?)
     }
 
-    /// Marks some of a claim as published, all of which must still be its own.
+    /// Marks `ids` as published and checks that the claim still held them.
     pub(crate) async fn complete_some(&self, held: &Held, ids: &[&str]) -> TestResult {
         let completed = self.store.complete(&held.token, ids).await?;
-        ensure!(completed == ids.len(), "{completed} of {ids:?} could be marked");
+        ensure!(completed == ids.len(), "only {completed} of {ids:?} were completed");
         Ok(())
     }
 
-    /// Puts all of a claim back. Answers how many still were its own.
+    /// Puts a whole claim back. Returns how many events it still held.
     pub(crate) async fn put_back(&self, held: &Held, verdict: Verdict) -> Result<usize, BoxError> {
         let unsent = |id: &&str| Unsent { id: (*id).to_owned(), verdict, error: Some("no\0 way".into()) };
         Ok(self.store.put_back(&held.token, &held.ids().iter().map(unsent).collect::<Vec<_>>()).await?)
     }
 }
 
-/// What one claim holds.
+/// The result of one claim.
 pub(crate) struct Held {
     pub(crate) token: Token,
     pub(crate) events: Vec<Claimed>,
@@ -84,17 +84,17 @@ impl Held {
 
     pub(crate) fn expect(&self, ids: &[&str]) -> TestResult {
         let found = self.ids();
-        ensure!(found == ids, "claimed were {found:?}, not {ids:?}");
+        ensure!(found == ids, "expected to claim {ids:?}, got {found:?}");
         Ok(())
     }
 }
 
-/// An event without an order.
+/// An event without an aggregate.
 pub(crate) fn event(id: &str) -> Result<Event, BoxError> {
     Ok(Event::new(Destination::new("orders"), Message::new("{}").with_id(id.to_owned()))?)
 }
 
-/// The `sequence`th event of an aggregate, whose id says both.
+/// An event whose id is its aggregate followed by its sequence number.
 pub(crate) fn of(aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
     at("orders", aggregate, sequence)
 }

@@ -1,4 +1,4 @@
-//! What a database gives to the suite.
+//! The database fixture of the outbox and relay suites.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,115 +7,85 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
 
-/// One database, as the suite sees it: it sets up a stage for each trial.
+/// The database under test. Creates an [`OutboxStage`] for each test.
 #[async_trait]
 pub trait OutboxFixture<S: OutboxStore>: Send + Sync + 'static {
-    /// Makes a schema or file of its own for one trial, with the outbox's tables.
+    /// Creates a separate schema or file with the outbox tables for the test named `trial`.
     ///
     /// # Errors
-    /// When the server is not there: say which, and how to start it. The trial fails.
+    /// If the server is unavailable, which fails the test. The error should name the server and how to start it.
     ///
     /// # Cancel safety
-    /// A dropped future may leave things at the server.
+    /// Cancelling may leave resources on the server.
     async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxStage<S>>, BoxError>;
 
-    /// Why transactions cannot run side by side, if they cannot. Trials that need that are listed as absent with this
-    /// reason.
+    /// The reason why the database cannot run write transactions in parallel, if it cannot. Tests that need them are
+    /// reported as absent.
     fn one_writer(&self) -> Option<&'static str> {
         None
     }
 }
 
-/// The database of one trial.
+/// The database of one test.
+///
+/// # Errors
+/// A method returns an error if it cannot perform its operation, which fails the test.
+///
+/// # Cancel safety
+/// `store`, `writer` and `rows` must be cancel safe. The others may take effect, or leave resources on the server, if
+/// cancelled.
 #[async_trait]
 pub trait OutboxStage<S: OutboxStore>: Send + Sync {
-    /// A store over connections of its own, as another process would have it.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves no connection behind.
+    /// Creates a store with its own connections, like a separate process.
     async fn store(&self) -> Result<S, BoxError>;
 
-    /// The store in an operator's hands.
+    /// Returns the store's administration interface.
     fn admin<'a>(&self, store: &'a S) -> &'a dyn OutboxAdmin;
 
-    /// A connection of the application's: inside a transaction that the driver's `begin` began, or outside of any.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves no transaction behind.
+    /// Opens an application connection. With `in_transaction`, starts a transaction through the driver's `begin`.
     async fn writer(&self, in_transaction: bool) -> Result<Box<dyn Writer<S>>, BoxError>;
 
-    /// Writes an event as another program does: an INSERT that names destination, payload and these headers, and nothing
-    /// else.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Inserts an event as an external program would: an INSERT that sets only destination, payload and headers.
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError>;
 
-    /// Lets time pass for what is stored: every lease, delay and age in the outbox is as if it had begun so much earlier.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Simulates elapsed time by moving every stored lease, delay and timestamp back by `time`.
     async fn pass(&self, time: Duration) -> Result<(), BoxError>;
 
-    /// All events in the order of writing, from a connection that no store uses.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns all events in insertion order, read over a connection that no store uses.
     async fn rows(&self) -> Result<Vec<Row>, BoxError>;
 
-    /// Removes what the trial made. Called at the end, whatever the result.
-    ///
-    /// # Errors
-    /// When that fails, and the trial with it.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves things at the server.
+    /// Removes the test's resources. The outbox suite calls it whether the test passed or failed.
     async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }
 
-/// A connection of the application's.
+/// An application connection on which events are appended.
 #[async_trait]
 pub trait Writer<S: OutboxStore>: Send {
-    /// The driver's own connection.
+    /// The driver's connection.
     fn connection(&mut self) -> &mut S::Connection;
 
-    /// Ends the transaction: with its writes or without them.
+    /// Commits or rolls back the transaction.
     ///
     /// # Errors
-    /// The driver's.
+    /// The driver's error.
     ///
     /// # Cancel safety
-    /// As the driver's.
+    /// As cancel safe as the driver.
     async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError>;
 }
 
-/// What the table says of one event.
+/// One row of the outbox table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Its id.
+    /// The event id.
     pub id: String,
-    /// pending, processing, published or failed.
+    /// `pending`, `processing`, `published` or `failed`.
     pub status: String,
-    /// How many attempts failed.
+    /// The number of failed attempts.
     pub attempts: i64,
-    /// How often it was claimed.
+    /// The number of times it was claimed.
     pub claims: i64,
     /// The last error.
     pub last_error: Option<String>,

@@ -1,4 +1,4 @@
-//! The trials, by topic.
+//! The outbox tests, by topic.
 
 mod admin;
 mod append;
@@ -12,15 +12,15 @@ use futures_util::future::BoxFuture;
 
 use super::context::TestContext;
 
-/// One trial before it is bound to a fixture.
+/// A test that is not yet bound to a fixture.
 pub(crate) struct Case<S: OutboxStore> {
     pub(crate) name: &'static str,
-    /// Whether it needs transactions that run side by side.
+    /// Whether it needs parallel transactions.
     pub(crate) parallel: bool,
     pub(crate) run: fn(TestContext<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
-/// Lists a topic's trials: `name`, or `name & parallel` for those that need transactions that run side by side.
+/// Lists a topic's tests: `name`, or `name & parallel` if the test needs parallel transactions.
 macro_rules! cases {
     ($topic:literal: $($name:ident $(& $parallel:ident)?),+ $(,)?) => {
         pub(super) fn cases<S: aftercommit_outbox::OutboxStore>() -> Vec<super::Case<S>> {

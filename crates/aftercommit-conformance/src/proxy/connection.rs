@@ -10,7 +10,7 @@ use super::pump::{End, Faults, Pump};
 use super::shared::Shared;
 use super::socket::Socket;
 
-/// Serves one client until both sides have ended, one of them breaks, or it is cut.
+/// Serves one client until both sides close, one fails, or the connection is cut.
 pub(super) async fn serve(mut client: Socket, upstream: SocketAddr, shared: Arc<Shared>, open: Open) {
     if shared.is_blackhole() {
         return swallow(client, &shared).await;
@@ -36,7 +36,7 @@ pub(super) async fn serve(mut client: Socket, upstream: SocketAddr, shared: Arc<
             shared.counts.cut(1);
             trigger.happened();
             if finished.is_ok() {
-                // It was cut: how the other side goes does not matter.
+                // After a cut, errors on the remaining side are irrelevant.
                 let _ = receiver.drain().await;
             }
         }
@@ -62,7 +62,7 @@ async fn relay(client: &mut Socket, server: &mut Socket, shared: &Shared) -> End
     }
 }
 
-/// Loses what comes, and stays when the client leaves.
+/// Discards incoming bytes and keeps the socket open after the client closes.
 async fn swallow(mut client: Socket, shared: &Shared) {
     let mut buffer = vec![0; 4096];
     while let Ok(n @ 1..) = client.stream.read(&mut buffer).await {

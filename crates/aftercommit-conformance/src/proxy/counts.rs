@@ -4,21 +4,21 @@ use tokio::sync::watch;
 
 use super::Direction;
 
-/// What a proxy did since its start.
+/// A proxy's traffic counters since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
     /// Connections accepted.
     pub connections: u64,
-    /// Connections that are open now, seen from the side that is not cut.
+    /// Connections that are currently open and not cut.
     pub open: u64,
     /// Bytes forwarded to the server.
     pub to_server: u64,
     /// Bytes forwarded to the client.
     pub to_client: u64,
-    /// Bytes lost on purpose, both ways.
+    /// Bytes discarded by injected faults, in both directions.
     pub swallowed: u64,
-    /// Connections cut on purpose.
+    /// Connections cut by injected faults.
     pub cuts: u64,
 }
 
@@ -35,7 +35,7 @@ impl Counters {
     pub(super) async fn wait_until(&self, condition: impl FnMut(&Counts) -> bool) -> Counts {
         match self.now.subscribe().wait_for(condition).await {
             Ok(counts) => *counts,
-            // The sender is self, so it cannot be gone.
+            // Unreachable: `self` holds the sender.
             Err(_) => self.now(),
         }
     }
@@ -56,7 +56,7 @@ impl Counters {
     }
 }
 
-/// An open connection, for as long as this lives.
+/// Counts a connection as open until dropped.
 #[derive(Debug)]
 pub(super) struct Open {
     counters: Arc<super::Shared>,

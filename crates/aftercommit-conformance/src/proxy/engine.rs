@@ -32,7 +32,7 @@ pub(super) struct Order {
     pub(super) answer: SyncSender<io::Result<()>>,
 }
 
-/// Listens, and serves on a thread of its own until the sender of `orders` is dropped.
+/// Binds the port and serves on a new thread until the command channel closes.
 pub(super) fn start(
     port: u16,
     upstream: SocketAddr,
@@ -59,7 +59,7 @@ pub(super) fn start(
     Ok((addr, thread))
 }
 
-/// Everything happens on one thread, so that a command has taken effect on all connections once it is obeyed.
+/// Single-threaded, so that a command has affected every connection when it completes.
 #[derive(Debug)]
 struct Engine {
     upstream: SocketAddr,
@@ -104,7 +104,7 @@ impl Engine {
                 Ok(())
             }
         };
-        // Whoever asked does not wait any more.
+        // The caller may have stopped waiting.
         let _ = order.answer.send(outcome);
     }
 
@@ -122,7 +122,7 @@ impl Engine {
 
     fn serve(&mut self, client: TcpStream) {
         let open = Open::new(&self.shared);
-        // A socket already here: the task may be cut before it has run at all.
+        // Wrap before spawning, so that the client is reset even if the task is aborted before its first poll.
         let client = Socket::new(client);
         self.connections.spawn(connection::serve(client, self.upstream, Arc::clone(&self.shared), open));
     }

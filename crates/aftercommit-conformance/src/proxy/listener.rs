@@ -7,17 +7,17 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 const BACKLOG: u32 = 1024;
 
-/// A port that is ours also while nobody listens on it.
+/// A listener that keeps its port reserved while closed.
 #[derive(Debug)]
 pub(super) struct Listener {
     addr: SocketAddr,
-    // Bound and never listening: clients are refused, yet nobody else can take the port.
+    // Bound but never listening: clients are refused, and no other process can take the port.
     _reserved: TcpSocket,
     listening: Option<TcpListener>,
 }
 
 impl Listener {
-    /// Port 0 is any that is free.
+    /// Port 0 picks a free port.
     pub(super) fn bind(port: u16) -> io::Result<Self> {
         let reserved = bound(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
         let addr = reserved.local_addr()?;
@@ -41,7 +41,7 @@ impl Listener {
         self.listening = None;
     }
 
-    /// The next client; `None` when accepting failed. Waits for ever while closed.
+    /// Accepts the next client, or returns `None` on failure. Never completes while closed.
     pub(super) async fn next(&self) -> Option<TcpStream> {
         match &self.listening {
             Some(listening) => listening.accept().await.ok().map(|(client, _)| client),
@@ -49,9 +49,9 @@ impl Listener {
         }
     }
 
-    /// The clients that believe to be connected, though nobody has accepted them yet.
+    /// Accepts every client in the listen backlog.
     pub(super) async fn waiting(&self) -> Vec<TcpStream> {
-        // Lets the runtime ask the system once more what is ready.
+        // Let the runtime poll for readiness once more.
         tokio::task::yield_now().await;
         let Some(listening) = &self.listening else {
             return Vec::new();

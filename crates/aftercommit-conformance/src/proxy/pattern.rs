@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 type Find = dyn Fn(&[u8]) -> Option<Range<usize>> + Send + Sync;
 
-/// What to look for in the bytes of one direction of one connection, however they are split on their way.
+/// A pattern to match in one direction of a connection, even across reads.
 #[derive(Clone)]
 pub struct Pattern {
     find: Arc<Find>,
@@ -12,9 +12,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// These bytes, anywhere.
-    ///
-    /// An empty needle matches at the first byte that comes.
+    /// Matches `needle` anywhere. An empty needle matches at the first byte.
     #[must_use]
     pub fn bytes(needle: impl Into<Vec<u8>>) -> Self {
         let needle = needle.into();
@@ -26,10 +24,10 @@ impl Pattern {
         Self { find: Arc::new(find), carry }
     }
 
-    /// What `find` finds in the newest bytes together with up to `carry` bytes from before them. It returns where
-    /// in its argument the match begins and ends.
+    /// Matches with a custom function.
     ///
-    /// It runs on the proxy's thread and must not call the proxy.
+    /// `find` receives the latest read, preceded by up to `carry` earlier bytes, and returns the range of the match in
+    /// its argument. It runs on the proxy's thread and must not call the proxy.
     #[must_use]
     pub fn predicate(
         carry: usize,
@@ -38,7 +36,7 @@ impl Pattern {
         Self { find: Arc::new(find), carry }
     }
 
-    /// Where the match begins and ends, counted in the newest bytes: 0 when it reaches back before them.
+    /// The range of the match within `newest`. Positions in earlier bytes become 0.
     pub(super) fn find(&self, earlier: &mut Vec<u8>, newest: &[u8]) -> Option<Range<usize>> {
         let before = earlier.len();
         earlier.extend_from_slice(newest);

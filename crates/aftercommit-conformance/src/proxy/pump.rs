@@ -12,11 +12,11 @@ use super::Direction;
 use super::shared::Shared;
 use super::trigger::{Armed, Hit, Reaction, Tracks};
 
-/// With the number of pieces under way, what latency can hold back: four megabytes.
+/// With [`MAX_CHUNKS_IN_FLIGHT`], bounds the bytes delayed by latency to 4 MB.
 const CHUNK_BYTES: usize = 64 * 1024;
 const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 
-/// How one direction of a connection, or all of it, came to its end.
+/// How a connection, or one direction of it, ended.
 #[derive(Debug)]
 pub(super) enum End {
     Orderly,
@@ -24,14 +24,14 @@ pub(super) enum End {
     Cut { direction: Direction, trigger: Arc<Armed> },
 }
 
-/// The faults that both directions of one connection know of.
+/// Fault state shared by both directions of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     lost: AtomicBool,
     answers_swallowed: AtomicBool,
 }
 
-/// Carries the bytes of one direction.
+/// Forwards one direction of a connection.
 #[derive(Debug)]
 pub(super) struct Pump<'a> {
     pub(super) direction: Direction,
@@ -41,7 +41,7 @@ pub(super) struct Pump<'a> {
 
 struct Chunk {
     due: Instant,
-    /// Empty at the sender's end.
+    /// Empty at end of stream.
     bytes: io::Result<Vec<u8>>,
 }
 
@@ -90,7 +90,7 @@ impl Pump<'_> {
         End::Reset
     }
 
-    /// Looked at as late as possible: nothing passes after the control has returned.
+    /// Checked as late as possible, so that nothing passes after `blackhole` returns.
     fn is_lost(&self) -> bool {
         if self.shared.is_blackhole() {
             self.faults.lost.store(true, Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl Pump<'_> {
         let mut hits = self.shared.triggers.meet(self.direction, tracks, bytes);
         let cut = hits.pop_if(|hit| hit.trigger.reaction() == Reaction::Cut);
         if !hits.is_empty() {
-            // Before the server can answer.
+            // Set before forwarding, so that the server cannot respond first.
             self.faults.answers_swallowed.store(true, Ordering::Relaxed);
         }
         let forwarded = self.forward(&bytes[..cut.as_ref().map_or(bytes.len(), |hit| hit.at)], sink).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 use super::counts::Counters;
 use super::trigger::Triggers;
 
-/// What the proxy's handle and its connections have in common.
+/// State shared by the proxy's handle and its connections.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) counts: Counters,

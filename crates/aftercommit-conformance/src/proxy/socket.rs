@@ -3,7 +3,8 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// One side of a connection. Dropped before [`end`](Self::end), it resets its peer: whatever ends a task ends so.
+/// One side of a connection. Dropping it without calling [`end`](Self::end) resets the peer, so aborting a task cuts
+/// its connection.
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) stream: TcpStream,
@@ -12,23 +13,23 @@ pub(super) struct Socket {
 
 impl Socket {
     pub(super) fn new(stream: TcpStream) -> Self {
-        // Only a matter of speed.
+        // Affects only speed.
         let _ = stream.set_nodelay(true);
         Self { stream, orderly: false }
     }
 
-    /// Both directions have ended by themselves.
+    /// Closes without a reset.
     pub(super) fn end(mut self) {
         self.orderly = true;
     }
 
-    /// Sends the end after all that was written.
+    /// Shuts down the write half.
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         self.stream.shutdown().await
     }
 
-    /// Reads until the peer has ended too: closing with bytes unread would be a reset, which can overtake what the
-    /// peer has not read yet.
+    /// Reads until the peer closes. Closing with unread bytes would send a reset, which can discard data that the peer
+    /// has not read yet.
     pub(super) async fn drain(mut self) -> io::Result<()> {
         let mut nowhere = [0; 4096];
         while self.stream.read(&mut nowhere).await? > 0 {}
@@ -40,7 +41,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         if !self.orderly {
-            // Where the system refuses, the peer sees an orderly end instead.
+            // If this fails, the peer sees a clean close instead.
             let _ = self.stream.set_zero_linger();
         }
     }

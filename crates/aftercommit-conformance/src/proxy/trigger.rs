@@ -6,9 +6,9 @@ use tokio::sync::watch;
 
 use super::{Direction, Pattern};
 
-/// A fault that waits for its moment. It fires once, and stays armed when this handle is dropped.
+/// A fault that fires once when its condition is met. Dropping the handle leaves it armed.
 #[derive(Clone, Debug)]
-#[must_use = "a fault that never happened has tested nothing: ask whether it has fired"]
+#[must_use = "check that the trigger fired, or the test may pass without the fault"]
 pub struct Trigger {
     armed: Arc<Armed>,
 }
@@ -18,23 +18,22 @@ impl Trigger {
         Self { armed }
     }
 
-    /// Waits until it has fired and the fault has happened.
+    /// Waits until the fault has taken effect.
     ///
     /// # Cancel safety
-    ///
-    /// Dropping the future loses nothing.
+    /// Cancel safe.
     pub async fn fired(&self) {
-        // Fails only without a sender, which self holds.
+        // Cannot fail: `self` holds the sender.
         let _ = self.armed.fired.subscribe().wait_for(|fired| *fired).await;
     }
 
-    /// Whether the fault has happened.
+    /// Returns whether the fault has taken effect.
     #[must_use]
     pub fn has_fired(&self) -> bool {
         *self.armed.fired.borrow()
     }
 
-    /// Takes it back unless it has fired.
+    /// Cancels the trigger if it has not fired.
     pub fn disarm(&self) {
         self.armed.spent.store(true, Ordering::SeqCst);
     }
@@ -72,7 +71,7 @@ impl Armed {
         self.reaction
     }
 
-    /// The fault has happened.
+    /// Marks the fault as applied.
     pub(super) fn happened(&self) {
         self.fired.send_replace(true);
     }
@@ -81,7 +80,7 @@ impl Armed {
         self.spent.load(Ordering::SeqCst)
     }
 
-    /// True for one caller only.
+    /// Returns `true` to the first caller only.
     fn take(&self) -> bool {
         !self.spent.swap(true, Ordering::SeqCst)
     }
@@ -99,18 +98,18 @@ impl Armed {
     }
 }
 
-/// How far one direction of one connection has come towards one trigger.
+/// The progress of one direction of a connection towards one trigger.
 #[derive(Debug, Default)]
 struct Track {
     passed: u64,
     earlier: Vec<u8>,
 }
 
-/// The same towards all triggers, by their number.
+/// A [`Track`] for each trigger, by trigger number.
 #[derive(Debug, Default)]
 pub(super) struct Tracks(HashMap<u64, Track>);
 
-/// A trigger that goes off after so many of the newest bytes.
+/// A trigger that fires at offset `at` of the latest read.
 #[derive(Debug)]
 pub(super) struct Hit {
     pub(super) at: usize,
@@ -130,7 +129,7 @@ impl Triggers {
         self.lock().push((number, trigger));
     }
 
-    /// Which triggers go off within the newest bytes, in order, up to the first that cuts.
+    /// Returns the triggers that fire within `newest`, in order, up to the first cut.
     pub(super) fn meet(&self, direction: Direction, tracks: &mut Tracks, newest: &[u8]) -> Vec<Hit> {
         let mut armed = self.lock();
         armed.retain(|(_, trigger)| !trigger.is_spent());
@@ -147,7 +146,7 @@ impl Triggers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(u64, Arc<Armed>)>> {
-        // A predicate may panic while this is held; the list is whole all the same.
+        // A predicate may panic under this lock, but the list stays consistent.
         self.armed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

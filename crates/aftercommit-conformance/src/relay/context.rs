@@ -1,4 +1,4 @@
-//! What nearly every trial does: write events, start relays, wait, compare outbox and queue.
+//! Setup and assertions shared by the relay tests.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::poll::Pacer;
 
 pub(crate) type TestResult = Result<(), BoxError>;
 
-/// How long events are held here.
+/// The default lease duration of test relays.
 pub(crate) const LEASE: Duration = Duration::from_secs(40);
 
-/// One trial's surroundings: a product with a declared queue, and a database with an outbox.
+/// A broker with a declared queue, and a database with an outbox.
 pub(crate) struct TestContext<S: OutboxStore> {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) database: Arc<dyn OutboxStage<S>>,
@@ -55,12 +55,12 @@ impl<S: OutboxStore> TestContext<S> {
         self.write(&events?).await
     }
 
-    /// A relay over an outbox of its own, with short delays.
+    /// A relay with its own store and short delays.
     pub(crate) async fn relay(&self) -> Result<Relay<S>, BoxError> {
         Ok(fast_relay(self.database.store().await?))
     }
 
-    /// Starts a relay over a connection of its own.
+    /// Starts a relay over its own connection.
     pub(crate) async fn start<O: OutboxStore>(&self, relay: Relay<O>) -> Result<TestRelay, BoxError> {
         self.start_on(relay, self.stage.connect().await?).await
     }
@@ -75,21 +75,21 @@ impl<S: OutboxStore> TestContext<S> {
         Ok(TestRelay { running, metrics })
     }
 
-    /// Shuts a relay down and waits for its end.
+    /// Shuts a relay down and waits for it to stop.
     pub(crate) async fn stop(&self, relay: TestRelay) -> TestResult {
         relay.running.shut_down();
-        Ok(self.within("the relay ends", relay.running.ended()).await??)
+        Ok(self.within("the relay to stop", relay.running.ended()).await??)
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
         let patience = self.stage.patience();
         match tokio::time::timeout(patience, future).await {
             Ok(found) => Ok(found),
-            Err(_) => Err(format!("waited {patience:?} in vain: {what}").into()),
+            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
         }
     }
 
-    /// Waits until the outbox says this of all its events.
+    /// Waits until every outbox row satisfies `holds`.
     pub(crate) async fn until_all(&self, what: &str, holds: impl Fn(&Row) -> bool + Send) -> TestResult {
         let mut other = None;
         let looking = async {
@@ -102,14 +102,14 @@ impl<S: OutboxStore> TestContext<S> {
                 pacer.pause().await;
             }
         };
-        self.within(what, looking).await.map_err(|error| format!("{error}; there is {other:?}"))?
+        self.within(what, looking).await.map_err(|error| format!("{error}; first mismatch: {other:?}"))?
     }
 
     pub(crate) async fn until_published(&self) -> TestResult {
-        self.until_all("every event is published", |row| row.status == "published").await
+        self.until_all("every event to be published", |row| row.status == "published").await
     }
 
-    /// The ids in the queue, in its order. Waits for `least`, and until nothing more comes.
+    /// The ids in the queue, in order. Waits for at least `least`, then until no more arrive.
     pub(crate) async fn received(&self, least: usize) -> Result<Vec<String>, BoxError> {
         let mut source = self.broker.source(&self.subscription).await?;
         let mut held = Vec::new();
@@ -128,14 +128,14 @@ impl<S: OutboxStore> TestContext<S> {
         Ok(held.iter().map(|delivery| id(&delivery.message)).collect())
     }
 
-    /// Fails unless exactly these are in the queue, each of them at least once.
+    /// Checks that the queue contains exactly these ids, allowing duplicates.
     pub(crate) async fn expect_received(&self, range: Range<usize>) -> Result<Vec<String>, BoxError> {
         let expected: Vec<_> = range.map(id).collect();
         let received = self.received(expected.len()).await?;
         let mut distinct = received.clone();
         distinct.sort();
         distinct.dedup();
-        ensure!(distinct == expected, "in the queue are {distinct:?}, not {expected:?}");
+        ensure!(distinct == expected, "expected {expected:?} in the queue, got {distinct:?}");
         Ok(received)
     }
 }
@@ -146,7 +146,7 @@ impl<S: OutboxStore> Drop for TestContext<S> {
     }
 }
 
-/// A running relay and what it counted.
+/// A running relay and its metrics.
 pub(crate) struct TestRelay {
     pub(crate) running: Running,
     pub(crate) metrics: TestRecorder,
@@ -161,7 +161,7 @@ pub(crate) fn fast_relay<O: OutboxStore>(store: O) -> Relay<O> {
         .delays(Duration::from_millis(50), Duration::from_millis(200))
 }
 
-/// An event without an order.
+/// An event without an aggregate.
 pub(crate) fn event(to: &Destination, id: &str) -> Result<Event, BoxError> {
     Ok(Event::new(to.clone(), Message::new(id.to_owned()).with_id(id.to_owned()))?)
 }

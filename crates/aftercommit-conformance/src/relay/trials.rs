@@ -1,4 +1,4 @@
-//! The trials, by topic.
+//! The relay tests, by topic.
 
 mod crash;
 mod order;
@@ -12,17 +12,17 @@ use futures_util::future::BoxFuture;
 use super::context::TestContext;
 use crate::broker::Ability;
 
-/// One trial before it is bound to a product and a database.
+/// A test that is not yet bound to a broker and a database.
 pub(crate) struct Case<S: OutboxStore> {
     pub(crate) name: &'static str,
     pub(crate) needs: &'static [Ability],
-    /// Whether it needs transactions that run side by side.
+    /// Whether it needs parallel transactions.
     pub(crate) parallel: bool,
     pub(crate) run: fn(TestContext<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
-/// Lists a topic's trials: `name` or `name [Ability, …]`; `& parallel` after those that need transactions that run side by
-/// side.
+/// Lists a topic's tests: `name` or `name [Ability, …]`, followed by `& parallel` if the test needs parallel
+/// transactions.
 macro_rules! cases {
     ($topic:literal: $($name:ident $([$($need:ident),+])? $(& $parallel:ident)?),+ $(,)?) => {
         pub(super) fn cases<S: aftercommit_outbox::OutboxStore>() -> Vec<super::Case<S>> {

@@ -1,4 +1,4 @@
-//! A store with one promise broken, so that the suite can be seen to notice.
+//! An inbox store with one deliberate defect, to verify that the suite detects it.
 
 mod fixture;
 mod session;
@@ -13,34 +13,34 @@ use async_trait::async_trait;
 pub use fixture::BrokenFixture;
 pub use session::BrokenSession;
 
-/// Which promise is broken. One at a time.
+/// The defect to introduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Broken {
-    /// Keys compare without regard to case.
+    /// Keys are compared case-insensitively.
     FoldsCase,
-    /// The consumer is no part of the key.
+    /// The key omits the consumer.
     ForgetsConsumers,
-    /// Only the first 100 characters of an id count.
+    /// Ids are truncated to 100 characters.
     CutsIds,
-    /// Every claim is answered yes.
+    /// Every claim succeeds, even for a duplicate.
     ClaimsTwice,
-    /// The answers of a claim come in the wrong order.
+    /// Claim results are returned in reverse order.
     TurnsAnswersRound,
     /// A duplicate is an error.
     ChokesOnDuplicates,
-    /// A transaction beside another one is a conflict at once.
+    /// A concurrent transaction fails with a conflict instead of waiting.
     NeverWaits,
-    /// The proof succeeds whatever happened.
+    /// The proof always succeeds.
     ProvesAlways,
-    /// The proof is of what was claimed, not of what was handled.
+    /// The proof checks the claimed ids instead of the handled ones.
     ProvesTheWrongIds,
-    /// Nobody needs the proof.
+    /// A commit needs no proof.
     CommitsUnproved,
-    /// An error of COMMIT is taken for success.
+    /// Commit errors are reported as success.
     SwallowsCommitErrors,
-    /// COMMIT does nothing, and says that it did.
+    /// A commit rolls back and reports success.
     CommitsNothing,
-    /// A refusal of COMMIT is taken for a lost answer.
+    /// A refused commit is reported as having an unknown outcome.
     MistakesRefusals,
     /// A rollback commits.
     RollbackCommits,
@@ -48,54 +48,54 @@ pub enum Broken {
     RollsBackAnything,
     /// Savepoints are not set.
     SetsNoSavepoints,
-    /// What fails in a savepoint takes the whole transaction along.
+    /// Rolling back to a savepoint rolls back the whole transaction.
     RollsBackAll,
     /// Claims of failed messages are kept.
     UnclaimsNothing,
-    /// Giving up a claim of somebody else succeeds.
+    /// Unclaiming another transaction's claim succeeds.
     UnclaimsAnything,
     /// Dropped sessions stay open.
     KeepsDropped,
-    /// A failure counts as two.
+    /// Each failure is counted twice.
     CountsTwice,
-    /// A start counts as two.
+    /// Each start is counted twice.
     StartsTwice,
-    /// Failures are not written down.
+    /// Failures are not recorded.
     CountsNothing,
-    /// The time of the first failure is that of the last.
+    /// The time of the first failure is overwritten by the last.
     MovesFirstTimes,
-    /// The last error is not written down.
+    /// The last error is not stored.
     LosesTexts,
-    /// A text with a NUL cannot be written down.
+    /// An error text that contains NUL cannot be stored.
     ChokesOnNul,
-    /// A start counts as a failure too.
+    /// A start is also counted as a failure.
     MixesCounters,
-    /// A handled message is started again.
+    /// Starts are counted for a message that is already handled.
     StartsHandled,
-    /// Counters are never forgotten.
+    /// Counters are never cleared.
     ForgetsNothing,
-    /// Errors are judged by their texts.
+    /// Errors are classified by their text.
     JudgesByText,
-    /// No error of a handler is the database's.
+    /// No handler error is classified as a database fault.
     JudgesNothing,
-    /// An empty pool is the message's fault.
+    /// Pool exhaustion is reported as a refusal instead of unavailability.
     MistakesEmptyPools,
-    /// Any setting is accepted.
+    /// The startup check always passes.
     ChecksNothing,
-    /// No setting is accepted.
+    /// The startup check always fails.
     RefusesAll,
-    /// All connections may be held for good.
+    /// Sessions may occupy the whole pool.
     HoldsAll,
     /// A transaction may begin inside another one.
     BeginsTwice,
-    /// Tables of a later version are taken for current.
+    /// Migration accepts a newer schema version.
     MigratesBlindly,
     /// Migrating again loses rows.
     MigratesAnew,
 }
 
 impl Broken {
-    /// Every switch.
+    /// Every defect.
     pub const ALL: &'static [Self] = &[
         Self::FoldsCase,
         Self::ForgetsConsumers,
@@ -138,7 +138,7 @@ impl Broken {
     ];
 }
 
-/// A store around another one, with one promise broken.
+/// Wraps an inbox store and introduces one defect.
 #[derive(Debug)]
 pub struct BrokenStore<S: InboxStore> {
     inner: S,
@@ -148,7 +148,7 @@ pub struct BrokenStore<S: InboxStore> {
 }
 
 impl<S: InboxStore> BrokenStore<S> {
-    /// Breaks a promise of a store.
+    /// Introduces `broken` into `inner`.
     #[must_use]
     pub fn new(inner: S, broken: Broken) -> Self {
         Self { inner, broken, kept: Arc::default(), open: Arc::default() }

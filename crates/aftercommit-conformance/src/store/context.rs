@@ -1,4 +1,4 @@
-//! What nearly every trial does: migrate, open, begin, claim, write, look.
+//! Setup and assertions shared by the store tests.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -10,7 +10,7 @@ use aftercommit_inbox::{Fault, InboxStore, Session, StoreError};
 
 use super::stage::{Act, StoreStage};
 
-/// Fails the trial unless the condition holds.
+/// Fails the test unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($text:tt)+) => {
         if !$condition {
@@ -56,7 +56,7 @@ impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn claimed(&self, ids: &Ids) -> Result<S::Session, BoxError> {
         let mut session = self.begun().await?;
         let answers = session.claim(&self.consumer, &ids.refs()).await?;
-        ensure!(answers.iter().all(|ours| *ours), "new ids were answered {answers:?}");
+        ensure!(answers.iter().all(|ours| *ours), "claiming new ids returned {answers:?}");
         Ok(session)
     }
 
@@ -70,8 +70,7 @@ impl<S: InboxStore> TestContext<S> {
         Ok(session.commit().await?)
     }
 
-    /// Handles these ids as the core does: claims, one effect for each that is new, proof, commit.
-    /// Again after a conflict. Answers how many were new.
+    /// Handles ids as the consumer does: claim, one effect per new id, proof, commit. Retries after a conflict.
     pub(crate) async fn handle(&self, session: &mut S::Session, ids: &Ids) -> Result<Handled, BoxError> {
         let mut conflicts = 0;
         loop {
@@ -96,7 +95,7 @@ impl<S: InboxStore> TestContext<S> {
         Ok(new.0.len())
     }
 
-    /// Waits for something that must happen.
+    /// Awaits `future`, failing after [`StoreStage::patience`].
     pub(crate) async fn within<T>(
         &self,
         what: &str,
@@ -105,11 +104,11 @@ impl<S: InboxStore> TestContext<S> {
         let patience = self.stage.patience();
         match tokio::time::timeout(patience, future).await {
             Ok(found) => Ok(found),
-            Err(_) => Err(format!("waited {patience:?} in vain: {what}").into()),
+            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
         }
     }
 
-    /// Waits until the database has no transaction of ours any more.
+    /// Waits until the stage's stores have no open transaction.
     pub(crate) async fn until_none_is_open(&self) -> TestResult {
         let none_open = async {
             while self.stage.open_transactions().await? > 0 {
@@ -117,12 +116,12 @@ impl<S: InboxStore> TestContext<S> {
             }
             Ok::<_, BoxError>(())
         };
-        self.within("no transaction is open", none_open).await?
+        self.within("all transactions to end", none_open).await?
     }
 
     pub(crate) async fn expect_effects(&self, expected: &[&str]) -> TestResult {
         let found = self.stage.effects().await?;
-        ensure!(found == expected, "effects are {found:?}, not {expected:?}");
+        ensure!(found == expected, "expected the effects {expected:?}, got {found:?}");
         Ok(())
     }
 
@@ -132,31 +131,31 @@ impl<S: InboxStore> TestContext<S> {
             expected.0.iter().map(|id| (CONSUMER.to_owned(), id.as_str().to_owned())).collect();
         ensure!(
             found.iter().cloned().collect::<BTreeSet<_>>() == expected && found.len() == expected.len(),
-            "claims are {found:?}, not {expected:?}"
+            "expected the claims {expected:?}, got {found:?}"
         );
         Ok(())
     }
 
-    /// The session and the store go on after whatever happened.
+    /// Checks that the session can still handle a new message.
     pub(crate) async fn expect_usable(&self, session: &mut S::Session) -> TestResult {
         let ids = ids(&["afterwards"])?;
-        let handled = self.within("a message after it", self.handle(session, &ids)).await??;
-        ensure!(handled.new == 1, "a new message after it was taken for a duplicate");
+        let handled = self.within("a follow-up message", self.handle(session, &ids)).await??;
+        ensure!(handled.new == 1, "the follow-up message was reported as a duplicate");
         let effects = self.stage.effects().await?;
-        ensure!(effects.iter().any(|effect| effect == "afterwards"), "a commit after it left no effect");
+        ensure!(effects.iter().any(|effect| effect == "afterwards"), "the follow-up commit left no effect");
         Ok(())
     }
 }
 
-/// What became of some ids.
+/// The result of [`TestContext::handle`].
 pub(crate) struct Handled {
-    /// How many were new.
+    /// The number of new ids.
     pub(crate) new: usize,
-    /// How often it was run again.
+    /// The number of retries after a conflict.
     pub(crate) conflicts: usize,
 }
 
-/// Ids, sorted and distinct as [`Session`] demands.
+/// Sorted, distinct ids, as [`Session`] requires.
 #[derive(Clone, Debug)]
 pub(crate) struct Ids(pub(crate) Vec<MessageId>);
 
@@ -183,7 +182,7 @@ pub(crate) fn numbers(count: usize) -> Result<Ids, BoxError> {
 /// The fault of a call that must have failed.
 pub(crate) fn fault<T>(result: Result<T, StoreError>) -> Result<Fault, BoxError> {
     match result {
-        Ok(_) => Err("a call succeeded that must fail".into()),
+        Ok(_) => Err("expected the call to fail".into()),
         Err(error) => Ok(error.fault()),
     }
 }

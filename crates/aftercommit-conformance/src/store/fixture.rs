@@ -1,4 +1,4 @@
-//! What a database gives to the suite.
+//! The store suite's fixture and its optional abilities.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use async_trait::async_trait;
 
 use super::stage::StoreStage;
 
-/// Something that not every database, or not every fixture, can do. A trial names what it needs.
+/// An optional feature of a database or its fixture. Each test lists the ones it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Ability {
-    /// A failed statement makes the whole transaction fail.
+    /// A failed statement aborts the whole transaction.
     FailedTransactions,
-    /// A statement can end the transaction as a whole ([`Act::EndInStatement`](super::Act)).
+    /// A failed statement can end the transaction ([`Act::EndInStatement`](super::Act)).
     EndInStatement,
-    /// No COMMIT passes but the store's own.
+    /// The database rejects every COMMIT except the store's own.
     GuardedCommit,
     /// Constraints can be checked at COMMIT ([`Act::RefuseAtCommit`](super::Act)).
     DeferredConstraints,
-    /// A transaction can make its own COMMIT unsafe ([`Act::UnsafeCommit`](super::Act)).
+    /// A transaction can turn off the durability of its commit ([`Act::UnsafeCommit`](super::Act)).
     UnsafeTransactions,
-    /// Any code can be raised with any text ([`Act::ForeignConflict`](super::Act)).
+    /// SQL can raise any error code with any text ([`Act::ForeignConflict`](super::Act)).
     RaisedCodes,
     /// [`StoreStage::kill`].
     Kill,
@@ -31,25 +31,25 @@ pub enum Ability {
     LostAnswers,
 }
 
-/// One database, as the suite sees it: it sets up a stage for each trial.
+/// The database under test. Creates a [`StoreStage`] for each test.
 #[async_trait]
 pub trait StoreFixture<S: InboxStore>: Send + Sync + 'static {
-    /// Sets up a stage of its own for one trial, in a schema or file that nobody else uses.
+    /// Creates a stage for the test named `trial`, in a separate schema or file.
     ///
     /// # Errors
-    /// When the server is not there: say which, and how to start it. The trial fails.
+    /// If the server is unavailable, which fails the test. The error should name the server and how to start it.
     ///
     /// # Cancel safety
-    /// A dropped future may leave things at the server.
+    /// Cancelling may leave resources on the server.
     async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreStage<S>>, BoxError>;
 
-    /// What this database or this fixture lacks, each with its reason. Trials that need it are listed
-    /// as absent.
+    /// The abilities that this database or fixture lacks, each with a reason. Tests that need one are reported as
+    /// absent.
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         Vec::new()
     }
 
-    /// How long one trial may take in all.
+    /// The timeout for one whole test.
     fn deadline(&self) -> Duration {
         Duration::from_secs(300)
     }

@@ -1,4 +1,4 @@
-//! The trials that a [`SequenceStore`] must pass, through the handler that uses it.
+//! The tests that a [`SequenceStore`] must pass, run through the `sequenced` handler.
 
 mod context;
 mod order;
@@ -14,13 +14,13 @@ use super::fixture::StoreFixture;
 use crate::trial::Trial;
 use context::TestContext;
 
-/// One trial before it is bound to a fixture.
+/// A test that is not yet bound to a fixture.
 struct Case<S: SequenceStore> {
     name: &'static str,
     run: fn(TestContext<S>, Arc<dyn Broker>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
-/// Lists a topic's trials.
+/// Lists a topic's tests.
 macro_rules! cases {
     ($topic:literal: $($name:ident),+ $(,)?) => {
         pub(super) fn cases<S: aftercommit_inbox::SequenceStore>() -> Vec<super::Case<S>> {
@@ -33,7 +33,8 @@ macro_rules! cases {
 }
 use cases;
 
-/// Every trial about sequences, bound to a fixture. `broker` makes a new one, whose delays pass in the world's time.
+/// Returns the tests for a [`SequenceStore`], bound to `fixture`. `broker` must create a new broker that runs in real
+/// time.
 pub fn sequence_trials<S: SequenceStore>(
     fixture: &Arc<dyn StoreFixture<S>>,
     broker: fn() -> Arc<dyn Broker>,

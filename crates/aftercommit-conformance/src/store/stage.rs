@@ -1,4 +1,4 @@
-//! Where one trial plays.
+//! The environment of one store test.
 
 use std::time::Duration;
 
@@ -6,20 +6,22 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::InboxStore;
 use async_trait::async_trait;
 
-/// What a handler does on its connection. An effect is a row in a table of the stage, which has no
-/// unique key: it would hide a second effect.
+/// An action that a handler performs on its connection.
+///
+/// An effect is a row in a table that the stage creates. The table must have no unique key, which would hide
+/// duplicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Act<'a> {
     /// Writes an effect.
     Effect(&'a str),
-    /// Writes an effect in a nested transaction of the driver, which is committed.
+    /// Writes an effect in a nested driver transaction and commits it.
     Nested(&'a str),
-    /// Writes an effect in a nested transaction of the driver, which is rolled back.
+    /// Writes an effect in a nested driver transaction and rolls it back.
     NestedUndone(&'a str),
-    /// Sends a statement that the database refuses. The act fails.
+    /// Runs an invalid statement and returns its error.
     Fail,
-    /// Fails with an error that speaks of deadlocks and lost connections, and whose code does not.
+    /// Returns an error whose text mentions deadlocks and lost connections, but whose code is unrelated.
     Misleading,
     /// Sends ROLLBACK as SQL text.
     Rollback,
@@ -27,173 +29,112 @@ pub enum Act<'a> {
     Commit,
     /// Sends COMMIT, then BEGIN, as SQL text; the second even if the first fails.
     CommitAndBegin,
-    /// Deletes a claim from the inbox's table.
+    /// Deletes a claim from the inbox table.
     DeleteClaim {
-        /// Of whom.
+        /// The consumer name.
         consumer: &'a str,
-        /// Which.
+        /// The message id.
         id: &'a str,
     },
-    /// Sends a statement after whose failure the transaction is over. The act fails.
+    /// Runs a statement whose failure ends the transaction, and returns its error.
     EndInStatement,
-    /// Writes something that the database refuses at COMMIT.
+    /// Writes a row that violates a deferred constraint.
     RefuseAtCommit,
-    /// Makes this transaction's COMMIT one that can vanish.
+    /// Turns off durability for this transaction's commit.
     UnsafeCommit,
-    /// Fails with a serialization failure whose text is in another language.
+    /// Returns a serialization failure whose text is not in English.
     ForeignConflict,
 }
 
 /// Which part of the next COMMIT is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// The request: the database never hears of it.
+    /// The request, so the database does not commit.
     Request,
-    /// The answer: the database commits.
+    /// The response, after the database has committed.
     Answer,
 }
 
-/// What the counters' table says about one message.
+/// One row of the attempts table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempts {
-    /// Of whom.
+    /// The consumer name.
     pub consumer: String,
-    /// Which.
+    /// The message id.
     pub id: String,
-    /// How many failures.
+    /// The number of recorded failures.
     pub failures: u32,
-    /// How many starts.
+    /// The number of recorded starts.
     pub starts: u32,
     /// The last error.
     pub last_error: Option<String>,
 }
 
-/// The surroundings of one trial: stores under test, and the hands to do to them what happens in the
-/// field. Methods for an [`Ability`](super::Ability) that the fixture declares absent are never
-/// called and need not be written.
+/// The environment of one test: creates stores, inspects the database and injects failures.
+///
+/// Methods that belong to an [`Ability`](super::Ability) fail by default: implement them, or list the ability in
+/// [`StoreFixture::absent`](super::StoreFixture::absent) and they are never called.
+///
+/// # Errors
+/// A method returns an error if it cannot perform its operation. `migrate` returns the store's error. `act` returns the
+/// driver's error, directly or as a source.
+///
+/// # Cancel safety
+/// `migrate` and `act` are as cancel safe as the store and the driver. `pretend_newer`, `kill` and `strike` may take
+/// effect in part if cancelled. The others must be cancel safe.
 #[async_trait]
 pub trait StoreStage<S: InboxStore>: Send + Sync {
-    /// A store with a pool of its own of so many connections; one that is alone it waits for a few seconds at most.
-    /// All stores of a stage use the same tables, which this does not make.
+    /// Creates a store with its own pool of `connections`, without migrating. All stores of a stage share the same
+    /// tables.
     ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves nothing behind.
+    /// A pool of one connection must time out within a few seconds when exhausted.
     async fn store(&self, connections: u32) -> Result<S, BoxError>;
 
-    /// The store's own migrations.
-    ///
-    /// # Errors
-    /// The store's.
-    ///
-    /// # Cancel safety
-    /// As the store's.
+    /// Runs the store's migrations.
     async fn migrate(&self, store: &S) -> Result<(), BoxError>;
 
-    /// Does what a handler does.
-    ///
-    /// # Errors
-    /// The driver's, as it is or as a source.
-    ///
-    /// # Cancel safety
-    /// As a handler's.
+    /// Performs `act` on a handler's connection.
     async fn act(&self, db: &mut S::Connection, act: Act<'_>) -> Result<(), BoxError>;
 
-    /// The committed effects, sorted, seen by a connection of its own.
-    ///
-    /// # Errors
-    /// When the database does not say.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns the committed effects, sorted, read over a separate connection.
     async fn effects(&self) -> Result<Vec<String>, BoxError>;
 
-    /// The committed claims as (consumer, id), sorted, seen by a connection of its own.
-    ///
-    /// # Errors
-    /// When the database does not say.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns the committed claims as `(consumer, id)`, sorted, read over a separate connection.
     async fn claims(&self) -> Result<Vec<(String, String)>, BoxError>;
 
-    /// The counters, seen by a connection of its own.
-    ///
-    /// # Errors
-    /// When the database does not say.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns the rows of the attempts table, read over a separate connection.
     async fn attempts(&self) -> Result<Vec<Attempts>, BoxError>;
 
-    /// How many transactions the stage's stores have open, as the database says.
-    ///
-    /// # Errors
-    /// When the database does not say.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Returns how many transactions the stage's stores have open, according to the database.
     async fn open_transactions(&self) -> Result<usize, BoxError>;
 
-    /// Stores whose COMMIT can vanish, each with the setting that its check must name.
-    ///
-    /// # Errors
-    /// When they cannot be made.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves nothing behind.
+    /// Creates stores whose commits are not durable, each with the setting that its check error must name.
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, S)>, BoxError>;
 
-    /// Makes the bookkeeping of migrations say that the tables are of a later version.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Records a newer schema version in the migrations table.
     async fn pretend_newer(&self) -> Result<(), BoxError>;
 
-    /// Ends the connections of the stage's stores from the server's side.
-    ///
-    /// # Errors
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    /// A dropped future may have done it.
+    /// Terminates the connections of the stage's stores from the server side.
     async fn kill(&self) -> Result<(), BoxError> {
         Err(cannot("kill connections"))
     }
 
-    /// A store as [`store`](Self::store), whose next COMMIT loses something on its way.
-    ///
-    /// # Errors
-    /// When it cannot be made.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves nothing behind.
+    /// Creates a store whose next COMMIT loses its request or its response.
     async fn losing(&self, lost: Lost) -> Result<S, BoxError> {
         Err(cannot(&format!("lose the {lost:?} of a COMMIT")))
     }
 
-    /// Removes what the trial made. Called at the end, whatever the result.
-    ///
-    /// # Errors
-    /// When that fails, and the trial with it.
-    ///
-    /// # Cancel safety
-    /// A dropped future leaves things at the server.
+    /// Removes the test's resources. Called after the test body, whether it passed or failed.
     async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 
-    /// How long a trial waits for something that must come.
+    /// How long a test waits for an expected event.
     fn patience(&self) -> Duration {
         Duration::from_secs(60)
     }
 }
 
 fn cannot(what: &str) -> BoxError {
-    format!("this stage cannot {what}: declare the ability absent or write the method").into()
+    format!("this stage cannot {what}: implement the method or declare the ability absent").into()
 }

@@ -1,4 +1,4 @@
-//! The trials, by topic.
+//! The store tests, by topic.
 
 mod claim;
 mod commit;
@@ -18,14 +18,14 @@ use futures_util::future::BoxFuture;
 use super::fixture::Ability;
 use super::stage::StoreStage;
 
-/// One trial before it is bound to a fixture.
+/// A test that is not yet bound to a fixture.
 pub(crate) struct Case<S: InboxStore> {
     pub(crate) name: &'static str,
     pub(crate) needs: &'static [Ability],
     pub(crate) run: fn(Arc<dyn StoreStage<S>>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
-/// Lists a topic's trials: `name` or `name [Ability, …]`.
+/// Lists a topic's tests: `name` or `name [Ability, …]`.
 macro_rules! cases {
     ($topic:literal: $($name:ident $([$($need:ident),+])?),+ $(,)?) => {
         pub(super) fn cases<S: aftercommit_inbox::InboxStore>() -> Vec<super::Case<S>> {

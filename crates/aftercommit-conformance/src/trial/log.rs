@@ -1,4 +1,4 @@
-//! What is logged while trials run, for those that fail.
+//! Captures logs to show when a test fails.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,27 +6,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tracing_subscriber::EnvFilter;
 
-/// The most lines that a failure shows.
+/// The maximum number of lines that a failure shows.
 const KEPT: usize = 300;
 
 const LOGGED: &str = "warn,aftercommit=info,sqlx=error";
 
-/// The last lines of all trials together. Clones share them.
+/// The most recent log lines of all tests. Clones share them.
 #[derive(Clone, Default)]
 pub(super) struct Log(Arc<Mutex<Lines>>);
 
 #[derive(Default)]
 struct Lines {
     last: VecDeque<String>,
-    /// How many there have been.
+    /// The total number of lines written.
     count: usize,
 }
 
 impl Log {
-    /// Begins to log: as `RUST_LOG` says to the standard error, or else here.
+    /// Installs a subscriber that writes to stderr if `RUST_LOG` is set, and to this buffer otherwise.
     pub(super) fn begin() -> Self {
         let log = Self::default();
-        // Who has begun to log before goes on.
+        // An existing subscriber is kept.
         let _ = if std::env::var_os("RUST_LOG").is_some() {
             let to_stderr = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
             to_stderr.with_writer(io::stderr).try_init()
@@ -37,12 +37,12 @@ impl Log {
         log
     }
 
-    /// How many lines there have been.
+    /// The total number of lines written.
     pub(super) fn count(&self) -> usize {
         self.lines().count
     }
 
-    /// What was logged since there were so many, as far as it is kept.
+    /// The retained lines written after the first `count`.
     pub(super) fn since(&self, count: usize) -> String {
         let lines = self.lines();
         let new = (lines.count - count).min(lines.last.len());
@@ -54,7 +54,7 @@ impl Log {
     }
 }
 
-/// Each write is a line, as the subscriber does it.
+/// The subscriber writes one line per call.
 impl io::Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut lines = self.lines();

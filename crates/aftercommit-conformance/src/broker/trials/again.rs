@@ -1,4 +1,4 @@
-//! The way back of a message that failed.
+//! Republishing a failed message with `Broker::again`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,12 @@ async fn at_once_it_comes_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestRe
     comes_again(stage, Duration::ZERO).await
 }
 
-/// Where the source itself keeps what is given back for later there is no tier.
+/// A broker that delays redeliveries natively has no retry tier.
 async fn through_a_tier_it_comes_in_time_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestResult {
     let delay = stage.delay();
     comes_again(stage, delay).await
 }
 
-/// Also H19: headers of every type.
 async fn comes_again(stage: Arc<dyn Stage>, after: Duration) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let policy = RetryPolicy::new([ctx.stage.delay()])?.with_held(Duration::ZERO);
@@ -38,17 +37,17 @@ async fn comes_again(stage: Arc<dyn Stage>, after: Duration) -> TestResult {
         Message::new(&b"\x00\xff"[..]).with_id("evt-1").with_type("order.created").with_key("k");
     message.headers = every_type();
     let Some(sent) = ctx.broker.again(&own, message.clone(), after) else {
-        ensure!(!after.is_zero(), "there is no way back at once, as a replay needs it");
+        ensure!(!after.is_zero(), "Broker::again returned None for a zero delay, which replay requires");
         return Ok(());
     };
     let start = ctx.stage.now();
-    ctx.within("the answer to a publish", ctx.publisher.publish(sent)).await??;
+    ctx.within("a publish result", ctx.publisher.publish(sent)).await??;
     let delivery = match after.is_zero() {
         true => ctx.take_one(&mut source).await?,
         false => due(&ctx, &mut source, after).await?,
     };
     let waited = ctx.stage.now().saturating_sub(start);
-    ensure!(waited >= after, "it came after {waited:?}, not before {after:?} was asked for");
+    ensure!(waited >= after, "redelivered after {waited:?}, before the delay of {after:?}");
     same(&ctx.stage.expected(&message), &delivery.message)?;
     ack(delivery).await?;
     ctx.expect_no_delivery(&mut source).await?;

@@ -1,4 +1,4 @@
-//! Cut, restarted, closed, dropped: nothing is lost and consumption goes on.
+//! Connection loss, restarts, closing and cancellation lose no message.
 
 use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
@@ -46,9 +46,9 @@ async fn a_restart_in_a_stream_loses_nothing(stage: Arc<dyn Stage>) -> TestResul
     stream(TestContext::open(stage).await?, Disruption::Restart, &[100]).await
 }
 
-/// Publishes and consumes at the same time, and strikes with deliveries out whenever so many are
-/// done. A message counts as done when its ack succeeded; what was lost before its ack must come again. An ack
-/// that failed in flight may have been applied, so only the empty source at the end accounts for it.
+/// Publishes and consumes concurrently, and disrupts the broker, with deliveries in flight, at each count in `at`. A
+/// message is done when its ack succeeds; one that was lost before its ack must be redelivered. An ack that failed in
+/// flight may have been applied, so only the empty source at the end accounts for it.
 async fn stream(ctx: TestContext, blow: Disruption, at: &[usize]) -> TestResult {
     let mut source = ctx.source().await?;
     let mut done = BTreeSet::new();
@@ -82,11 +82,11 @@ async fn stream(ctx: TestContext, blow: Disruption, at: &[usize]) -> TestResult 
                 }
             }
         }
-        ensure!(next.is_none(), "the stream ended before every blow");
+        ensure!(next.is_none(), "the stream ended before the last disruption");
         Ok(())
     };
     tokio::try_join!(publishing, consuming)?;
-    // Copies of publishes without an answer and redeliveries of acks on their way may be left.
+    // Duplicates may remain, from unconfirmed publishes and from acks that were in flight.
     ctx.drain(source).await.map(drop)
 }
 
@@ -97,7 +97,7 @@ async fn strike(ctx: &TestContext, blow: Disruption) -> TestResult {
     }
 }
 
-/// Publishes until there is a positive answer; a copy too many is no fault here.
+/// Retries until the publish is confirmed. Duplicates are acceptable here.
 async fn send_until_ok(ctx: &TestContext, number: u32) -> TestResult {
     let sending = async {
         loop {
@@ -109,7 +109,7 @@ async fn send_until_ok(ctx: &TestContext, number: u32) -> TestResult {
             }
         }
     };
-    ctx.within("a positive answer to a publish", sending).await?
+    ctx.within("a confirmed publish", sending).await?
 }
 
 async fn a_waiting_recv_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
@@ -135,7 +135,7 @@ async fn health_tells_the_truth(stage: Arc<dyn Stage>) -> TestResult {
     let health = source.health();
     ctx.stage.take_down().await?;
     ctx.until_down(&health).await?;
-    ensure!(health.reason().is_some_and(|reason| !reason.is_empty()), "health is down without a reason");
+    ensure!(health.reason().is_some_and(|reason| !reason.is_empty()), "the source is unhealthy without a reason");
     ctx.expect_no_delivery(&mut source).await?;
     ctx.stage.bring_up().await?;
     ctx.until_up(&health).await?;
@@ -143,7 +143,7 @@ async fn health_tells_the_truth(stage: Arc<dyn Stage>) -> TestResult {
     let came = ctx.take_one(&mut source).await?;
     ack(came).await?;
     ctx.close(source).await?;
-    ensure!(!health.is_up(), "health is up though the source is closed");
+    ensure!(!health.is_up(), "a closed source is still healthy");
     Ok(())
 }
 
@@ -157,35 +157,35 @@ async fn a_source_made_again_is_read_again(stage: Arc<dyn Stage>) -> TestResult 
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_up(&source.health()).await?;
     let answer = ack(stale).await;
-    ensure!(matches!(answer, Err(SettleError::Lost { .. })), "an acker of the queue of before: {answer:?}");
+    ensure!(matches!(answer, Err(SettleError::Lost { .. })), "an ack for the deleted queue returned {answer:?}");
     send_until_ok(&ctx, 1).await?;
     let came = ctx.take_one(&mut source).await?;
-    ensure!(body(&came) == "1", "{} came", body(&came));
+    ensure!(body(&came) == "1", "unexpected message {}", body(&came));
     ack(came).await?;
     ctx.close_with(source, 0).await
 }
 
-/// Whoever opens something while the broker is away is told so, and that it is worth another try.
+/// Opening a source or checking the topology during an outage returns a retryable error.
 async fn what_cannot_be_reached_says_so(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.take_down().await?;
     let opened = ctx.within("an error", ctx.broker.source(&ctx.subscription)).await?;
-    let error = opened.err().ok_or("a source was opened though the broker is away")?;
-    ensure!(error.is_retryable(), "the broker is away, and the answer says not to try again: {error}");
+    let error = opened.err().ok_or("opened a source while the broker is unavailable")?;
+    ensure!(error.is_retryable(), "the error for an unavailable broker is not retryable: {error}");
     let checked = ctx.within("an error", ctx.broker.check(&ctx.subscription)).await?;
-    let error = checked.err().ok_or("a check was made though the broker is away")?;
-    ensure!(error.is_retryable(), "the broker is away, and the answer says not to try again: {error}");
+    let error = checked.err().ok_or("the check succeeded while the broker is unavailable")?;
+    ensure!(error.is_retryable(), "the error for an unavailable broker is not retryable: {error}");
     ctx.stage.bring_up().await?;
     let opened = async {
         while ctx.broker.source(&ctx.subscription).await.is_err() {
             pause().await;
         }
     };
-    ctx.within("a source when the broker is back", opened).await
+    ctx.within("a source after the outage", opened).await
 }
 
-/// Drops `recv` after one, two, three polls and after some microseconds. What it had taken would be
-/// missing, because nothing is settled and the connection stays.
+/// Cancels `recv` after one to three polls or a few microseconds. Nothing is settled and the connection stays open, so
+/// a message that a cancelled call had taken would never arrive.
 async fn a_dropped_recv_takes_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::with_prefetch(stage, 40).await?;
     let mut source = ctx.source().await?;
@@ -212,11 +212,11 @@ async fn a_dropped_recv_takes_nothing(stage: Arc<dyn Stage>) -> TestResult {
     ctx.expect_no_delivery(&mut source).await?;
     let bodies: BTreeSet<_> =
         out.iter().map(|delivery| body(delivery).parse::<u32>()).collect::<Result<_, _>>()?;
-    ensure!(out.len() == 30 && bodies.into_iter().eq(0..30), "not each message once: {}", out.len());
+    ensure!(out.len() == 30 && bodies.into_iter().eq(0..30), "expected 30 distinct messages, got {}", out.len());
     Ok(())
 }
 
-/// What the future answers within so many polls.
+/// Returns the future's output if it completes within `polls` polls.
 async fn polled<F: Future + Send>(future: F, polls: u64, most: Duration) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut left = polls;
@@ -239,7 +239,7 @@ async fn what_is_out_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult {
     let mut source = ctx.source().await?;
     let mut bodies = ctx.consume(&mut source, 5).await?;
     bodies.sort();
-    ensure!(bodies == numbers(0..5), "{bodies:?} came again of 5");
+    ensure!(bodies == numbers(0..5), "expected 5 redeliveries, got {bodies:?}");
     drop(out);
     ctx.close_with(source, 0).await
 }
@@ -257,11 +257,11 @@ async fn what_is_held_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult 
     ctx.stage.pass(delay).await;
     let mut bodies = ctx.consume(&mut source, 3).await?;
     bodies.sort();
-    ensure!(bodies == numbers(0..3), "{bodies:?} came again of 3");
+    ensure!(bodies == numbers(0..3), "expected 3 redeliveries, got {bodies:?}");
     ctx.close_with(source, 0).await
 }
 
-/// More than a broker takes at once: a close must not overtake what it has not looked at yet.
+/// Sends more acks than a broker processes at once, so that a close could overtake some.
 async fn closing_flushes_what_is_staged(stage: Arc<dyn Stage>) -> TestResult {
     const MANY: u16 = 200;
     let ctx = TestContext::with_prefetch(stage, MANY).await?;
@@ -273,7 +273,7 @@ async fn closing_flushes_what_is_staged(stage: Arc<dyn Stage>) -> TestResult {
     ctx.close_with(source, 0).await
 }
 
-/// Everybody ends, and each message is either settled or comes again.
+/// Every call returns, and each message is either settled or redelivered.
 async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..20).await?;
@@ -293,7 +293,7 @@ async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResul
     };
     let (answers, closed) = ctx
         .within(
-            "close and ackers",
+            "the close and the acks",
             futures_util::future::join(futures_util::future::join_all(acking), closing),
         )
         .await?;
@@ -304,10 +304,10 @@ async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResul
         match answer {
             Ok(Settled::Staged) if ctx.stage.settlement() == Settlement::UpTo => {}
             Ok(settled) => {
-                ensure!(!again.contains(&body), "{body} came again after {settled:?} and a close in peace");
+                ensure!(!again.contains(&body), "{body} was redelivered after {settled:?} and a close");
             }
             Err(SettleError::Lost { .. }) => {
-                ensure!(again.contains(&body), "{body} was lost and did not come again");
+                ensure!(again.contains(&body), "{body} was lost and not redelivered");
             }
             Err(SettleError::Backend(_)) => {}
             Err(error) => return Err(error.into()),
@@ -316,8 +316,8 @@ async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResul
     Ok(())
 }
 
-/// The source and its connection are dropped without a close, as a kill does; the ackers live on in
-/// the hands of somebody who must not be able to do harm.
+/// Drops the source and its connection without closing, like a killed process. The ackers outlive them and must have no
+/// effect.
 async fn a_dead_process_loses_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..4).await?;
@@ -329,7 +329,7 @@ async fn a_dead_process_loses_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let mut source = ctx.source().await?;
     let mut bodies = ctx.consume(&mut source, 4).await?;
     bodies.sort();
-    ensure!(bodies == numbers(0..4), "{bodies:?} came again of 4");
+    ensure!(bodies == numbers(0..4), "expected 4 redeliveries, got {bodies:?}");
     drop(out);
     ctx.close_with(source, 0).await
 }

@@ -1,4 +1,4 @@
-//! The one way out for what cannot be handled.
+//! Publishing and reading dead letters.
 
 use std::sync::Arc;
 
@@ -27,11 +27,10 @@ fn letter(ctx: &TestContext, message: &Message) -> Outgoing {
 
 async fn park(ctx: &TestContext, message: &Message) -> TestResult {
     let sent = ctx.publisher.publish(letter(ctx, message));
-    ctx.within("the answer to a parking", sent).await??;
+    ctx.within("a confirmed dead letter", sent).await??;
     Ok(())
 }
 
-/// Also H19: headers of every type.
 async fn a_parked_message_is_read_back_exactly(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message = Message::new(&b"\x00\xff{broken"[..]).with_id("evt-1").with_type("order.created");
@@ -44,7 +43,7 @@ async fn a_parked_message_is_read_back_exactly(stage: Arc<dyn Stage>) -> TestRes
     let expected = ctx.stage.expected(&parked);
     for name in [header::CONSUMER, header::CLASS, header::ERROR, header::ATTEMPTS, header::EVENT_TYPE] {
         let (wanted, found) = (expected.headers.get(name), came.headers.get(name));
-        ensure!(wanted == found, "{name} should be {wanted:?} and is {found:?}");
+        ensure!(wanted == found, "{name}: expected {wanted:?}, got {found:?}");
     }
     let mut foreign = expected.clone();
     for headers in [&mut foreign.headers, &mut came.headers] {
@@ -63,7 +62,7 @@ async fn looking_at_a_dead_letter_keeps_it(stage: Arc<dyn Stage>) -> TestResult 
         let delivery = ctx.take_one(&mut letters).await?;
         delivery.give_back(Redelivery::Now).await?;
         let delivery = ctx.take_one(&mut letters).await?;
-        ensure!(body(&delivery) == "look", "{} came", body(&delivery));
+        ensure!(body(&delivery) == "look", "unexpected message {}", body(&delivery));
         ctx.close(letters).await?;
     }
     Ok(())
@@ -84,11 +83,11 @@ async fn taking_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> TestResult {
     ctx.close(letters).await?;
     let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
     let left = ctx.take_one(&mut letters).await?;
-    ensure!(body(&left) == "second", "first was taken, {} is left", body(&left));
+    ensure!(body(&left) == "second", "expected the second dead letter, got {}", body(&left));
     ctx.expect_no_delivery(&mut letters).await
 }
 
-/// A source may always answer `Unknown`; one that knows must be right, also about letters in its client's buffer.
+/// A source may always return `Unknown`. Any other result must be exact, including the client's buffer.
 async fn the_backlog_is_drained_only_after_the_last_dead_letter(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     park(&ctx, &Message::new("first")).await?;
@@ -115,6 +114,6 @@ async fn two_consumers_have_their_own(stage: Arc<dyn Stage>) -> TestResult {
     ctx.expect_no_delivery(&mut others).await?;
     let mut own = ctx.broker.dead_letters(&ctx.subscription).await?;
     let delivery = ctx.take_one(&mut own).await?;
-    ensure!(body(&delivery) == "of the first", "{} came", body(&delivery));
+    ensure!(body(&delivery) == "of the first", "unexpected message {}", body(&delivery));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! At least once, in order, bounded.
+//! At-least-once delivery, ordering and prefetch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ cases! { "delivery":
 
 type TestResult = Result<(), BoxError>;
 
-/// Duplicates are not removed before counting: where nothing failed there must be none.
+/// Duplicates count as errors: without a failure there must be none.
 async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
@@ -29,7 +29,7 @@ async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
     let mut bodies = Vec::new();
     while bodies.len() < 200 {
         let delivery = ctx.take_one(&mut source).await?;
-        ensure!(!delivery.is_lost(), "a fresh delivery says that it is lost");
+        ensure!(!delivery.is_lost(), "a new delivery reports that it is lost");
         bodies.push(body(&delivery));
         ack(delivery).await?;
     }
@@ -38,7 +38,7 @@ async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
     let mut expected = numbers(0..200);
     expected.sort();
     bodies.sort();
-    ensure!(bodies == expected, "not each message once: {bodies:?}");
+    ensure!(bodies == expected, "expected each message once, got {bodies:?}");
     Ok(())
 }
 
@@ -46,7 +46,7 @@ async fn order_holds(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     let order = source.capabilities().order;
-    ensure!(order != Order::None, "the fixture says that there is an order, the source promises none");
+    ensure!(order != Order::None, "the source reports no order: declare the ability absent");
     for number in 0..100_u32 {
         let key = if order == Order::PerKey { (number % 3).to_string() } else { "key".to_owned() };
         ctx.send(Message::new(number.to_string()).with_key(key)).await?;
@@ -60,7 +60,7 @@ async fn order_holds(stage: Arc<dyn Stage>) -> TestResult {
     }
     for (at, (key, number)) in got.iter().enumerate() {
         let overtaken = got[..at].iter().find(|(other, earlier)| other == key && earlier > number);
-        ensure!(overtaken.is_none(), "{number} came after {overtaken:?}");
+        ensure!(overtaken.is_none(), "{number} arrived after {overtaken:?}");
     }
     Ok(())
 }
@@ -72,11 +72,11 @@ async fn at_most_what_was_asked_for(stage: Arc<dyn Stage>) -> TestResult {
     let mut left = 10;
     for max in [3, 1, 0, 2] {
         let batch = ctx.within("a batch", source.recv(max)).await??;
-        ensure!(batch.len() <= max.max(1), "{} deliveries, {max} were asked for", batch.len());
+        ensure!(batch.len() <= max.max(1), "received {} deliveries, requested {max}", batch.len());
         left -= batch.len().min(left);
     }
     while left > 0 {
-        let batch = ctx.within("the rest", source.recv(2)).await??;
+        let batch = ctx.within("the remaining messages", source.recv(2)).await??;
         left -= batch.len().min(left);
     }
     Ok(())
@@ -86,26 +86,26 @@ async fn a_batch_is_not_waited_for(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
-    let batch = ctx.within("one message, though ten were asked for", source.recv(10)).await??;
+    let batch = ctx.within("a partial batch", source.recv(10)).await??;
     ensure!(batch.len() == 1, "{} deliveries of one message", batch.len());
     Ok(())
 }
 
-/// With nothing settled never more than the prefetch is out, as the client and as the broker
-/// count it; each settlement makes room for one.
+/// Unsettled deliveries never exceed the prefetch, as counted by both the client and the broker. Each settlement makes
+/// room for one more.
 async fn prefetch_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::with_prefetch(stage, 4).await?;
     let ahead = ctx.stage.ahead(4);
     let sent = 12 + 2 * ahead;
     ctx.send_numbers(0..u32::try_from(sent)?).await?;
     let mut source = ctx.source().await?;
-    ensure!(source.capabilities().prefetch == 4, "the capabilities name {}", source.capabilities().prefetch);
+    ensure!(source.capabilities().prefetch == 4, "the reported prefetch is {}", source.capabilities().prefetch);
     let mut out = ctx.take(&mut source, 4).await?;
     ctx.expect_no_delivery(&mut source).await?;
     let unsettled = ctx.depth().await?.unsettled;
     ensure!(
         unsettled <= 4 + ahead,
-        "the broker has {unsettled} messages out, the client must not buffer more than {}",
+        "the broker counts {unsettled} unsettled messages, expected at most {}",
         4 + ahead
     );
     if let Some(delivery) = out.pop() {
@@ -122,7 +122,7 @@ async fn prefetch_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
     ctx.close_left(source, sent - 1, 1).await
 }
 
-/// Both get some, and nobody gets what the other has. Who gets what is the product's affair.
+/// Both receive messages and no message goes to both. The distribution is up to the broker.
 async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::with_prefetch(stage, 5).await?;
     let other = ctx.stage.connect().await?;
@@ -136,7 +136,7 @@ async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
                 ctx.send_numbers(sent..sent + 20).await?;
                 sent += 20;
             }
-            // What the one has out is out for the other.
+            // Hold both deliveries at once, so that one given to both sources is detected.
             let mut out = Vec::new();
             for (at, source) in sources.iter_mut().enumerate() {
                 if let Ok(batch) = tokio::time::timeout(ctx.stage.quiet() / 10, source.recv(1)).await {
@@ -145,16 +145,16 @@ async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
             }
             for (at, delivery) in out {
                 let body = body(&delivery);
-                // Lost: the sources are still dividing the messages among them, and it comes again.
+                // An ack can fail while the sources rebalance; the message is then redelivered.
                 if ack(delivery).await.is_ok() {
-                    ensure!(bodies.insert(body.clone()), "{body} was settled and came again");
+                    ensure!(bodies.insert(body.clone()), "{body} was redelivered after its ack");
                     got[at] += 1;
                 }
             }
         }
         Ok::<_, BoxError>(())
     };
-    ctx.within("two processes to share", sharing).await??;
+    ctx.within("both sources to receive", sharing).await??;
     let [one, mut two] = sources;
     ctx.expect_no_delivery(&mut two).await?;
     ctx.close(two).await?;

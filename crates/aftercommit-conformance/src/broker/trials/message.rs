@@ -1,4 +1,4 @@
-//! What is sent comes out: bodies, headers, envelope.
+//! Bodies, headers and the envelope survive a round trip.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ cases! { "message":
 
 type TestResult = Result<(), BoxError>;
 
-/// Sends a message and answers it as it came in.
+/// Publishes a message and returns it as delivered.
 async fn round_trip(ctx: &TestContext, message: Message) -> Result<Arc<Message>, BoxError> {
     let mut source = ctx.source().await?;
     ctx.send(message).await?;
@@ -37,7 +37,7 @@ async fn round_trip(ctx: &TestContext, message: Message) -> Result<Arc<Message>,
     Ok(came)
 }
 
-/// Sends a message and compares what comes with what the product's page promises.
+/// Publishes a message and compares the delivery with [`Stage::expected`].
 async fn comes_back(ctx: &TestContext, message: Message) -> TestResult {
     let expected = ctx.stage.expected(&message);
     let came = round_trip(ctx, message).await?;
@@ -49,35 +49,34 @@ pub(super) fn same(expected: &Message, came: &Message) -> TestResult {
         ($($field:ident),+) => {$(
             ensure!(
                 came.$field == expected.$field,
-                "{} should be {:?} and is {:?}", stringify!($field), expected.$field, came.$field
+                "{}: expected {:?}, got {:?}", stringify!($field), expected.$field, came.$field
             );
         )+};
     }
     ensure!(
         came.body == expected.body,
-        "the body of {:?} bytes came back changed, with {:?} bytes",
+        "the body changed: sent {:?} bytes, received {:?}",
         expected.body.as_ref().map(Bytes::len),
         came.body.as_ref().map(Bytes::len)
     );
     compare!(id, event_type, schema_version, aggregate_id, trace_id, correlation_id, occurred_at, key);
     for (name, value) in expected.native.iter() {
         let came = came.native.get(name);
-        ensure!(came == Some(value), "native {name} should be {value:?} and is {came:?}");
+        ensure!(came == Some(value), "native {name}: expected {value:?}, got {came:?}");
     }
     let (expected, came) = (in_order(&expected.headers), in_order(&foreign(&came.headers)));
-    ensure!(came == expected, "the headers should be {expected:?} and are {came:?}");
+    ensure!(came == expected, "headers: expected {expected:?}, got {came:?}");
     Ok(())
 }
 
-/// Without the headers that are ours, such as a publisher's nonce.
+/// Removes aftercommit's own headers, such as a publisher's nonce.
 fn foreign(headers: &Headers) -> Headers {
     let mut headers = headers.clone();
     headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
     headers
 }
 
-/// By name, because not every client keeps the order of different names; values of one name keep
-/// theirs.
+/// Sorts by name, because some clients reorder different names. Values of one name keep their order.
 fn in_order(headers: &Headers) -> Vec<(String, HeaderValue)> {
     let mut all: Vec<_> = headers
         .iter()
@@ -109,7 +108,6 @@ async fn an_absent_body_stays_absent(stage: Arc<dyn Stage>) -> TestResult {
     comes_back(&ctx, message).await
 }
 
-/// Also H19, as far as the way from producer to consumer goes.
 async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("with headers");
@@ -124,7 +122,7 @@ async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> TestResult {
     comes_back(&ctx, message).await
 }
 
-/// Every plain form of a header's value.
+/// One header of each scalar type.
 pub(super) fn every_type() -> Headers {
     [
         ("null", HeaderValue::Null),
@@ -189,7 +187,7 @@ async fn native_properties_come_back(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("native");
     message.native = ctx.stage.native();
-    ensure!(!message.native.is_empty(), "the stage names no native property: declare the ability absent");
+    ensure!(!message.native.is_empty(), "Stage::native is empty: declare the ability absent");
     comes_back(&ctx, message).await
 }
 
@@ -209,8 +207,8 @@ async fn commands_are_not_sent(stage: Arc<dyn Stage>) -> TestResult {
 async fn the_origin_is_true(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let origin = round_trip(&ctx, Message::new("from where")).await?.origin.clone();
-    ensure!(origin.destination == ctx.to.name, "published to {}, the origin says {origin:?}", ctx.to);
+    ensure!(origin.destination == ctx.to.name, "published to {}, but the origin is {origin:?}", ctx.to);
     let key = origin.routing_key.unwrap_or_default();
-    ensure!(key == ctx.to.routing_key, "published with key {}, the origin says {key}", ctx.to.routing_key);
+    ensure!(key == ctx.to.routing_key, "published with key {}, but the origin has {key}", ctx.to.routing_key);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Publishing: Ok is a positive answer, and the right one.
+//! Each publish returns its own, accurate result.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ async fn publish(
     body: impl Into<bytes::Bytes>,
 ) -> Result<Answer, BoxError> {
     let sent = ctx.publisher.publish(Outgoing::new(to.clone(), Message::new(body)));
-    ctx.within("the answer to a publish", sent).await
+    ctx.within("a publish result", sent).await
 }
 
 async fn ok_means_kept(stage: Arc<dyn Stage>) -> TestResult {
@@ -42,12 +42,12 @@ async fn ok_means_kept(stage: Arc<dyn Stage>) -> TestResult {
         let receipt = ctx.send(Message::new("kept")).await?;
         ensure!(
             receipt.destination == ctx.to,
-            "sent to {}, the receipt says {}",
+            "published to {}, but the receipt names {}",
             ctx.to,
             receipt.destination
         );
         let total = ctx.depth().await?.total();
-        ensure!(total >= sent, "{sent} messages are confirmed, {total} are there");
+        ensure!(total >= sent, "{sent} messages confirmed, {total} stored");
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ async fn h17_unroutable_is_named(stage: Arc<dyn Stage>) -> TestResult {
     let answer = publish(&ctx, &nowhere, "lost").await?;
     ensure!(
         matches!(&answer, Err(PublishError::Unroutable { destination }) if *destination == nowhere),
-        "no queue is bound, and the answer was {answer:?}"
+        "expected Unroutable, got {answer:?}"
     );
     ctx.send(Message::new("next")).await?;
     Ok(())
@@ -74,7 +74,7 @@ async fn refused_for_now(ctx: &TestContext, to: &Destination) -> TestResult {
     let answer = publish(ctx, to, "refused").await?;
     ensure!(
         matches!(&answer, Err(PublishError::Refused { later: true, destination, .. }) if destination == to),
-        "it cannot be taken now but may be later, and the answer was {answer:?}"
+        "expected a retryable refusal, got {answer:?}"
     );
     ctx.send(Message::new("next")).await?;
     ctx.until_total(1).await
@@ -94,12 +94,12 @@ async fn a_full_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult
 async fn too_large_is_named(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let answer = publish(&ctx, &ctx.to, vec![0; ctx.stage.too_large()]).await?;
-    ensure!(matches!(answer, Err(PublishError::TooLarge { .. })), "the body is too large: {answer:?}");
+    ensure!(matches!(answer, Err(PublishError::TooLarge { .. })), "expected TooLarge, got {answer:?}");
     ctx.send(Message::new("next")).await?;
     ctx.until_total(1).await
 }
 
-/// A hundred at once, no ids, all bodies alike: nothing but the publish itself tells them apart.
+/// Publishes 100 identical messages without ids concurrently, so results cannot be matched by content.
 async fn h17_each_publish_gets_its_own_answer(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let nowhere = ctx.stage.unroutable().await?;
@@ -113,13 +113,13 @@ async fn h17_each_publish_gets_its_own_answer(stage: Arc<dyn Stage>) -> TestResu
             Err(PublishError::Unroutable { destination }) => *to == nowhere && destination == to,
             Err(_) => false,
         };
-        ensure!(right, "the publish to {to} was answered {answer:?}");
+        ensure!(right, "the publish to {to} returned {answer:?}");
     }
     ctx.until_total(67).await
 }
 
-/// Where one bad message closes the channel, the others may end as unknown, but never as refused,
-/// and what was confirmed is there.
+/// If one bad message closes the channel, the others may end as unknown but never as refused. Every confirmed message
+/// is stored.
 async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let missing = ctx.stage.missing();
@@ -131,7 +131,7 @@ async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> TestResult {
             Ok(_) if number != 7 => kept += 1,
             Err(PublishError::Refused { .. }) if number == 7 => {}
             Err(PublishError::Unknown { .. }) if number != 7 => open += 1,
-            answer => return Err(format!("publish {number} of 20, of which 7 is bad: {answer:?}").into()),
+            answer => return Err(format!("publish {number} (only 7 is bad) returned {answer:?}").into()),
         }
     }
     let next = async {
@@ -143,10 +143,10 @@ async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> TestResult {
             }
         }
     };
-    ctx.within("the publisher to serve the next call", next).await??;
+    ctx.within("the publisher to recover", next).await??;
     let total = ctx.depth().await?.total();
-    ensure!(total > kept, "{kept} and one more were confirmed, {total} are there");
-    ensure!(open > 0 || total == kept + 1, "{kept} and one more were confirmed, {total} are there");
+    ensure!(total > kept, "{kept} + 1 messages confirmed, {total} stored");
+    ensure!(open > 0 || total == kept + 1, "{kept} + 1 messages confirmed, {total} stored");
     Ok(())
 }
 
@@ -161,7 +161,7 @@ async fn a_publish_ends_by_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
     let (answer, ()) = join(waiting, passing).await;
     ctx.stage.go_on().await?;
     let answer = answer?;
-    ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "there was no answer, but {answer:?}");
+    ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "expected Unknown, got {answer:?}");
     serves_again(&ctx, 1).await
 }
 
@@ -177,11 +177,11 @@ async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> T
     cut?;
     ctx.stage.go_on().await?;
     let answer = answer?;
-    ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "the answer was lost, but {answer:?}");
+    ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "expected Unknown, got {answer:?}");
     serves_again(&ctx, 1).await
 }
 
-/// The publisher takes the next message, and of those without an answer there is one copy at most.
+/// Checks that the publisher recovers, and that each unconfirmed publish left at most one copy.
 async fn serves_again(ctx: &TestContext, unanswered: u64) -> TestResult {
     let next = async {
         let mut tries = 0;
@@ -194,12 +194,12 @@ async fn serves_again(ctx: &TestContext, unanswered: u64) -> TestResult {
             }
         }
     };
-    let tries = ctx.within("the publisher to serve the next call", next).await??;
+    let tries = ctx.within("the publisher to recover", next).await??;
     let total = ctx.depth().await?.total();
-    ensure!(total >= 1, "a publish was confirmed and is not there");
+    ensure!(total >= 1, "a confirmed message is missing");
     ensure!(
         total <= unanswered + tries,
-        "{total} copies of {unanswered} unanswered and {tries} more publishes"
+        "{total} copies from {unanswered} unconfirmed and {tries} further publishes"
     );
     Ok(())
 }
@@ -220,7 +220,7 @@ async fn what_is_confirmed_survives_a_restart(stage: Arc<dyn Stage>) -> TestResu
     let mut expected = numbers(0..20);
     expected.sort();
     bodies.sort();
-    ensure!(bodies == expected, "of 20 confirmed messages these survived: {bodies:?}");
+    ensure!(bodies == expected, "expected 20 confirmed messages, got {bodies:?}");
     ctx.close_with(source, 0).await
 }
 

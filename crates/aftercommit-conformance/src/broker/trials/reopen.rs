@@ -1,4 +1,4 @@
-//! Consumers and dead-letter readers that start many times, under a delivery limit where the broker has one.
+//! Repeated restarts of consumers and dead-letter readers, under a delivery limit if the broker has one.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ async fn publish(ctx: &TestContext) -> TestResult {
     Ok(())
 }
 
-/// Consumes the rest, and fails unless `handled` then has each message once, in order where the source has one.
+/// Consumes the rest and checks that each message was handled once, in order if the source is ordered.
 async fn finish(ctx: &TestContext, mut handled: Vec<String>) -> TestResult {
     let mut source = ctx.source().await?;
     let mut expected = numbers(0..MESSAGES);
@@ -43,7 +43,7 @@ async fn finish(ctx: &TestContext, mut handled: Vec<String>) -> TestResult {
         handled.sort();
         expected.sort();
     }
-    ensure!(handled == expected, "the messages came as {handled:?}");
+    ensure!(handled == expected, "unexpected message sequence {handled:?}");
     ctx.close_with(source, 0).await
 }
 
@@ -76,7 +76,7 @@ async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> TestResult
     let expected = numbers(0..3);
     for number in &expected {
         let letter = Outgoing::new(ctx.broker.dead_letter(&ctx.subscription), Message::new(number.clone()));
-        ctx.within("the confirm of a dead letter", ctx.publisher.publish(letter)).await??;
+        ctx.within("a confirmed dead letter", ctx.publisher.publish(letter)).await??;
     }
     for read in 1..=STARTS {
         let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;

@@ -1,4 +1,4 @@
-//! Settling: only this one, nothing by accident, the truth.
+//! Settling affects exactly one delivery and reports its result accurately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ cases! { "settle":
 
 type TestResult = Result<(), BoxError>;
 
-/// The bodies of what a new source hands out, unsettled.
+/// The bodies that a new source delivers, left unsettled.
 async fn left(ctx: &TestContext, count: usize) -> Result<BTreeSet<String>, BoxError> {
     let mut source = ctx.source().await?;
     let taken = ctx.take(&mut source, count).await?;
@@ -40,7 +40,7 @@ async fn left(ctx: &TestContext, count: usize) -> Result<BTreeSet<String>, BoxEr
 
 fn pick(out: &mut Vec<Delivery>, wanted: &str) -> Result<Delivery, BoxError> {
     let at = out.iter().position(|delivery| body(delivery) == wanted);
-    Ok(out.swap_remove(at.ok_or_else(|| format!("message {wanted} did not come"))?))
+    Ok(out.swap_remove(at.ok_or_else(|| format!("message {wanted} was not delivered"))?))
 }
 
 async fn acking_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
@@ -56,7 +56,6 @@ async fn acking_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
     ctx.comes_again(&["0", "2", "3"], &acked).await
 }
 
-/// Also H23.
 async fn giving_back_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..6).await?;
@@ -64,10 +63,10 @@ async fn giving_back_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
     let mut out = ctx.take(&mut source, 6).await?;
     pick(&mut out, "3")?.give_back(Redelivery::Now).await?;
     let again = ctx.take_one(&mut source).await?;
-    ensure!(body(&again) == "3", "3 was given back, {} came", body(&again));
+    ensure!(body(&again) == "3", "released message 3, but received {}", body(&again));
     ctx.expect_no_delivery(&mut source).await?;
     for delivery in out.into_iter().chain([again]) {
-        ensure!(!delivery.is_lost(), "a neighbour of what was given back is lost");
+        ensure!(!delivery.is_lost(), "releasing one delivery invalidated another");
         ack(delivery).await?;
     }
     ctx.close_with(source, 0).await
@@ -81,7 +80,7 @@ async fn dropping_settles_nothing(stage: Arc<dyn Stage>) -> TestResult {
     ctx.expect_no_delivery(&mut source).await?;
     ctx.close_with(source, 3).await?;
     let left = left(&ctx, 3).await?;
-    ensure!(left.into_iter().eq(numbers(0..3)), "not every dropped message came again");
+    ensure!(left.into_iter().eq(numbers(0..3)), "a dropped delivery was not redelivered");
     Ok(())
 }
 
@@ -93,15 +92,14 @@ async fn given_back_comes_at_once(stage: Arc<dyn Stage>) -> TestResult {
         ctx.take_one(&mut source).await?.give_back(Redelivery::Now).await?;
     }
     let delivery = ctx.take_one(&mut source).await?;
-    ensure!(body(&delivery) == "once more", "{} came", body(&delivery));
+    ensure!(body(&delivery) == "once more", "unexpected message {}", body(&delivery));
     ensure!(delivery.message.id.as_deref() == Some(b"id"), "the id changed to {:?}", delivery.message.id);
     ack(delivery).await?;
     ctx.expect_no_delivery(&mut source).await?;
     ctx.close_with(source, 0).await
 }
 
-/// Where giving back spends a delivery limit of the broker, the message would vanish or be parked by
-/// the broker after some of them.
+/// If a release counted against the broker's delivery limit, the broker would drop or dead-letter the message.
 async fn giving_back_often_costs_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..1).await?;
@@ -123,7 +121,7 @@ async fn given_back_for_later_comes_when_due(stage: Arc<dyn Stage>) -> TestResul
     ctx.send_numbers(0..1).await?;
     let mut delivery = ctx.take_one(&mut source).await?;
     let longest = source.capabilities().delay.longest();
-    ensure!(delay <= longest, "the stage's delay of {delay:?} is longer than the product's {longest:?}");
+    ensure!(delay <= longest, "Stage::delay is {delay:?}, above the broker's maximum of {longest:?}");
     let mut other = 0;
     let start = loop {
         other += 1;
@@ -136,20 +134,20 @@ async fn given_back_for_later_comes_when_due(stage: Arc<dyn Stage>) -> TestResul
             break start;
         }
         let waited = ctx.stage.now().saturating_sub(start);
-        ensure!(waited >= delay, "{} came while 0 was waiting, after {waited:?}", body(&came));
-        // A machine may be so slow that 0 is due before the other one is there, which tells nothing.
+        ensure!(waited >= delay, "{} arrived after {waited:?}, while 0 was delayed", body(&came));
+        // Inconclusive: on a slow machine, 0 can be due before the other message arrives. Try again.
         ack(ctx.take_one(&mut source).await?).await?;
         delivery = came;
     };
     let again = due(&ctx, &mut source, delay).await?;
     let waited = ctx.stage.now().saturating_sub(start);
-    ensure!(waited >= delay, "it came after {waited:?}, not before {delay:?} was asked for");
-    ensure!(body(&again) == "0", "{} came", body(&again));
+    ensure!(waited >= delay, "redelivered after {waited:?}, before the delay of {delay:?}");
+    ensure!(body(&again) == "0", "unexpected message {}", body(&again));
     ack(again).await?;
     ctx.close_with(source, 0).await
 }
 
-/// Lets time pass in small steps until something comes.
+/// Advances the clock in small steps until a message arrives.
 pub(super) async fn due(
     ctx: &TestContext,
     source: &mut Box<dyn Source>,
@@ -159,11 +157,11 @@ pub(super) async fn due(
     let latest = ctx.stage.now() + delay + ctx.stage.patience();
     while ctx.stage.now() < latest {
         if let Ok(batch) = tokio::time::timeout(step, source.recv(1)).await {
-            return batch?.into_iter().next().ok_or_else(|| "an empty batch".into());
+            return batch?.into_iter().next().ok_or_else(|| "recv returned an empty batch".into());
         }
         ctx.stage.pass(step).await;
     }
-    Err(format!("it did not come, though only {delay:?} were asked for").into())
+    Err(format!("no redelivery after a delay of {delay:?}").into())
 }
 
 async fn too_long_a_delay_is_refused(stage: Arc<dyn Stage>) -> TestResult {
@@ -176,7 +174,7 @@ async fn too_long_a_delay_is_refused(stage: Arc<dyn Stage>) -> TestResult {
     let answer = ctx.take_one(&mut source).await?.give_back(Redelivery::After(too_long)).await;
     ensure!(
         matches!(answer, Err(SettleError::Unsupported { .. })),
-        "{too_long:?} is longer than the product can, and the answer was {answer:?}"
+        "expected Unsupported for a delay of {too_long:?}, got {answer:?}"
     );
     ctx.close_with(source, 1).await
 }
@@ -186,7 +184,7 @@ async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let hint = source.capabilities().hint;
-    ensure!(hint == ctx.stage.hint(), "the fixture and the source say different things");
+    ensure!(hint == ctx.stage.hint(), "Stage::hint differs from the source's capabilities");
     let first = if hint == Hint::Never { Redelivered::Unknown } else { Redelivered::No };
     let again = |said: Redelivered| match hint {
         Hint::Always => said == Redelivered::Yes,
@@ -195,14 +193,14 @@ async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
     };
     let mut out = ctx.take(&mut source, 2).await?;
     for delivery in &out {
-        ensure!(delivery.redelivered == first, "{:?} at the first time", delivery.redelivered);
+        ensure!(delivery.redelivered == first, "{:?} on the first delivery", delivery.redelivered);
     }
     if let Some(delivery) = out.pop() {
         delivery.give_back(Redelivery::Now).await?;
     }
     let given_back = ctx.take_one(&mut source).await?;
     let said = given_back.redelivered;
-    ensure!(again(said), "{said:?} on a message that was given back");
+    ensure!(again(said), "{said:?} on a released message");
     ctx.close(source).await?;
     let mut source = ctx.source().await?;
     for delivery in ctx.take(&mut source, 2).await? {
@@ -211,7 +209,7 @@ async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-/// What the broker knows to be settled is settled, whatever happens to the connection afterwards.
+/// A settlement that the broker has recorded survives a connection loss.
 async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..10).await?;
@@ -220,19 +218,19 @@ async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult 
     let remembers = source.capabilities().settlement;
     ensure!(
         remembers == ctx.stage.settlement(),
-        "the source remembers {remembers:?}, its fixture says otherwise"
+        "Stage::settlement differs from the source's {remembers:?}"
     );
     let mut weakest = strongest;
     for delivery in ctx.take(&mut source, 10).await? {
         let settled = ack(delivery).await?;
-        ensure!(settled <= strongest, "{settled:?}, but the capabilities say {strongest:?}");
+        ensure!(settled <= strongest, "{settled:?} exceeds the reported {strongest:?}");
         weakest = weakest.min(settled);
     }
     match weakest {
         Settled::Confirmed => {}
-        // Written, and nobody promised that the broker has read it: wait until it has.
+        // The broker may not have read the acks yet.
         Settled::Sent => ctx.until_total(0).await?,
-        // A crash now makes a redelivery, and that is what it said.
+        // A staged ack permits a redelivery.
         Settled::Staged => return Ok(()),
     }
     ctx.stage.cut().await?;
@@ -241,7 +239,7 @@ async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult 
     ctx.close_with(source, 0).await
 }
 
-/// The tags of before mean other messages now, or nothing: nothing is sent for them.
+/// Old delivery tags now refer to other messages or to none, so the client must not send them.
 async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..4).await?;
@@ -254,13 +252,13 @@ async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestR
             0 => ack(delivery).await,
             _ => delivery.give_back(Redelivery::Now).await,
         };
-        ensure!(matches!(answer, Err(SettleError::Lost { .. })), "an acker of before answered {answer:?}");
+        ensure!(matches!(answer, Err(SettleError::Lost { .. })), "a stale acker returned {answer:?}");
     }
     ctx.expect_no_delivery(&mut source).await?;
     let total = ctx.depth().await?.total();
-    ensure!(total == 4, "{total} of 4 messages are left, though none was settled");
+    ensure!(total == 4, "{total} of 4 unsettled messages remain");
     let came: BTreeSet<_> = fresh.iter().map(body).collect();
-    ensure!(came.into_iter().eq(numbers(0..4)), "not every message came again");
+    ensure!(came.into_iter().eq(numbers(0..4)), "not every message was redelivered");
     for delivery in fresh {
         ack(delivery).await?;
     }
@@ -278,7 +276,7 @@ async fn an_acker_is_lost_after_a_close(stage: Arc<dyn Stage>) -> TestResult {
             0 => ack(delivery).await,
             _ => delivery.give_back(Redelivery::Now).await,
         };
-        ensure!(matches!(answer, Err(SettleError::Lost { .. })), "an acker of a closed source: {answer:?}");
+        ensure!(matches!(answer, Err(SettleError::Lost { .. })), "a closed source's acker returned {answer:?}");
     }
     ctx.until_total(2).await
 }

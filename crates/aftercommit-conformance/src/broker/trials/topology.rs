@@ -1,4 +1,4 @@
-//! Declared, checked, never made as a side effect.
+//! Topology is declared and checked explicitly, never created as a side effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,9 +42,9 @@ async fn declaring_over_other_settings_is_an_error(stage: Arc<dyn Stage>) -> Tes
     let answer = ctx.broker.declare(&other).await;
     ensure!(
         matches!(answer, Err(BrokerError::Topology { .. })),
-        "it exists with other settings, and declaring it answered {answer:?}"
+        "declaring over conflicting settings returned {answer:?}"
     );
-    // The connection serves on, though some brokers close a channel over this.
+    // The connection must remain usable, although some brokers close the channel.
     ctx.send(Message::new("next")).await?;
     Ok(())
 }
@@ -58,11 +58,11 @@ async fn opening_makes_and_settles_nothing(stage: Arc<dyn Stage>) -> TestResult 
     let opened = ctx.broker.source(&ctx.subscription).await;
     ensure!(
         matches!(opened, Err(BrokerError::Topology { .. })),
-        "a source that does not exist was opened, or failed with {:?}",
+        "expected a topology error for a missing source, got {:?}",
         opened.err()
     );
     let depth = ctx.depth().await;
-    ensure!(depth.is_err(), "opening made the source: {depth:?}");
+    ensure!(depth.is_err(), "opening created the source: {depth:?}");
     Ok(())
 }
 
@@ -74,16 +74,16 @@ async fn a_check_finds_nothing_where_all_is_well(stage: Arc<dyn Stage>) -> TestR
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..2).await?;
     let findings = check(&ctx).await?;
-    ensure!(findings.is_empty(), "all is well, and the check found {findings:?}");
+    ensure!(findings.is_empty(), "unexpected findings: {findings:?}");
     ctx.until_total(2).await
 }
 
-/// Found, refused, and still missing at the next look: a check mends nothing.
+/// Checks twice, because a check must not repair the topology.
 async fn finds(ctx: &TestContext) -> TestResult {
     for look in ["first", "second"] {
         let findings = check(ctx).await?;
         let refused = findings.iter().any(|finding| finding.severity == Severity::Refuse);
-        ensure!(refused, "the {look} check does not refuse: {findings:?}");
+        ensure!(refused, "the {look} check has no refusal: {findings:?}");
     }
     Ok(())
 }
@@ -110,7 +110,7 @@ async fn a_check_finds_a_dropping_limit(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.limit(&ctx.subscription).await?;
     let findings = check(&ctx).await?;
-    ensure!(!findings.is_empty(), "a limit drops messages and the check found nothing");
+    ensure!(!findings.is_empty(), "the check missed a limit that drops messages");
     Ok(())
 }
 
@@ -121,7 +121,7 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn 
     let subscription = ctx.stage.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
     let size = ctx.stage.allow_large_messages(&subscription).await?;
     ctx.broker.declare(&subscription).await?;
-    // Not a repeated byte, which a client's compression would make small.
+    // Pseudo-random bytes, so that the client cannot compress them.
     let mut state = 1_u32;
     let noise = std::iter::repeat_with(|| {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -135,7 +135,7 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn 
     ];
     let publisher = ctx.broker.publisher().await?;
     for copy in copies.into_iter().flatten() {
-        ctx.within("the confirm of a copy", publisher.publish(copy)).await??;
+        ctx.within("a confirmed copy", publisher.publish(copy)).await??;
     }
     let mut letters = ctx.broker.dead_letters(&subscription).await?;
     let letter = ctx.take_one(&mut letters).await?;
@@ -147,6 +147,6 @@ async fn the_product_is_named_alike(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let source = ctx.source().await?;
     let (broker, source) = (ctx.broker.product(), source.capabilities().product);
-    ensure!(broker == source, "the broker is called {broker}, its source {source}");
+    ensure!(broker == source, "the broker is named {broker}, its source {source}");
     Ok(())
 }

@@ -31,7 +31,7 @@ async fn a_batch_handler_that_ends_the_transaction_harms_no_other_message<S: Inb
     ends_the_transaction(ctx, true).await
 }
 
-/// In each five messages, the second ends the transaction and the fourth fails.
+/// Of every five messages, the second ends the transaction and the fourth fails.
 async fn ends_the_transaction<S: InboxStore>(ctx: TestContext<S>, batch_handler: bool) -> TestResult {
     const ENDINGS: [&str; 4] = ["COMMIT", "ROLLBACK", "COMMIT; BEGIN", "ROLLBACK; BEGIN"];
     const ALL: usize = 5 * ENDINGS.len();
@@ -93,7 +93,7 @@ async fn a_shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     let probe = ctx.probe(move |_| wait.clone());
     let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(10)).await?;
     ctx.send_ids(0..10).await?;
-    ctx.within("the third handler runs", until(|| probe.calls().len() == 3)).await?;
+    ctx.within("the third handler call", until(|| probe.calls().len() == 3)).await?;
     consumer.running.shut_down();
     permits.add_permits(8);
     ctx.stop(consumer).await?;
@@ -103,6 +103,6 @@ async fn a_shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "a shutdown cost attempts");
+    ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
     ctx.each_once(ids(0..10)).await
 }

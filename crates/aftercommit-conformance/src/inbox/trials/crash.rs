@@ -1,4 +1,4 @@
-//! Messages that may have killed a process. None can die here: what it would leave behind is written by hand.
+//! Crash-loop detection. No process dies here: the tests write the state that a crash would leave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +21,19 @@ super::cases! { "crash":
     a_handler_that_outlasts_a_shutdown_is_no_crash & parallel,
 }
 
-/// A consumer takes everything and ends without settling any of it.
+/// Receives `count` messages and closes without settling them.
 async fn deliver_once<S: InboxStore>(ctx: &TestContext<S>, count: usize) -> TestResult {
     let mut source = ctx.broker.source(&ctx.subscription).await?;
     let mut out = Vec::new();
     while out.len() < count {
-        out.extend(ctx.within("what was published", source.recv(count)).await??);
+        out.extend(ctx.within("the published messages", source.recv(count)).await??);
     }
     drop(out);
-    ctx.within("the source is closed", source.close()).await??;
+    ctx.within("the source to close", source.close()).await??;
     Ok(())
 }
 
-/// H20: nothing of its consumer's touches it any more, since reading it may be what kills.
+/// The message must not even be decoded, because decoding may be what crashes.
 async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -57,14 +57,14 @@ async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied
     consumer.counted(Outcome::Applied, 7)?;
     consumer.counted(Outcome::Parked, 1)?;
     ctx.stop(consumer).await?;
-    ensure!(probe.calls_of(&bad) == 0 && !probe.has_read(&bad), "it was begun once more");
+    ensure!(probe.calls_of(&bad) == 0 && !probe.has_read(&bad), "the message was decoded or handled again");
     let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.id.as_deref() == Some(bad.as_bytes()), "parked was {:?}", letter.id);
+    ensure!(letter.id.as_deref() == Some(bad.as_bytes()), "dead-lettered {:?}", letter.id);
     ensure!(text(&letter, header::CLASS) == "crash", "{letter:?}");
     ctx.each_once(ids(0..8).into_iter().filter(|known| *known != bad)).await
 }
 
-/// What is counted are starts without an end: however often it fails, none is left over.
+/// Only unfinished starts count, so ordinary failures leave none behind.
 async fn an_orderly_end_forgets_the_starts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.send_ids(0..3).await?;
     deliver_once(&ctx, 3).await?;
@@ -88,7 +88,7 @@ async fn the_clean_path_counts_no_start<S: InboxStore>(ctx: TestContext<S>) -> T
     ctx.send_ids(0..100).await?;
     ctx.until_empty().await?;
     let counted = consumer.starts.counted();
-    ensure!(counted == 0, "{counted} starts were counted of messages that nobody had before");
+    ensure!(counted == 0, "{counted} starts were recorded for first deliveries");
     ctx.stop(consumer).await?;
     ctx.each_once(ids(0..100)).await
 }
@@ -107,7 +107,7 @@ async fn one_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) -> Te
     ctx.each_once(ids(0..8)).await
 }
 
-/// The process may exit at any time during the shutdown, so the start must be gone while the handler still runs.
+/// The process may exit at any time during shutdown, so the start must be cleared while the handler runs.
 async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.send_ids(0..1).await?;
     deliver_once(&ctx, 1).await?;
@@ -115,7 +115,7 @@ async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(ctx: Test
     let wait = Step::Wait(Arc::clone(&permits));
     let probe = ctx.probe(move |_| wait.clone());
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
-    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     consumer.running.shut_down();
     let (mut session, name) = (ctx.ledger.store().await?.open().await?, MessageId::new(id(0))?);
     let forgotten = async {
@@ -125,7 +125,7 @@ async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(ctx: Test
         }
         TestResult::Ok(())
     };
-    ctx.within("the start is forgotten", forgotten).await??;
+    ctx.within("the start to be cleared", forgotten).await??;
     permits.add_permits(1);
     ctx.stop(consumer).await?;
     ctx.each_once(ids(0..1)).await

@@ -1,4 +1,4 @@
-//! Handlers that fail, in every way.
+//! Handler failures of every kind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,7 +61,7 @@ async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestCo
     let foreign = expected.headers.get("foreign");
     ensure!(
         foreign.is_some() && letter.headers.get("foreign") == foreign,
-        "a foreign header is gone or changed"
+        "a producer's header was removed or changed"
     );
     for (name, value) in [
         (header::CONSUMER, CONSUMER),
@@ -81,27 +81,26 @@ async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestCo
     ensure!(before < first && first < last && last < after, "failed from {first} to {last}");
     ctx.each_once(ids(0..0)).await?;
     let failures = ctx.ledger.failures().await?;
-    ensure!(failures == 0, "{failures} failures are still counted after the parking");
+    ensure!(failures == 0, "{failures} failures remain after dead-lettering");
     Ok(())
 }
 
-/// H21.
 async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Invariant);
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
     let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the letter is published", script.delayed()).await?;
+    ctx.within("the dead letter to be published", script.delayed()).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
     let depth = ctx.depth().await?;
-    ensure!(depth.total() == 1, "the original is gone before its letter was confirmed");
+    ensure!(depth.total() == 1, "the original was acknowledged before its dead letter was confirmed");
     script.release();
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     ctx.letters(1).await.map(drop)
 }
 
-/// H21: the copy exists and nobody knows: a second one is allowed, a lost original is not.
+/// The dead letter is stored but unconfirmed. A second copy is acceptable; losing the original is not.
 async fn a_letter_without_an_answer_is_sent_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Invariant);
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::LoseAnswer);
@@ -115,7 +114,6 @@ async fn a_letter_without_an_answer_is_sent_again<S: InboxStore>(ctx: TestContex
     Ok(())
 }
 
-/// Also H30.
 async fn poison_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     ctx.send_ids(0..3).await?;
@@ -125,7 +123,7 @@ async fn poison_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestRes
     ctx.until_empty().await?;
     consumer.counted(Outcome::Retried, 0)?;
     ctx.stop(consumer).await?;
-    ensure!(probe.calls_of("bad") == 0, "the handler was called for what does not decode");
+    ensure!(probe.calls_of("bad") == 0, "the handler ran for a message that failed to decode");
     let letter = ctx.letters(1).await?.remove(0);
     ensure!(text(&letter, header::CLASS) == "poison", "the class is {}", text(&letter, header::CLASS));
     ensure!(text(&letter, header::ERROR) == "broken\\u{0} body", "{}", text(&letter, header::ERROR));
@@ -134,7 +132,6 @@ async fn poison_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestRes
     ctx.each_once(ids(0..6)).await
 }
 
-/// Also H30.
 async fn an_unknown_type_or_version_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let router = Router::new().on("order.created", 1, Single(std::sync::Arc::clone(&probe)));
@@ -174,18 +171,17 @@ async fn an_invariant_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> T
     ctx.each_once(ids(0..6).into_iter().filter(|known| *known != id(3))).await
 }
 
-/// Also H20.
 async fn a_panic_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     fails_once(ctx, Step::Panic, None).await
 }
 
 async fn a_handler_beyond_its_deadline_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    // Long enough for most of the others' calls where the machine is slow.
+    // Long enough for most other calls on a slow machine.
     fails_once(ctx, Step::Hang, Some(Duration::from_secs(2))).await
 }
 
-/// One message whose first call does not succeed among others that do, each alone. On a slow machine any call may
-/// be beyond a deadline, so that each message comes again as often as it takes.
+/// One message fails its first call, without batching. On a slow machine any call can time out, so a test with a
+/// timeout allows many retries.
 async fn fails_once<S: InboxStore>(ctx: TestContext<S>, how: Step, deadline: Option<Duration>) -> TestResult {
     let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
     let probe = ctx.probe(move |call| step(call.id == id(2) && call.nth == 1));
@@ -198,7 +194,7 @@ async fn fails_once<S: InboxStore>(ctx: TestContext<S>, how: Step, deadline: Opt
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 6)?;
     let (calls, retried) = (probe.calls().len(), consumer.metrics.outcome(Outcome::Retried));
-    ensure!(probe.calls_of(&id(2)) > 1 && retried > 0, "{calls} calls, and {retried} were to come again");
+    ensure!(probe.calls_of(&id(2)) > 1 && retried > 0, "{calls} calls, {retried} retries");
     ensure!(deadline.is_some() || (calls, retried) == (7, 1), "{calls} calls, {retried} of them failed");
     ensure!(consumer.health.is_alive(), "{:?}", consumer.health.not_alive());
     ctx.stop(consumer).await?;
@@ -212,7 +208,7 @@ async fn a_swallowed_sql_error_is_never_confirmed_as_applied<S: InboxStore>(
     never_applied(ctx, Step::Swallow, 0).await
 }
 
-/// The handler's COMMIT may have stored its claim and its effect. The message is dead-lettered all the same.
+/// The handler's COMMIT may have stored its claim and effect. The message is still dead-lettered.
 async fn a_raw_commit_is_never_confirmed_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     never_applied(ctx, Step::Raw("COMMIT"), 1).await
 }
@@ -267,7 +263,7 @@ async fn one_of_fifty<S: InboxStore>(ctx: TestContext<S>, how: Step) -> TestResu
     consumer.counted(Outcome::Duplicate, 0)?;
     ctx.stop(consumer).await?;
     let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.id.as_deref() == Some(id(23).as_bytes()), "parked was {:?}", letter.id);
+    ensure!(letter.id.as_deref() == Some(id(23).as_bytes()), "dead-lettered {:?}", letter.id);
     ensure!(ctx.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
     ctx.each_once(ids(0..50).into_iter().filter(|known| *known != id(23))).await
 }
@@ -282,13 +278,13 @@ async fn a_batch_handler_is_halved_down_to_the_bad_message<S: InboxStore>(ctx: T
     consumer.counted(Outcome::Parked, 1)?;
     ctx.stop(consumer).await?;
     let batches = probe.batches();
-    ensure!(batches.iter().any(|size| *size > 1), "never more than one message in a call: {batches:?}");
-    ensure!(batches.contains(&1), "the bad message was never alone: {batches:?}");
+    ensure!(batches.iter().any(|size| *size > 1), "no batch had more than one message: {batches:?}");
+    ensure!(batches.contains(&1), "the bad message was never isolated: {batches:?}");
     ctx.letters(1).await?;
     ctx.each_once(ids(0..16).into_iter().filter(|known| *known != id(7))).await
 }
 
-/// A parked message is not handled: the inbox does not hold it, and its attempts begin anew.
+/// A dead-lettered message has no inbox record, and its attempt count restarts.
 async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Invariant } else { Step::Apply });
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
@@ -307,7 +303,7 @@ async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(ctx: TestCo
 }
 
 async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    // For more calls than there are attempts, and until the complaint was seen.
+    // Fails more often than the attempt limit allows, and until health has reported it.
     let away = Arc::new(AtomicBool::new(true));
     let is_away = Arc::clone(&away);
     let probe = ctx.probe(move |call| match call.nth < 6 || is_away.load(Ordering::SeqCst) {
@@ -324,7 +320,7 @@ async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> 
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
     let failures = ctx.ledger.failures().await?;
-    ensure!(failures == 0, "{failures} attempts were spent");
+    ensure!(failures == 0, "{failures} attempts were consumed");
     ctx.each_once(ids(1..2)).await
 }
 
@@ -346,17 +342,17 @@ async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(
     ctx.stop(consumer).await?;
     let starts: Vec<_> =
         probe.calls().into_iter().filter(|call| call.id == "bad").map(|call| call.at).collect();
-    ensure!(starts.len() >= 2, "it came {} times", starts.len());
+    ensure!(starts.len() >= 2, "only {} attempts", starts.len());
     ensure!(redelivered <= u64::try_from(starts.len())?, "more retries than calls");
     for pair in starts.windows(2) {
         let waited = pair[1].saturating_sub(pair[0]);
-        ensure!(waited >= delay.mul_f64(0.9), "it came again after {waited:?}");
+        ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}");
     }
     ctx.each_once(ids(0..60)).await
 }
 
-/// Where the client holds them, they take the places of the prefetch: then nothing else comes, and the consumer is not
-/// ready and says why. Where the broker keeps them, others are handled meanwhile.
+/// Retries held in the client fill the prefetch window, so the consumer stalls and reports why it is not ready. If the
+/// broker delays them, other messages are handled in the meantime.
 async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     const PLACES: u8 = 6;
     let failing = Arc::new(AtomicBool::new(true));
@@ -367,7 +363,7 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
                 if call.id != "well" && fails.load(Ordering::SeqCst) { Step::Fail } else { Step::Apply }
             },
         );
-    // All must have failed before the first of them is due.
+    // All must fail before the first retry is due.
     let delay = ctx.stage.delay() * 2;
     let policy = RetryPolicy::new([delay; 1000])?.with_held(delay);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
@@ -377,11 +373,11 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
     let consumer = ctx.start_on(setup, broker, subscription).await?;
     ctx.send_ids(0..PLACES.into()).await?;
     let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PLACES);
-    ctx.within("all have failed", until(have_failed)).await?;
+    ctx.within("all messages to fail", until(have_failed)).await?;
     ctx.send(message("well")).await?;
     if held {
         ctx.until_not_ready(&consumer, "prefetch").await?;
-        ensure!(consumer.health.is_alive(), "it heals by itself");
+        ensure!(consumer.health.is_alive(), "a full prefetch window must not fail liveness");
     } else {
         ctx.until_effects(1).await?;
     }

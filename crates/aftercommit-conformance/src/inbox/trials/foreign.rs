@@ -1,4 +1,4 @@
-//! What other producers write: headers that look like ours, and bodies that nobody can read.
+//! Input from other producers: headers that resemble aftercommit's, and undecodable bodies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ super::cases! { "foreign":
     h30_bodies_that_nobody_can_read_are_parked_as_they_came,
 }
 
-/// Forms in which a header may say "attempt 2", or something else.
+/// Valid and invalid encodings of an attempt count.
 fn odd_counts() -> [(&'static str, HeaderValue); 17] {
     let table = |value| HeaderValue::Table([("attempts".to_owned(), value)].into_iter().collect());
     let deep = (0..4).fold(table(HeaderValue::I32(2)), |inner, _| table(inner));
@@ -46,7 +46,7 @@ fn odd_counts() -> [(&'static str, HeaderValue); 17] {
     ]
 }
 
-/// The budget is the database's: whatever comes in the header of attempts counts for nothing, and is replaced by ours.
+/// Attempts are counted in the database. An incoming attempts header is ignored and replaced.
 async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = with_tiers(&ctx, &[ctx.stage.delay() / 4; 2]).await?;
     let probe = ctx.probe(|call| if call.id.starts_with("evt") { Step::Apply } else { Step::Fail });
@@ -61,15 +61,15 @@ async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(ctx: Te
     ctx.send_ids(0..5).await?;
     let count = u64::try_from(odd.len())?;
     let parked = || consumer.metrics.outcome(Outcome::Parked) == count;
-    ctx.within("all are given up", until(parked)).await?;
+    ctx.within("all messages to be dead-lettered", until(parked)).await?;
     ctx.until_empty().await?;
     consumer.counted(Outcome::Retried, 2 * count)?;
     ctx.stop(consumer).await?;
     for (name, _) in &odd {
         let given = probe.given(name);
         ensure!(given.len() == 3, "{name}: {} attempts", given.len());
-        // In which form it comes is for the broker suite to say.
-        ensure!(given[0].1.headers.get(header::ATTEMPTS).is_some(), "{name}: it did not come");
+        // The broker suite checks the header's type.
+        ensure!(given[0].1.headers.get(header::ATTEMPTS).is_some(), "{name}: the header is missing");
         if has_tiers(&ctx, &subscription) {
             ensure!(ctx.attempts(&given[2].1, 2), "{name}: {:?}", given[2].1.headers.get(header::ATTEMPTS));
         }
@@ -81,10 +81,9 @@ async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(ctx: Te
     ctx.each_once(ids(0..5)).await
 }
 
-/// Deep enough to end a process whose parser calls itself for each level (H20).
+/// A nesting depth that overflows the stack of an unbounded recursive parser.
 const DEEP: usize = 100_000;
 
-/// Also H20: a body that would overflow the stack of a careless parser.
 async fn h30_bodies_that_nobody_can_read_are_parked_as_they_came<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -117,8 +116,8 @@ async fn h30_bodies_that_nobody_can_read_are_parked_as_they_came<S: InboxStore>(
     let letters = ctx.letters(bad.len()).await?;
     for (name, body) in bad {
         let letter = letters.iter().find(|letter| letter.id.as_deref() == Some(name.as_bytes()));
-        let letter = letter.ok_or_else(|| format!("there is no letter of {name}"))?;
-        ensure!(letter.body.as_deref() == Some(&*body), "{name}: its body is another one");
+        let letter = letter.ok_or_else(|| format!("no dead letter for {name}"))?;
+        ensure!(letter.body.as_deref() == Some(&*body), "{name}: the body changed");
         ensure!(text(letter, header::CLASS) == "poison", "{name}: {:?}", letter.headers);
         ensure!(ctx.attempts(letter, 1), "{name}: {:?}", letter.headers.get(header::ATTEMPTS));
     }

@@ -1,4 +1,4 @@
-//! Where ids come from, and ids that are missing, odd or too long.
+//! Id policies, and ids that are missing, unusual or too long.
 
 use std::collections::BTreeSet;
 
@@ -86,7 +86,7 @@ async fn h02_too_long_is_a_dead_letter_and_never_cut<S: InboxStore>(ctx: TestCon
     for id in [long("1"), long("2"), "b".repeat(300), "\u{1f980}".repeat(64), "c".repeat(10_000)] {
         match ctx.try_send(Message::new("too long").with_id(id)).await? {
             Ok(()) => too_long += 1,
-            // This product's ids have a limit of their own.
+            // The broker has its own limit on ids.
             Err(PublishError::Refused { later: false, .. } | PublishError::TooLarge { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -103,7 +103,7 @@ async fn h02_too_long_is_a_dead_letter_and_never_cut<S: InboxStore>(ctx: TestCon
     ctx.each_once([longest, emoji, id(1)]).await
 }
 
-/// The same body twice: two legitimate messages may look alike.
+/// Sent in pairs with equal bodies, because distinct messages can look identical.
 const MISSING_IDS: [Option<&str>; 6] = [None, None, Some(""), Some(""), Some("   "), Some("\t")];
 
 async fn send_without_ids<S: InboxStore>(ctx: &TestContext<S>) -> TestResult {
@@ -168,7 +168,7 @@ async fn h12_nul_in_an_id_harms_nobody_else<S: InboxStore>(ctx: TestContext<S>) 
 }
 
 async fn h12_nul_in_body_header_and_error_is_kept_or_shown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    // The probe's failures have a NUL in their text.
+    // The probe's error text contains a NUL.
     let probe = ctx.probe(|_| Step::Fail);
     let body: &[u8] = b"{\"text\":\"a\\u0000b\"}\0\xff";
     let mut odd = Message::new(body).with_id(id(1));
@@ -214,7 +214,7 @@ async fn several_fields_together<S: InboxStore>(ctx: TestContext<S>) -> TestResu
         message.headers.append("action", action);
         message
     };
-    // Without an escape the last two would be one.
+    // Without escaping, the last two would have the same id.
     let sent =
         vec![event("1", "pay"), event("1", "ship"), event("1", "pay"), event("a:b", "c"), event("a", "b:c")];
     let mut half = Message::new("half");
@@ -224,7 +224,7 @@ async fn several_fields_together<S: InboxStore>(ctx: TestContext<S>) -> TestResu
     by_policy(&ctx, policy, sent, (4, 1), vec![half], &["no message id"]).await
 }
 
-/// Sends good and broken messages and counts what became of them.
+/// Publishes valid and broken messages and checks their outcomes.
 async fn by_policy<S: InboxStore>(
     ctx: &TestContext<S>,
     policy: IdPolicy,

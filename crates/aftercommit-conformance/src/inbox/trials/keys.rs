@@ -1,4 +1,4 @@
-//! Keys that wait for a message of theirs that failed, where the policy says so.
+//! Retry policies that block a key behind its failed message.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ super::cases! { "keys":
     a_blocked_key_is_given_back_at_a_shutdown,
 }
 
-/// Far longer than a trial.
+/// Far longer than a test.
 const LONG: Duration = Duration::from_secs(500);
 
 fn blocking(delay: Duration) -> Result<RetryPolicy, BoxError> {
     Ok(RetryPolicy::new([delay; 1000])?.blocking_keys())
 }
 
-/// A message of the key that most trials block.
+/// A message with the key that most tests block.
 fn keyed(number: usize) -> Message {
     message(&id(number)).with_key("blocked")
 }
@@ -47,7 +47,7 @@ async fn their_order_holds_where_batches_are_halved<S: InboxStore>(ctx: TestCont
     order_holds(ctx, setup, &probe).await
 }
 
-/// Calls are repeated while their batch is taken apart: alone, each of these fails once at least.
+/// Splitting a batch repeats calls. Eight failures ensure that each message also fails once on its own.
 fn fails(call: &Call) -> bool {
     call.id.ends_with('3') && call.nth <= 8
 }
@@ -60,7 +60,7 @@ async fn order_holds<S: InboxStore>(
     const KEYS: usize = 7;
     for number in 0..140 {
         let message = message(&id(number));
-        // Some without a key among them.
+        // Every tenth message has no key.
         let keyed = number % 10 != 9;
         ctx.send(if keyed { message.with_key(format!("key-{}", number % KEYS)) } else { message }).await?;
     }
@@ -68,7 +68,7 @@ async fn order_holds<S: InboxStore>(
     let consumer = ctx.start_with(setup, blocking(Duration::from_millis(100))?).await?;
     ctx.until_empty().await?;
     let retried = consumer.metrics.outcome(Outcome::Retried);
-    ensure!(retried >= 14, "14 messages were to fail, and {retried} did");
+    ensure!(retried >= 14, "expected at least 14 retries, got {retried}");
     ctx.stop(consumer).await?;
     nothing_begins_behind_a_failed_one(&probe.calls())?;
     ctx.each_once(ids(0..140)).await?;
@@ -82,13 +82,13 @@ async fn order_holds<S: InboxStore>(
     Ok(())
 }
 
-/// From a message's failure until it succeeds, only it and those before it are handled of its key.
+/// Checks that no later message of a key starts between a message's failure and its success.
 fn nothing_begins_behind_a_failed_one(calls: &[Call]) -> TestResult {
     let mut failed: HashMap<&str, &str> = HashMap::new();
     for call in calls {
         let Some(key) = call.key.as_deref() else { continue };
         let first = failed.get(key).copied();
-        ensure!(first.is_none_or(|first| *call.id <= *first), "{} began behind {first:?}", call.id);
+        ensure!(first.is_none_or(|first| *call.id <= *first), "{} started while {first:?} was failing", call.id);
         if fails(call) {
             failed.insert(key, &call.id);
         } else if first == Some(&*call.id) {
@@ -98,7 +98,7 @@ fn nothing_begins_behind_a_failed_one(calls: &[Call]) -> TestResult {
     Ok(())
 }
 
-/// The first of the key fails for as long as the switch is on.
+/// Starts a consumer whose first message fails until the returned flag is cleared.
 async fn with_first_failing<S: InboxStore>(
     ctx: &TestContext<S>,
     delay: Duration,
@@ -114,7 +114,7 @@ async fn with_first_failing<S: InboxStore>(
     let subscription = ctx.subscription.clone().with_retry(blocking(delay)?).with_prefetch(places)?;
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     ctx.send(keyed(0)).await?;
-    ctx.within("it failed", until(|| consumer.metrics.outcome(Outcome::Retried) > 0)).await?;
+    ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) > 0)).await?;
     Ok((consumer, failing, probe))
 }
 
@@ -132,9 +132,9 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
         ctx.send(keyed(number)).await?;
     }
     ctx.until_not_ready(&consumer, "prefetch").await?;
-    ensure!(consumer.health.is_alive(), "it heals by itself");
+    ensure!(consumer.health.is_alive(), "a full prefetch window must not fail liveness");
     let behind = probe.calls().into_iter().find(|call| (id(1)..id(10)).contains(&call.id));
-    ensure!(behind.is_none(), "it began behind one that fails: {behind:?}");
+    ensure!(behind.is_none(), "a blocked message started: {behind:?}");
     failing.store(false, Ordering::SeqCst);
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
@@ -142,7 +142,7 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
     ctx.each_once(ids(0..PLACES.into()).into_iter().chain(ids(10..40))).await
 }
 
-/// Until its dead letter is confirmed the broker may hand it out again, and then it would be handled.
+/// The key stays blocked until the dead letter is confirmed, because the original could still be redelivered.
 async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.id == id(0) { Step::Invariant } else { Step::Apply });
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
@@ -150,12 +150,12 @@ async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: Te
     let subscription = ctx.subscription.clone().with_retry(blocking(LONG)?);
     let consumer = ctx.start_on(ctx.consumer(&probe).await?, broker, subscription).await?;
     ctx.send(keyed(0)).await?;
-    ctx.within("its letter is published", script.delayed()).await?;
+    ctx.within("the dead letter to be published", script.delayed()).await?;
     ctx.send(keyed(1)).await?;
     ctx.send(message(&id(2))).await?;
     ctx.until_effects(1).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
-    ensure!(probe.calls_of(&id(1)) == 0, "its key went on before the letter was confirmed");
+    ensure!(probe.calls_of(&id(1)) == 0, "the key resumed before the dead letter was confirmed");
     script.release();
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -163,7 +163,7 @@ async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: Te
     ctx.each_once(ids(1..3)).await
 }
 
-/// What the client keeps is void then. The attempt is spent, the delay is lost.
+/// Losing the connection invalidates held deliveries. The attempt still counts, but its delay is cut short.
 async fn a_blocked_key_comes_again_with_its_connection<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let (consumer, failing, _) = with_first_failing(&ctx, LONG, 20).await?;
     for number in 1..6 {

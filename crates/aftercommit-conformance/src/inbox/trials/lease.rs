@@ -1,4 +1,4 @@
-//! Lease mode, while no instance loses a lease.
+//! Lease mode without takeovers.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -29,7 +29,7 @@ super::cases! { "lease" where FullStore:
     changing_the_mode_keeps_the_history,
 }
 
-/// An effect that lasts until the sender sends.
+/// An effect that blocks until the sender sends `true`.
 fn gated() -> (watch::Sender<bool>, impl Fn(Lease) -> BoxFuture<'static, Result<(), Failure>> + Clone) {
     let (open, opened) = watch::channel(false);
     let effect = move |_| -> BoxFuture<'static, _> {
@@ -87,7 +87,7 @@ async fn handlers_hold_no_connection<S: FullStore>(ctx: TestContext<S>) -> TestR
     for id in ids(0..HANDLERS) {
         ctx.send(message(&id).with_key(id)).await?;
     }
-    ctx.within("all handlers run at once", until(|| calls.all().len() == HANDLERS)).await?;
+    ctx.within("all handlers to run concurrently", until(|| calls.all().len() == HANDLERS)).await?;
     let mut sessions = Vec::new();
     for _ in 0..store.max_sessions() + 2 {
         sessions.push(store.open().await?);
@@ -108,12 +108,12 @@ async fn the_heartbeat_extends_the_lease<S: FullStore>(ctx: TestContext<S>) -> T
     let (setup, calls) = ctx.leased(effect).await?;
     let consumer = ctx.start(setup.set(|consumer| consumer.lease_duration(LEASE))).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the handler runs", until(|| !calls.all().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
     let has_doubled = || async {
         let entry = entry(&store, &id(1)).await?;
         Ok(entry.lease_expires_at > entry.at.map(|acquired| acquired + 2 * LEASE))
     };
-    ctx.poll("the lease is renewed", has_doubled).await?;
+    ctx.poll("the lease to be renewed", has_doubled).await?;
     open.send(true)?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -128,7 +128,7 @@ async fn a_shutdown_completes_a_running_handler<S: FullStore>(ctx: TestContext<S
     for id in ids(0..3) {
         ctx.send(message(&id).with_key("one")).await?;
     }
-    ctx.within("the handler runs", until(|| !calls.all().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
     consumer.running.shut_down();
     open.send(true)?;
     ctx.stop(consumer).await?;
@@ -142,10 +142,10 @@ async fn a_lost_connection_completes_a_running_handler<S: FullStore>(ctx: TestCo
     let (setup, calls) = ctx.leased(effect).await?;
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the handler runs", until(|| !calls.all().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
     ctx.stage.cut().await?;
     ctx.send_with_retry(message(&id(2))).await?;
-    ctx.within("the consumer has reconnected", until(|| calls.all().len() == 2)).await?;
+    ctx.within("the consumer to reconnect", until(|| calls.all().len() == 2)).await?;
     open.send(true)?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -153,7 +153,7 @@ async fn a_lost_connection_completes_a_running_handler<S: FullStore>(ctx: TestCo
     ctx.each_once(ids(1..3)).await
 }
 
-/// The completion meets an outage, then a commit that is not made, then one without a response.
+/// The completion hits an outage, then a skipped commit, then a commit whose response is lost.
 async fn a_database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let script = Script::record().at(Seam::Commit, Side::Before, 0, Fault::Fail);
     let script = script.at(Seam::Commit, Side::Before, 1, Fault::LoseAnswer);
@@ -161,7 +161,7 @@ async fn a_database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestCon
     let (setup, calls) = ctx.leased_on(ctx.ledger.store().await?, &script, effect);
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the handler runs", until(|| !calls.all().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
     consumer.outage.begin();
     open.send(true)?;
     ctx.until_not_ready(&consumer, "database").await?;
@@ -182,7 +182,7 @@ async fn an_infrastructure_failure_spends_no_attempt<S: FullStore>(ctx: TestCont
     ctx.until_effects(1).await?;
     ensure!(consumer.metrics.count(metric::PAUSES, "") == 1, "consumption did not pause");
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "it spent an attempt");
+    ensure!(ctx.ledger.failures().await? == 0, "an attempt was consumed");
     ctx.expect_no_letters().await
 }
 
@@ -195,7 +195,7 @@ async fn a_dead_letter_leaves_no_row_and_no_live_lease<S: FullStore>(ctx: TestCo
     let consumer = ctx.start(setup).await?;
     ctx.send(message("in-handler")).await?;
     ctx.send(Message::new("refused").with_id("in-completion")).await?;
-    ctx.within("both are dead-lettered", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
+    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
     ctx.stop(consumer).await?;
     ctx.letters(2).await?;
     ensure!(calls.all().len() == 4 && ctx.ledger.handled().await?.is_empty(), "{:?}", calls.all());
@@ -212,7 +212,7 @@ async fn an_abandoned_call_delays_the_next_attempt<S: FullStore>(ctx: TestContex
     let consumer =
         ctx.start(setup.set(|consumer| consumer.deadline(Some(Duration::from_millis(100))))).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the retry waits", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0)).await?;
+    ctx.within("the retry to find a live lease", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0)).await?;
     ctx.stop(consumer).await?;
     let next = acquire(&ctx.ledger.store().await?, &key(&id(1))?).await?;
     ensure!(matches!(next, Acquisition::InFlight { remaining } if remaining > HOUR / 2), "{next:?}");

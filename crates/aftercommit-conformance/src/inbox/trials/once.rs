@@ -1,4 +1,4 @@
-//! One effect per id, however often and wherever it is delivered.
+//! Each id has one effect, regardless of how often and where it is delivered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,13 +49,13 @@ async fn delivered_three_times_applied_once<S: InboxStore>(ctx: TestContext<S>) 
     ctx.each_once(ids(1..2)).await
 }
 
-/// The first of them counts.
+/// The first copy is applied.
 async fn h11_the_same_id_twice_in_one_batch<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     for number in 0..20 {
         ctx.send(message(&id(number))).await?;
         if number == 3 || number == 17 {
-            // One key: without it there is no first and second where a source has partitions.
+            // A shared key keeps the copies in order on a partitioned source.
             let twin = Message::new(format!("twin at {number}")).with_id("twin").with_key("twin");
             ctx.send(twin).await?;
         }
@@ -67,7 +67,7 @@ async fn h11_the_same_id_twice_in_one_batch<S: InboxStore>(ctx: TestContext<S>) 
     ctx.stop(consumer).await?;
     ctx.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await?;
     let effects = ctx.ledger.effects().await?;
-    ensure!(effects.iter().any(|effect| effect.note == "twin at 3"), "the second twin had the effect");
+    ensure!(effects.iter().any(|effect| effect.note == "twin at 3"), "the second copy was applied");
     Ok(())
 }
 
@@ -79,7 +79,7 @@ async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: Inbo
     ctx: TestContext<S>,
 ) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
-    // One key, so that a source with partitions keeps them in this order.
+    // A shared key keeps the messages in order on a partitioned source.
     let first = (0..9).map(|number| message(&id(number))).chain([twin("last of the first")]);
     let second = [twin("first of the second")].into_iter().chain((9..18).map(|number| message(&id(number))));
     for sent in first.chain(second) {
@@ -95,17 +95,17 @@ async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: Inbo
     consumer.counted(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
     let batches = probe.batches();
-    ensure!(batches == [10, 9], "the calls had {batches:?} messages");
+    ensure!(batches == [10, 9], "unexpected batch sizes {batches:?}");
     ctx.each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
     let effects = ctx.ledger.effects().await?;
     ensure!(
         effects.iter().any(|effect| effect.note == "last of the first"),
-        "the second twin had the effect"
+        "the second copy was applied"
     );
     Ok(())
 }
 
-/// The second one does not wait in the database for the first, and its lane goes on.
+/// The second copy must not block its lane by waiting in the database for the first.
 async fn h11_the_same_id_in_two_lanes_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let first = Arc::clone(&permits);
@@ -122,11 +122,11 @@ async fn h11_the_same_id_in_two_lanes_at_once<S: InboxStore>(ctx: TestContext<S>
     consumer.counted(Outcome::Applied, 11)?;
     consumer.counted(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
-    ensure!(probe.calls_of("twin") == 1, "the twins were handled {} times", probe.calls_of("twin"));
+    ensure!(probe.calls_of("twin") == 1, "the copies were handled {} times", probe.calls_of("twin"));
     ctx.each_once(ids(0..10).into_iter().chain(["twin".to_owned()])).await
 }
 
-/// As two partitions of a topic are handled.
+/// Models the same id on two partitions of a topic.
 async fn h11_the_same_id_in_batches_of_two_instances<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     for number in 0..20 {
@@ -144,12 +144,12 @@ async fn h11_the_same_id_in_batches_of_two_instances<S: InboxStore>(ctx: TestCon
     ctx.until_empty().await?;
     for (outcome, count) in [(Outcome::Applied, 21), (Outcome::Duplicate, 1), (Outcome::Retried, 0)] {
         let found: u64 = consumers.iter().map(|consumer| consumer.metrics.outcome(outcome)).sum();
-        ensure!(found == count, "{found} messages were {outcome}, and it should be {count}");
+        ensure!(found == count, "expected {count} {outcome} messages, got {found}");
     }
     for consumer in consumers {
         ctx.stop(consumer).await?;
     }
-    ensure!(ctx.ledger.failures().await? == 0, "a duplicate cost an attempt");
+    ensure!(ctx.ledger.failures().await? == 0, "a duplicate consumed an attempt");
     ctx.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await
 }
 
@@ -164,7 +164,7 @@ async fn a_rejection_is_committed_and_confirmed<S: InboxStore>(ctx: TestContext<
     ctx.expect_no_letters().await
 }
 
-/// Whatever comes later under its id: a letter of it could be replayed when the inbox has forgotten it.
+/// A dead letter with an applied id could be replayed after the inbox record is pruned.
 async fn h27_what_is_applied_is_never_parked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Apply } else { Step::Invariant });
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
@@ -179,7 +179,7 @@ async fn h27_what_is_applied_is_never_parked<S: InboxStore>(ctx: TestContext<S>)
     ctx.each_once(ids(1..2)).await
 }
 
-/// Its delays are parts of the stage's: where the stage's clock runs fast, a slow commit would pass for a short one.
+/// Delays scale with the stage's, because on a fast clock a slow commit could be mistaken for a delay.
 async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let delays = [ctx.stage.delay() / 10, ctx.stage.delay() / 5];
     let policy = RetryPolicy::new(delays)?.with_held(delays[1]);
@@ -195,7 +195,7 @@ async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestConte
     ensure!(calls.len() == 3, "{} calls", calls.len());
     for (pair, delay) in calls.windows(2).zip(delays) {
         let waited = pair[1].at.saturating_sub(pair[0].at);
-        ensure!(waited >= delay.mul_f64(0.9), "came again after {waited:?}, not {delay:?}");
+        ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}, expected {delay:?}");
     }
     ctx.each_once(ids(1..2)).await?;
     ctx.expect_no_letters().await

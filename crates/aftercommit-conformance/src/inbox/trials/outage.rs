@@ -1,4 +1,4 @@
-//! Brokers and databases that go away, and answers that get lost.
+//! Broker and database outages, and lost responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn h18_a_stale_acker_sends_nothing_and_the_message_comes_again<S: InboxSto
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.lose().await?;
     come_again(&ctx, &consumer, 1).await?;
     ctx.until_ready(&consumer).await?;
@@ -69,17 +69,16 @@ async fn h18_a_stale_acker_sends_nothing_and_the_message_comes_again<S: InboxSto
     ctx.each_once(ids(1..2)).await
 }
 
-/// Waits until the consumer has so many once more, where the product says which those are. Until then it may not know
-/// that it has lost anything.
+/// Waits for `count` redeliveries, if the broker flags them. Until then the consumer may not have noticed the loss.
 async fn come_again<S: InboxStore>(ctx: &TestContext<S>, consumer: &TestConsumer, count: u64) -> TestResult {
     if ctx.stage.hint() != Hint::Always {
         return Ok(());
     }
     let again = || consumer.metrics.count(metric::REDELIVERED, "") >= count;
-    ctx.within(&format!("{count} come again"), until(again)).await
+    ctx.within(&format!("{count} redeliveries"), until(again)).await
 }
 
-/// With one lane beside the slow one's: a redelivery that waited there for the claim of the first would stop it.
+/// There is only one other lane, which a redelivery would block if it waited for the slow message's claim.
 async fn h18_the_quick_ones_go_on_beside_a_slow_one<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let slow = Arc::clone(&permits);
@@ -89,7 +88,7 @@ async fn h18_the_quick_ones_go_on_beside_a_slow_one<S: InboxStore>(ctx: TestCont
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(5).deadline(None));
     let consumer = ctx.start(setup).await?;
     ctx.send(message("slow")).await?;
-    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     for round in 1..4 {
         for number in (round - 1) * 10..round * 10 {
             ctx.send_with_retry(message(&id(number))).await?;
@@ -102,11 +101,11 @@ async fn h18_the_quick_ones_go_on_beside_a_slow_one<S: InboxStore>(ctx: TestCont
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     let calls = probe.calls().iter().filter(|call| call.id == "slow").count();
-    ensure!(calls == 1, "the slow one was handled {calls} times");
+    ensure!(calls == 1, "the slow message was handled {calls} times");
     ctx.each_once(ids(0..30).into_iter().chain(["slow".to_owned()])).await
 }
 
-/// A batch fails when it is no longer ours: whatever its handler said, the broker hands it out anew.
+/// A batch fails after its deliveries were lost. The failure is ignored, because the broker redelivers them.
 async fn what_is_lost_between_two_rounds_is_neither_judged_nor_retried<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -119,7 +118,7 @@ async fn what_is_lost_between_two_rounds_is_neither_judged_nor_retried<S: InboxS
     let one_batch = |consumer: Consumer<_>| consumer.lanes(1).max_batch(2).max_wait(Duration::from_secs(30));
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(one_batch)).await?;
     ctx.send_ids(0..2).await?;
-    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.lose().await?;
     come_again(&ctx, &consumer, 2).await?;
     ctx.until_ready(&consumer).await?;
@@ -140,7 +139,7 @@ async fn the_broker_goes_away_and_comes_back<S: InboxStore>(ctx: TestContext<S>)
     ctx.send_ids(0..20).await?;
     ctx.stage.take_down().await?;
     ctx.until_not_ready(&consumer, "source").await?;
-    ensure!(consumer.health.is_alive(), "an outage is no reason for a restart");
+    ensure!(consumer.health.is_alive(), "an outage must not fail liveness");
     ctx.stage.bring_up().await?;
     ctx.until_ready(&consumer).await?;
     for number in 20..40 {
@@ -164,8 +163,8 @@ async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestC
     ctx.until_not_ready(&consumer, "database").await?;
     tokio::time::sleep(ctx.stage.quiet() * 2).await;
     let reasons = consumer.health.not_ready();
-    ensure!(reasons.iter().any(|it| it.reason.contains("the database is away")), "{reasons:?}");
-    ensure!(consumer.health.is_alive(), "an outage is no reason for a restart");
+    ensure!(reasons.iter().any(|it| it.reason.contains("injected: the database is unavailable")), "{reasons:?}");
+    ensure!(consumer.health.is_alive(), "an outage must not fail liveness");
     let depth = ctx.depth().await?;
     ensure!(depth.total() == sent && depth.unsettled <= most, "during the outage: {depth:?}");
     ensure!(probe.calls().is_empty(), "the handler was called");
@@ -175,10 +174,10 @@ async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestC
     consumer.counted(Outcome::Applied, sent)?;
     consumer.counted(Outcome::Retried, 0)?;
     let redelivered = consumer.metrics.count(metric::REDELIVERED, "");
-    ensure!(redelivered == 0, "{redelivered} deliveries went round");
+    ensure!(redelivered == 0, "{redelivered} messages were redelivered");
     ensure!(consumer.metrics.count(metric::PAUSES, "") > 0, "no pause was counted");
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "attempts were spent");
+    ensure!(ctx.ledger.failures().await? == 0, "attempts were consumed");
     ctx.each_once(ids(0..usize::try_from(sent)?)).await
 }
 
@@ -204,7 +203,7 @@ async fn a_database_away_in_the_middle_of_a_stream<S: InboxStore>(ctx: TestConte
     consumer.counted(Outcome::Parked, 1)?;
     ctx.stop(consumer).await?;
     let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.id.as_deref() == Some(b"bad"), "parked was {:?}", letter.id);
+    ensure!(letter.id.as_deref() == Some(b"bad"), "dead-lettered {:?}", letter.id);
     ctx.each_once(ids(0..120)).await
 }
 
@@ -232,7 +231,7 @@ async fn a_lost_claim_or_proof_runs_again<S: InboxStore>(ctx: TestContext<S>) ->
     with_fault(ctx, script).await.map(drop)
 }
 
-/// One message through a database with a fault: applied, no attempt spent. Answers the calls.
+/// Checks that one message is applied despite the faults and consumes no attempt. Returns the handler's call count.
 async fn with_fault<S: InboxStore>(
     ctx: TestContext<S>,
     script: Script,
@@ -245,7 +244,7 @@ async fn with_fault<S: InboxStore>(
     consumer.counted(Outcome::Retried, 0)?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "an attempt was spent");
+    ensure!(ctx.ledger.failures().await? == 0, "an attempt was consumed");
     ctx.each_once(ids(1..2)).await?;
     Ok(probe.calls_of(&id(1)))
 }
@@ -266,7 +265,7 @@ async fn a_lost_settlement_makes_a_duplicate<S: InboxStore>(ctx: TestContext<S>)
     ctx.each_once(ids(1..3)).await
 }
 
-/// H21: other messages go on, somebody is told, and it leaves after the repair.
+/// Other messages proceed, health reports the problem, and the message is dead-lettered after the repair.
 async fn a_missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -283,12 +282,11 @@ async fn a_missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
-    ensure!(consumer.metrics.count(metric::NOT_PARKED, "") > 0, "no failed parking was counted");
+    ensure!(consumer.metrics.count(metric::NOT_PARKED, "") > 0, "the dead-letter failure was not counted");
     ctx.stop(consumer).await?;
     ctx.letters(1).await.map(drop)
 }
 
-/// Whatever else stands still while no answer comes.
 async fn h16_a_publish_without_an_answer_ends_and_is_made_again<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -300,7 +298,7 @@ async fn h16_a_publish_without_an_answer_ends_and_is_made_again<S: InboxStore>(
     });
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send(message("bad")).await?;
-    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.stall().await?;
     permits.add_permits(100);
     ctx.until_not_ready(&consumer, "dead letters").await?;

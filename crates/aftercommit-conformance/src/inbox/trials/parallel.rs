@@ -1,4 +1,4 @@
-//! Several lanes, instances and consumers at once.
+//! Concurrent lanes, instances and consumers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -55,10 +55,10 @@ async fn h04_two_consumers_of_one_event_each_apply_it_once<S: InboxStore>(ctx: T
     ctx.until_effects(2).await?;
     ctx.send(message(&id(1))).await?;
     for consumer in &consumers {
-        // Another lane may know of the duplicate before the first one knows that its commit was made.
+        // One lane may count the duplicate before the other has counted its commit.
         let known =
             || [Outcome::Applied, Outcome::Duplicate].iter().all(|it| consumer.metrics.outcome(*it) > 0);
-        ctx.within("one applied and a duplicate", until(known)).await?;
+        ctx.within("one applied message and one duplicate", until(known)).await?;
     }
     for consumer in consumers {
         consumer.counted(Outcome::Applied, 1)?;
@@ -81,7 +81,7 @@ async fn pair<S: InboxStore>(
         let setup = ctx.consumer(probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
         consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?);
     }
-    consumers.try_into().map_err(|_| "two were started".into())
+    consumers.try_into().map_err(|_| "expected two consumers".into())
 }
 
 async fn h05_a_claim_waits_for_the_one_before_it<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -98,7 +98,7 @@ async fn h05_a_claim_waits_for_the_one_before_it<S: InboxStore>(ctx: TestContext
     ensure!((applied, duplicates, retried) == (1, 2, 0), "{applied}, {duplicates}, {retried}");
     ctx.stop(one).await?;
     ctx.stop(other).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "a duplicate cost an attempt");
+    ensure!(ctx.ledger.failures().await? == 0, "a duplicate consumed an attempt");
     ctx.each_once(ids(1..2)).await
 }
 
@@ -152,7 +152,7 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(3))).await?;
     for number in 0..210 {
         let keyed = message(&id(number)).with_key(format!("key-{}", number % KEYS));
-        // Some without a key among them.
+        // Every tenth message has no key.
         let sent = if number % 10 == 9 { message(&id(number)) } else { keyed };
         ctx.send(sent).await?;
     }
@@ -173,7 +173,7 @@ async fn h16_handlers_never_exceed_the_lanes<S: InboxStore>(ctx: TestContext<S>)
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(3).max_batch(4));
     let most = 24 + ctx.stage.ahead(24);
-    // Twice what may be out, so that a source without a bound is found out.
+    // At least twice the allowed maximum, to expose an unbounded source.
     let count = usize::try_from(2 * most)?.max(150);
     ctx.send_ids(0..count).await?;
     let consumer =
@@ -187,8 +187,8 @@ async fn h16_handlers_never_exceed_the_lanes<S: InboxStore>(ctx: TestContext<S>)
     }
     ctx.stop(consumer).await?;
     ensure!(probe.max_concurrent() <= 3, "{} handlers at once on 3 lanes", probe.max_concurrent());
-    ensure!(probe.max_concurrent() > 1, "the lanes never worked side by side");
-    ensure!(most_out <= most, "{most_out} deliveries out with a prefetch of 24");
+    ensure!(probe.max_concurrent() > 1, "the lanes never ran concurrently");
+    ensure!(most_out <= most, "{most_out} unsettled deliveries with a prefetch of 24");
     ctx.each_once(ids(0..count)).await
 }
 
@@ -202,8 +202,8 @@ async fn h23_a_slow_message_holds_up_no_other<S: InboxStore>(ctx: TestContext<S>
     ctx.send_ids(0..30).await?;
     ctx.until_effects(29).await?;
     ctx.until_left(1, 29).await?;
-    // An effect can be seen before its lane knows of it, and a position may say nothing of the last ones.
-    ctx.within("29 are applied", until(|| consumer.metrics.outcome(Outcome::Applied) >= 29)).await?;
+    // An effect is visible before its lane counts it, and an offset may not reflect the last messages.
+    ctx.within("29 applied messages", until(|| consumer.metrics.outcome(Outcome::Applied) >= 29)).await?;
     consumer.counted(Outcome::Applied, 29)?;
     permits.add_permits(1);
     ctx.until_empty().await?;
@@ -211,7 +211,7 @@ async fn h23_a_slow_message_holds_up_no_other<S: InboxStore>(ctx: TestContext<S>
     ctx.each_once(ids(0..30)).await
 }
 
-/// The fifth settlement does not get through; its neighbours do, before and after it.
+/// One ack is blocked while those before and after it succeed.
 async fn h23_settling_out_of_order_returns_only_the_open_one<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -219,7 +219,7 @@ async fn h23_settling_out_of_order_returns_only_the_open_one<S: InboxStore>(
     let script = Script::record().at(Seam::Ack, Side::Before, 5, Fault::Delay);
     let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
     ctx.send_ids(0..20).await?;
-    ctx.within("the fifth settlement", script.delayed()).await?;
+    ctx.within("the blocked ack", script.delayed()).await?;
     ctx.until_effects(20).await?;
     ctx.until_left(1, 19).await?;
     ctx.stage.lose().await?;

@@ -34,7 +34,7 @@ async fn a_pruned_message_is_applied_again<S: FullStore>(ctx: TestContext<S>) ->
     let (setup, calls) = ctx.leased(succeed).await?;
     let consumer = ctx.start(setup.set(|consumer| consumer.retention(Retention::new(AGE).archive()))).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the record is pruned", until(|| consumer.metrics.count(metric::PRUNED, "") == 1)).await?;
+    ctx.within("the prune", until(|| consumer.metrics.count(metric::PRUNED, "") == 1)).await?;
     let archived = entry(&ctx.ledger.store().await?, &id(1)).await?;
     ensure!(archived.state == State::Archived, "{archived:?}");
     ctx.send(message(&id(1))).await?;
@@ -44,7 +44,7 @@ async fn a_pruned_message_is_applied_again<S: FullStore>(ctx: TestContext<S>) ->
     Ok(())
 }
 
-/// A handled message is still at the broker, behind a backlog, when its record has long expired.
+/// A handled message is still queued behind a backlog after its record has expired.
 async fn a_record_outlives_downtime_and_a_backlog<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let (gate, store) = (Arc::clone(&permits), ctx.ledger.store().await?);
@@ -65,13 +65,13 @@ async fn a_record_outlives_downtime_and_a_backlog<S: FullStore>(ctx: TestContext
         ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
     // An idle consumer would have pruned after two or three seconds.
     let deadline = summary(&store).await?.now + Duration::from_secs(4);
-    ctx.poll("the backlog has lasted", || async { Ok(summary(&store).await?.now > deadline) }).await?;
+    ctx.poll("four seconds of backlog", || async { Ok(summary(&store).await?.now > deadline) }).await?;
     let behind = summary(&store).await?;
     ensure!((behind.done, behind.caught_up_at) == (1, None), "{behind:?}");
 
     permits.add_permits(1);
     ctx.until_empty().await?;
-    ctx.poll("all records are pruned", || async { Ok(summary(&store).await?.done == 0) }).await?;
+    ctx.poll("all records to be pruned", || async { Ok(summary(&store).await?.done == 0) }).await?;
     ctx.stop(consumer).await?;
     ctx.each_once(ids(0..6).into_iter().chain(["old".to_owned()])).await
 }

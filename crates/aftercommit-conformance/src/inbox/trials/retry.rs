@@ -1,4 +1,4 @@
-//! When and where a message that failed is tried again, and who is told when it is given up.
+//! Retry timing, retry tiers and the dead-letter callback.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +27,7 @@ super::cases! { "retry":
     whoever_wants_to_know_is_told_once_of_each_letter,
 }
 
-/// The subscription with delays that are all waited out at the broker, where that can be.
+/// Declares a subscription whose delays all use retry tiers, if the broker has them.
 pub(super) async fn with_tiers<S: InboxStore>(
     ctx: &TestContext<S>,
     delays: &[Duration],
@@ -38,7 +38,7 @@ pub(super) async fn with_tiers<S: InboxStore>(
     Ok(subscription)
 }
 
-/// Whether a message goes through a tier as a copy. Elsewhere its source keeps it.
+/// Whether retries are copied to a tier instead of being delayed in the source.
 pub(super) fn has_tiers<S: InboxStore>(ctx: &TestContext<S>, subscription: &Subscription) -> bool {
     let tiers = subscription.retry.tiers();
     tiers.into_iter().all(|tier| ctx.broker.again(subscription, Message::default(), tier).is_some())
@@ -58,7 +58,7 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent.clone()).await?;
     ctx.send_ids(0..5).await?;
-    ctx.within("it is given up", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
+    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
     consumer.counted(Outcome::Retried, 3)?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -67,8 +67,8 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
     ensure!(given.len() == 4, "it was tried {} times", given.len());
     for (pair, delay) in given.windows(2).zip(delays) {
         let waited = pair[1].0.at.saturating_sub(pair[0].0.at);
-        // A tenth less keeps apart what failed together.
-        ensure!(waited >= delay.mul_f64(0.9), "it came again after {waited:?}, not {delay:?}");
+        // Jitter shortens a delay by up to a tenth.
+        ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}, expected {delay:?}");
     }
     let expected = ctx.stage.expected(&sent);
     for (call, came) in &given {
@@ -78,7 +78,7 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         let says = came.headers.get(header::ATTEMPTS);
         match has_tiers(&ctx, &subscription) && failed > 0 {
             true => ensure!(ctx.attempts(came, failed), "{says:?} attempts in the header, not {failed}"),
-            false => ensure!(says.is_none(), "{says:?} attempts in the header of a message that was kept"),
+            false => ensure!(says.is_none(), "unexpected attempts header {says:?} without a tier"),
         }
     }
     let letter = ctx.letters(1).await?.remove(0);
@@ -92,7 +92,7 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         (header::POSITION, origin.position.as_ref()),
     ] {
         let said = text(&letter, name);
-        ensure!(said == first.map_or("", String::as_str), "{name} is {said:?}, at first it was {first:?}");
+        ensure!(said == first.map_or("", String::as_str), "{name}: expected {first:?}, got {said:?}");
     }
     ctx.each_once(ids(0..5)).await
 }
@@ -107,7 +107,7 @@ async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: Tes
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent).await?;
-    ctx.within("it is dead-lettered", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
+    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
 
     let letters = DeadLetters::new(Arc::clone(&ctx.broker), subscription).silence(ctx.stage.patience());
     let mut taking = letters.take(&Filter::new()).await?;
@@ -148,7 +148,7 @@ async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     const PLACES: u16 = 4;
-    // Nothing comes back while this lasts, on a fast clock either.
+    // Long enough that no retry is due during the test, even on a fast clock.
     let subscription = with_tiers(&ctx, &[ctx.stage.delay() * 100]).await?.with_prefetch(PLACES)?;
     let delay = ctx.broker.source(&subscription).await?.capabilities().delay;
     let takes_none = has_tiers(&ctx, &subscription) || matches!(delay, Delay::Native { .. });
@@ -158,13 +158,13 @@ async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     ctx.send_ids(0..waiting.into()).await?;
     let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(waiting);
-    ctx.within("all have failed", until(have_failed)).await?;
+    ctx.within("all messages to fail", until(have_failed)).await?;
     ctx.send(message("well")).await?;
     ctx.until_effects(1).await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
     let calls = probe.calls().len();
-    ensure!(calls == usize::from(waiting) + 1, "{calls} calls for {waiting} messages that wait and another");
+    ensure!(calls == usize::from(waiting) + 1, "{calls} calls for {waiting} delayed messages and one other");
     ctx.each_once(["well"]).await
 }
 
@@ -178,9 +178,9 @@ async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(ctx: TestContex
     let setup = ctx.consumer(&ctx.probe_of("mailer", |_| Step::Apply)).await?;
     let mailer = ctx.start_on(setup, ctx.stage.connect().await?, other).await?;
     ctx.send(message(&id(1))).await?;
-    // An effect can be seen before its consumer knows of it.
+    // An effect is visible before its consumer counts it.
     let both = || [&consumer, &mailer].iter().all(|consumer| consumer.metrics.outcome(Outcome::Applied) > 0);
-    ctx.within("both have applied it", until(both)).await?;
+    ctx.within("both consumers to apply the message", until(both)).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
     consumer.counted(Outcome::Retried, 1)?;
     consumer.counted(Outcome::Applied, 1)?;
@@ -209,7 +209,7 @@ async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(
     for id in ["late", "never", "gone", "away", "well"] {
         ctx.send(message(id)).await?;
     }
-    // Neither does its body get better.
+    // Fails to decode on every attempt.
     ctx.send(Message::new("poison").with_id("broken")).await?;
     ctx.until_empty().await?;
     consumer.counted(Outcome::Retried, 5)?;
@@ -240,16 +240,16 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     let tell =
         move |parked: &Parked| notes.lock().unwrap_or_else(PoisonError::into_inner).push(parked.clone());
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.on_parked(tell));
-    // The first answer comes late, the second one never: a letter without an answer is sent again.
+    // The first confirm is delayed and the second is lost, so that dead letter is published again.
     let late = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
     let script = late.at(Seam::Publish, Side::After, 1, Fault::LoseAnswer);
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.send(message(&id(0))).await?;
-    ctx.within("the letter is published", script.delayed()).await?;
+    ctx.within("the dead letter to be published", script.delayed()).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
-    ensure!(names().is_empty(), "told before the letter was confirmed: {:?}", names());
+    ensure!(names().is_empty(), "on_parked ran before the confirm: {:?}", names());
     script.release();
-    ctx.within("somebody is told", until(|| !names().is_empty())).await?;
+    ctx.within("the on_parked callback", until(|| !names().is_empty())).await?;
     for number in [1, 2, 9] {
         ctx.send(message(&id(number))).await?;
     }
@@ -258,7 +258,7 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     ctx.letters(4).await?;
     let mut names = names();
     names.sort();
-    ensure!(names == ids(0..3), "told of {names:?}");
+    ensure!(names == ids(0..3), "on_parked ran for {names:?}");
     let place = ctx.broker.dead_letter(&ctx.subscription);
     for parked in &*told.lock().unwrap_or_else(PoisonError::into_inner) {
         let right = parked.class == FailureClass::Invariant && parked.attempts == 1 && parked.place == place;
@@ -267,7 +267,7 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     ctx.each_once(ids(9..10)).await
 }
 
-/// Two equal messages: each has its own three attempts.
+/// Two identical messages get three attempts each.
 async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = with_tiers(&ctx, &[Duration::from_millis(200); 2]).await?;
     let probe = ctx.probe(|_| Step::Fail);
@@ -278,7 +278,7 @@ async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S
         ctx.send(Message::new("bad")).await?;
     }
     let ended = || consumer.metrics.outcome(Outcome::Parked) == 2 || probe.calls_of("bad") > 6;
-    ctx.within("both are dead-lettered", until(ended)).await?;
+    ctx.within("two dead letters", until(ended)).await?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 6, "{} attempts", probe.calls_of("bad"));
     ctx.letters(2).await.map(drop)

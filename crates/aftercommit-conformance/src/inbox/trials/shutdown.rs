@@ -1,4 +1,4 @@
-//! How a consumer ends, and what it says about itself until then.
+//! Graceful shutdown and health reporting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ super::cases! { "shutdown":
 }
 
 async fn in_the_middle_of_a_stream_nothing_is_lost<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    // Half of them wait for the shutdown: otherwise a slow look at the effects would find all of them.
+    // Half of the messages wait for the shutdown; otherwise a slow poll could let all of them finish.
     let (begun, permits) = (AtomicUsize::new(0), Arc::new(Semaphore::new(0)));
     let rest = Arc::clone(&permits);
     let probe = ctx.probe(move |_| match begun.fetch_add(1, Ordering::SeqCst) < 100 {
@@ -38,15 +38,15 @@ async fn in_the_middle_of_a_stream_nothing_is_lost<S: InboxStore>(ctx: TestConte
     permits.add_permits(1000);
     ctx.stop(consumer).await?;
     let effects = ctx.ledger.effects().await?.len();
-    ensure!(effects < 200, "it did not end in the middle");
-    // What was applied is settled, what was not started has gone back.
+    ensure!(effects < 200, "all messages were applied before the shutdown");
+    // Applied messages are acknowledged and the rest are released.
     let open = 200 - effects;
     let left = ctx.until_left(open, effects).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     second.counted(Outcome::Duplicate, left - u64::try_from(open)?)?;
     ctx.stop(second).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "a shutdown cost attempts");
+    ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
     ctx.each_once(ids(0..200)).await?;
     ctx.expect_no_letters().await
 }
@@ -55,13 +55,13 @@ async fn what_is_open_is_finished<S: InboxStore>(ctx: TestContext<S>) -> TestRes
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(700)));
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the handler runs", until(|| !probe.calls().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stop(consumer).await?;
     ctx.each_once(ids(1..2)).await?;
     ctx.until_empty().await
 }
 
-/// In the time that it has for a shutdown: after that its end is an error.
+/// Exceeding the shutdown timeout would make `stop` fail.
 async fn while_the_database_is_away_it_ends_in_time<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
@@ -73,25 +73,25 @@ async fn while_the_database_is_away_it_ends_in_time<S: InboxStore>(ctx: TestCont
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "a shutdown cost attempts");
+    ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
     ctx.each_once(ids(0..10)).await
 }
 
 async fn while_a_failing_message_waits_it_ends_in_time<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
-    // Far longer than a shutdown may take, on a clock that runs fast too.
+    // Far longer than the shutdown timeout, even on a fast clock.
     let long = Duration::from_secs(600);
     let policy = aftercommit_core::RetryPolicy::new([long])?.with_held(long);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("it failed", until(|| consumer.metrics.outcome(Outcome::Retried) == 1)).await?;
+    ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) == 1)).await?;
     ctx.stop(consumer).await?;
     ctx.until_total(1).await?;
     ctx.each_once(ids(0..0)).await
 }
 
-/// Neither what is given back nor the end of the subscription is answered.
+/// The broker responds to neither the release nor the close.
 async fn a_broker_that_does_not_answer_does_not_hold_it_up<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(50)));
     let script = Script::record().at(Seam::GiveBack, Side::Before, 0, Fault::Delay).at(
@@ -108,9 +108,9 @@ async fn a_broker_that_does_not_answer_does_not_hold_it_up<S: InboxStore>(ctx: T
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.until_effects(1).await?;
     consumer.running.shut_down();
-    match ctx.within("the consumer ends", consumer.running.ended()).await? {
+    match ctx.within("the consumer to stop", consumer.running.ended()).await? {
         Err(ConsumerError::ShutdownTimedOut(_)) => Ok(()),
-        other => Err(format!("it ended with {other:?}").into()),
+        other => Err(format!("expected ShutdownTimedOut, got {other:?}").into()),
     }
 }
 
@@ -121,7 +121,7 @@ async fn dropping_it_is_a_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestRe
     ctx.until_effects(10).await?;
     let health = consumer.health.clone();
     drop(consumer);
-    ctx.within("it has ended", until(|| !health.is_alive())).await?;
+    ctx.within("the consumer to stop", until(|| !health.is_alive())).await?;
     let effects = ctx.ledger.effects().await?.len();
     ctx.until_left(100 - effects, effects).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
@@ -144,7 +144,7 @@ async fn running_until_something_is_a_shutdown<S: InboxStore>(ctx: TestContext<S
         let _ = end.send(());
         Ok::<_, aftercommit_core::BoxError>(())
     };
-    let (ran, watched) = ctx.within("it runs and ends", futures_util::future::join(run, watch)).await?;
+    let (ran, watched) = ctx.within("run to return", futures_util::future::join(run, watch)).await?;
     watched?;
     ran?;
     ctx.each_once(ids(0..10)).await
@@ -162,7 +162,7 @@ async fn health_tells_the_truth<S: InboxStore>(ctx: TestContext<S>) -> TestResul
     let health = consumer.health.clone();
     ensure!(health.is_ready() && health.is_alive(), "{:?}", health.not_ready());
     ctx.send(message(&id(1))).await?;
-    ctx.within("the lane is stuck", until(|| !health.is_alive())).await?;
+    ctx.within("the stuck lane to fail liveness", until(|| !health.is_alive())).await?;
     ensure!(health.not_alive()[0].part == "lane", "{:?}", health.not_alive());
     ensure!(!health.is_ready(), "ready with a stuck lane");
     permits.add_permits(1);
@@ -177,8 +177,8 @@ async fn health_tells_the_truth<S: InboxStore>(ctx: TestContext<S>) -> TestResul
     ctx.until_ready(&consumer).await?;
     ctx.until_empty().await?;
     consumer.running.shut_down();
-    ensure!(!health.is_ready(), "ready while it shuts down");
-    ctx.within("the end", consumer.running.ended()).await??;
+    ensure!(!health.is_ready(), "ready during shutdown");
+    ctx.within("the consumer to stop", consumer.running.ended()).await??;
     ensure!(health.not_alive().first().is_some_and(|it| it.part == "consumer"), "{:?}", health.not_alive());
     Ok(())
 }

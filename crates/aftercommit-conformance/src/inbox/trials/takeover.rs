@@ -27,7 +27,7 @@ async fn a_live_lease_is_waited_for_and_then_taken_over<S: FullStore>(ctx: TestC
     let consumer = ctx.start_with(setup, RetryPolicy::new([])?.with_starts(1)?).await?;
     let sent = ctx.stage.now();
     ctx.send(message(&id(1))).await?;
-    ctx.within("it is checked again", until(|| consumer.metrics.outcome(Outcome::InFlight) >= CHECKS.into()))
+    ctx.within("repeated lease checks", until(|| consumer.metrics.outcome(Outcome::InFlight) >= CHECKS.into()))
         .await?;
     let waited = ctx.stage.now() - sent;
     ensure!(waited >= Duration::from_millis(800) * (CHECKS - 1), "{CHECKS} checks within {waited:?}");
@@ -57,7 +57,7 @@ async fn a_key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext
     }
     ctx.send(message("other").with_key("other")).await?;
     ctx.until_effects(1).await?;
-    ctx.within("the first is in flight", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0)).await?;
+    ctx.within("the first message to be in flight", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0)).await?;
     expire(&store, &crashed).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -116,7 +116,7 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
     let consumer =
         ctx.start(setup.set(|consumer| consumer.lease_duration(Duration::from_millis(1500)))).await?;
     ctx.send(Message::new(body).with_id(id(1))).await?;
-    ctx.within("the handler runs", until(|| !calls.all().is_empty())).await?;
+    ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
 
     let (store, successor, mut stale) = (ctx.ledger.store().await?, key(&id(1))?, key(&id(1))?);
     calls.all()[0].token().clone_into(&mut stale.token);
@@ -127,7 +127,7 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
     };
     ctx.poll("the takeover", take_over).await?;
     stolen.send(true)?;
-    ctx.within("the attempt is discarded", until(|| consumer.metrics.count(metric::LEASES_LOST, "") == 1))
+    ctx.within("the lost lease", until(|| consumer.metrics.count(metric::LEASES_LOST, "") == 1))
         .await?;
     ctx.until_total(1).await?;
     let after = entry(&store, &id(1)).await?;

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use super::{Broken, BrokenOutbox, Known};
 use crate::outbox::stage::{OutboxFixture, OutboxStage, Row, Writer};
 
-/// A fixture whose outboxes have one promise broken.
+/// A fixture whose outbox stores have one defect.
 #[derive(Debug)]
 pub struct BrokenFixture<F> {
     inner: F,
@@ -16,7 +16,7 @@ pub struct BrokenFixture<F> {
 }
 
 impl<F> BrokenFixture<F> {
-    /// Breaks a promise of every outbox of a fixture.
+    /// Introduces `broken` into every store of the fixture.
     #[must_use]
     pub const fn new(inner: F, broken: Broken) -> Self {
         Self { inner, broken }
@@ -79,7 +79,7 @@ impl<S: OutboxStore> OutboxStage<BrokenOutbox<S>> for BrokenStage<S> {
     }
 }
 
-/// The application is the same.
+/// Adapts a writer to the wrapped store's type.
 struct Same<S: OutboxStore>(Box<dyn Writer<S>>);
 
 #[async_trait]

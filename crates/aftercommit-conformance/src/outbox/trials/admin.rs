@@ -1,4 +1,4 @@
-//! The outbox in an operator's hands.
+//! Listing, retrying and discarding events through `OutboxAdmin`.
 
 use std::time::Duration;
 
@@ -31,11 +31,11 @@ fn batch(filter: Filter) -> Batch {
 
 fn expect(found: &[Entry], ids: &[&str]) -> TestResult {
     let found: Vec<_> = found.iter().map(|entry| &*entry.id).collect();
-    ensure!(found == ids, "found were {found:?}, not {ids:?}");
+    ensure!(found == ids, "expected {ids:?}, got {found:?}");
     Ok(())
 }
 
-/// K1 has failed and holds up K2 and K3, L1 is published, `held` is held, `free` is due.
+/// K1 has failed and blocks K2 and K3, L1 is published, `held` is claimed and `free` is due.
 async fn all_sorts<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Held, aftercommit_core::BoxError> {
     ctx.write(&[of("K", 1)?, of("K", 2)?, of("K", 3)?, of("L", 1)?], true).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
@@ -55,10 +55,10 @@ async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<
             == (Status::Failed, 1, Some("K2"), None)
             && failed.last_error.as_deref() == Some("no\\u{0} way")
             && failed.size == Some(2),
-        "of what failed there is {failed:?}"
+        "unexpected failed entry {failed:?}"
     );
-    ensure!(waiting.waits_for.as_deref() == Some("K1"), "of what waits there is {waiting:?}");
-    ensure!(all[3].held_by.is_some() && all[3].held_until.is_some(), "of what is held there is {:?}", all[3]);
+    ensure!(waiting.waits_for.as_deref() == Some("K1"), "unexpected waiting entry {waiting:?}");
+    ensure!(all[3].held_by.is_some() && all[3].held_until.is_some(), "unexpected claimed entry {:?}", all[3]);
 
     for (filter, ids) in [
         (narrowed(|filter| filter.status = Some(Status::Published)), &["L1"][..]),
@@ -77,12 +77,12 @@ async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<
     let groups = admin.stats(&Filter::default()).await?;
     let counts: Vec<_> = groups.iter().map(|group| (group.status, group.events, group.holds_up)).collect();
     let expected = [(Status::Failed, 1, 1), (Status::Pending, 3, 0), (Status::Processing, 1, 0)];
-    ensure!(counts == expected && groups[0].attempts == 1, "counted were {groups:?}");
+    ensure!(counts == expected && groups[0].attempts == 1, "unexpected statistics {groups:?}");
     let shown = admin.show("L1").await?;
     let is_whole = shown.is_some_and(|(entry, message)| {
         entry.published_at.is_some() && message.body.as_deref() == Some(b"{}") && message.key.is_some()
     });
-    ensure!(is_whole && admin.show("L").await?.is_none(), "an event is not shown as it is");
+    ensure!(is_whole && admin.show("L").await?.is_none(), "show returned a wrong event");
     Ok(())
 }
 
@@ -99,9 +99,9 @@ async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: Tes
     ctx.claim(10).await?.expect(&["free"])?;
     let retried = admin.retry(&batch(Filter::default())).await?;
     expect(&retried, &["K1"])?;
-    ensure!((retried[0].status, retried[0].attempts) == (Status::Pending, 0), "retried was {retried:?}");
+    ensure!((retried[0].status, retried[0].attempts) == (Status::Pending, 0), "unexpected {retried:?}");
 
-    // One that waits for its next attempt need not.
+    // Retrying by id skips the remaining backoff.
     let again = ctx.claim(1).await?;
     again.expect(&["K1"])?;
     ctx.put_back(&again, Verdict::Refused { after: LEASE }).await?;
@@ -111,15 +111,15 @@ async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: Tes
     again.expect(&["K1"])?;
     ctx.put_back(&again, Verdict::Failed).await?;
 
-    // A pending one goes only by its name, and the next of its aggregate goes ahead.
+    // A pending event is discarded only by id. The next event of its aggregate then proceeds.
     let discarded = admin.discard(&batch(Filter::default())).await?;
     expect(&discarded, &["K1"])?;
-    ensure!(discarded[0].holds_up.as_deref() == Some("K2"), "discarded was {discarded:?}");
+    ensure!(discarded[0].holds_up.as_deref() == Some("K2"), "unexpected {discarded:?}");
     expect(&admin.discard(&batch(named("K2"))).await?, &["K2"])?;
     let last = ctx.claim(10).await?;
     last.expect(&["K3"])?;
     ctx.put_back(&last, Verdict::Failed).await?;
-    // The next batch goes on behind the last one.
+    // The next batch continues after the previous one.
     let behind = Batch { after: discarded[0].position, most: 1, ..batch(Filter::default()) };
     let retried = admin.retry(&behind).await?;
     expect(&retried, &["K3"])?;

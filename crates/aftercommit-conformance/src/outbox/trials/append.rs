@@ -1,4 +1,4 @@
-//! What is written is there with its transaction, and comes out as it went in.
+//! Appended events commit with their transaction and are returned unchanged.
 
 use aftercommit_core::{Destination, Fault, HeaderValue, Headers, Message};
 use aftercommit_outbox::{Event, OutboxStore};
@@ -27,7 +27,7 @@ async fn outside_a_transaction_it_is_refused<S: OutboxStore>(ctx: TestContext<S>
     let mut writer = ctx.stage.writer(false).await?;
     let answer = ctx.store.append(writer.connection(), &[event("1")?]).await;
     let fault = answer.err().map(|error| error.fault());
-    ensure!(fault == Some(Fault::Refused), "an event without a transaction was answered {fault:?}");
+    ensure!(fault == Some(Fault::Refused), "append outside a transaction returned {fault:?}");
     ctx.claim(10).await?.expect(&[])
 }
 
@@ -58,7 +58,7 @@ async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(ctx: TestContext
         let mut found = outgoing.message;
         ensure!(outgoing.destination == to, "{to} became {}", outgoing.destination);
         if sent.occurred_at.is_none() {
-            ensure!(found.occurred_at.take().is_some(), "without a time of its own an event has none");
+            ensure!(found.occurred_at.take().is_some(), "occurred_at was not given a default");
         }
         ensure!(format!("{found:?}") == format!("{sent:?}"), "{sent:?} became {found:?}");
     }
@@ -73,7 +73,7 @@ async fn any_number_of_events_is_appended_at_once<S: OutboxStore>(ctx: TestConte
     let held = ctx.claim(10_000).await?;
     held.expect(&ids.iter().map(String::as_str).collect::<Vec<_>>())?;
     let completed = ctx.complete(&held).await?;
-    ensure!(completed == 5000, "{completed} of 5000 were marked");
+    ensure!(completed == 5000, "{completed} of 5000 were completed");
     Ok(())
 }
 
@@ -83,7 +83,7 @@ async fn an_id_is_there_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult 
         let mut writer = ctx.stage.writer(true).await?;
         let answer = ctx.store.append(writer.connection(), &[event(id)?]).await;
         let refused = answer.as_ref().is_err_and(|error| error.fault() == Fault::Refused);
-        ensure!(refused == (id == "1"), "{id} was answered {answer:?}");
+        ensure!(refused == (id == "1"), "appending {id} returned {answer:?}");
         writer.end(!refused).await?;
     }
     ctx.claim(10).await?.expect(&["1", "2"])
@@ -95,7 +95,7 @@ async fn a_place_in_a_sequence_is_taken_once<S: OutboxStore>(ctx: TestContext<S>
     message.id = Some("another".into());
     let second = Event::new(Destination::new("orders"), message)?.with_sequence(1)?;
     let answer = ctx.write(&[second], true).await;
-    ensure!(answer.is_err(), "an aggregate has two events with one sequence");
+    ensure!(answer.is_err(), "a duplicate sequence number was accepted");
     Ok(())
 }
 
@@ -104,13 +104,13 @@ async fn what_another_program_inserts_is_an_event<S: OutboxStore>(ctx: TestConte
     let held = ctx.claim(10).await?;
     let [event] = &held.events[..] else { return Err(format!("{} were claimed", held.events.len()).into()) };
     let sent = event.outgoing();
-    ensure!(!event.id.is_empty() && sent.message.id.is_some(), "it has no id: {event:?}");
-    ensure!(sent.destination.name == "orders", "it goes to {}", sent.destination);
-    ensure!(sent.message.body.as_deref() == Some(b"{\"a\":1}"), "its body is {:?}", sent.message.body);
+    ensure!(!event.id.is_empty() && sent.message.id.is_some(), "no id was generated: {event:?}");
+    ensure!(sent.destination.name == "orders", "unexpected destination {}", sent.destination);
+    ensure!(sent.message.body.as_deref() == Some(b"{\"a\":1}"), "unexpected body {:?}", sent.message.body);
     let headers = &sent.message.headers;
     let found = (headers.get("tenant").and_then(HeaderValue::as_str), headers.get("retries"));
-    ensure!(found == (Some("a"), Some(&HeaderValue::I64(3))), "its headers are {headers:?}");
+    ensure!(found == (Some("a"), Some(&HeaderValue::I64(3))), "unexpected headers {headers:?}");
     let completed = ctx.complete(&held).await?;
-    ensure!(completed == 1, "it was not marked");
+    ensure!(completed == 1, "the event was not completed");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Who holds an event, and for how long.
+//! Claims, their filters and their leases.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ async fn h08_a_lease_ends_by_the_databases_clock<S: OutboxStore>(ctx: TestContex
     ensure!(early.is_empty(), "a live lease was taken over");
     ctx.stage.pass(LEASE / 2 + SECOND).await?;
     let late = other.claim(&token, LEASE, &Wanted::new(10, &orders)).await?;
-    ensure!(late.len() == 1 && late[0].claims == 2, "after the lease there was {late:?}");
+    ensure!(late.len() == 1 && late[0].claims == 2, "the claim after expiry returned {late:?}");
     Ok(())
 }
 
@@ -80,12 +80,12 @@ async fn a_lease_can_be_renewed<S: OutboxStore>(ctx: TestContext<S>) -> TestResu
     let held = ctx.claim(10).await?;
     ctx.stage.pass(LEASE / 2).await?;
     let renewed = ctx.store.renew(&held.token, &["1"], LEASE).await?;
-    ensure!(renewed == 1, "{renewed} were renewed, not one");
+    ensure!(renewed == 1, "expected 1 renewal, got {renewed}");
     ctx.stage.pass(LEASE / 2 + SECOND).await?;
     ctx.claim(10).await?.expect(&["2"])
 }
 
-/// The application's clock is minutes off, now this way and now that.
+/// The application's clock is off by minutes, in alternating directions.
 async fn h08_what_is_written_within_a_second_is_due_at_once_and_in_order<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -106,7 +106,7 @@ async fn h08_what_is_written_within_a_second_is_due_at_once_and_in_order<S: Outb
     Ok(())
 }
 
-/// But for an aggregate's events behind one that is new, or due again.
+/// An old event is still claimed if it follows a new or newly due event of its aggregate.
 async fn who_wants_what_is_new_gets_that_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[of("a", 1)?, of("a", 2)?, of("b", 1)?, of("b", 2)?], true).await?;
     let held = ctx.claim(10).await?;
@@ -141,7 +141,7 @@ async fn what_was_refused_is_left_out_or_asked_for_alone<S: OutboxStore>(ctx: Te
     ctx.claim_what(&wanted).await?.expect(&["1", "a1", "a2"])
 }
 
-/// The first one always, and an aggregate's from its first on.
+/// A claim always includes at least one event, and an aggregate's events from the first.
 async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut events = vec![of("a", 1)?, of("a", 2)?, of("b", 1)?, of("a", 3)?, of("b", 2)?];
     for event in &mut events {
@@ -155,13 +155,13 @@ async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(ctx: TestConte
     let mut wanted = Wanted::new(10, &orders);
     wanted.bytes = 3000;
     let held = ctx.claim_what(&wanted).await?;
-    ensure!(held.events.len() == 3, "3000 bytes are not {:?}", held.ids());
+    ensure!(held.events.len() == 3, "a limit of 3000 bytes claimed {:?}", held.ids());
     ensure!(["a1", "b1"].iter().all(|first| held.ids().contains(first)), "{:?} were claimed", held.ids());
     ctx.complete(&held).await?;
     wanted.bytes = 1;
     for _ in 0..2 {
         let held = ctx.claim_what(&wanted).await?;
-        ensure!(held.events.len() == 1, "one comes however large it is, not {:?}", held.ids());
+        ensure!(held.events.len() == 1, "expected one oversized event, got {:?}", held.ids());
         ctx.complete(&held).await?;
     }
     ctx.claim_what(&wanted).await?.expect(&[])
@@ -202,11 +202,11 @@ async fn whoever_was_taken_over_changes_nothing<S: OutboxStore>(ctx: TestContext
         + ctx.complete(&zombie).await?
         + ctx.put_back(&zombie, Verdict::Failed).await?
         + ctx.put_back(&zombie, Verdict::Unanswered { after: Duration::ZERO }).await?;
-    ensure!(changed == 0, "the one before changed {changed} events");
-    ensure!(ctx.stage.rows().await? == before, "the one before changed something");
+    ensure!(changed == 0, "the stale holder changed {changed} events");
+    ensure!(ctx.stage.rows().await? == before, "the stale holder changed the table");
     let completed = ctx.complete(&heir).await?;
-    ensure!(completed == 2, "the heir could mark {completed} of 2");
+    ensure!(completed == 2, "the new holder completed {completed} of 2");
     let again = ctx.complete(&heir).await?;
-    ensure!(again == 0, "what is published was marked again");
+    ensure!(again == 0, "published events were completed again");
     Ok(())
 }

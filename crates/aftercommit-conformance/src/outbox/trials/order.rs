@@ -17,12 +17,12 @@ cases! { "order":
 async fn h14_an_aggregate_has_one_holder_who_has_its_first_events<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    // Written in another order than they leave in.
+    // Insertion order differs from sequence order.
     ctx.write(&[of("K", 2)?, of("K", 1)?, of("K", 3)?, of("K", 4)?, of("L", 1)?, of("L", 2)?], true).await?;
     let first = ctx.claim(4).await?;
     first.expect(&["K2", "K1", "L1", "L2"])?;
     ctx.claim(10).await?.expect(&[])?;
-    // Only when all that were ahead have left.
+    // The rest is claimable only after all earlier events are published.
     ctx.complete_some(&first, &["K1", "L1", "L2"]).await?;
     ctx.claim(10).await?.expect(&[])?;
     ctx.complete_some(&first, &["K2"]).await?;
@@ -37,7 +37,7 @@ async fn h14_a_stuck_event_holds_up_its_own_aggregate_alone<S: OutboxStore>(
     ctx.complete_some(&held, &["K1", "L1", "L2"]).await?;
     ctx.put_back(&held, Verdict::Refused { after: 2 * LEASE }).await?;
     ctx.write(&[of("K", 4)?, of("L", 3)?], true).await?;
-    // Of those behind it some are due, and wait all the same.
+    // Some later events are due but must still wait.
     ctx.claim(10).await?.expect(&["L3"])?;
     ctx.stage.pass(3 * LEASE).await?;
     let held = ctx.claim(10).await?;

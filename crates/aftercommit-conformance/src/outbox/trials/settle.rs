@@ -1,4 +1,4 @@
-//! What becomes of an event that was claimed.
+//! Completing, putting back and pruning events, and the backlog.
 
 use std::time::Duration;
 
@@ -31,11 +31,11 @@ async fn h15_a_refusal_counts_and_silence_does_not<S: OutboxStore>(ctx: TestCont
         ctx.put_back(&ctx.claim(1).await?, verdict).await?;
         ctx.claim(1).await?.expect(&[])?;
         let row = ctx.stage.rows().await?.remove(0);
-        ensure!((&*row.status, row.attempts) == ("pending", attempts), "after {verdict:?} there is {row:?}");
+        ensure!((&*row.status, row.attempts) == ("pending", attempts), "after {verdict:?}: {row:?}");
         ctx.stage.pass(2 * LEASE).await?;
     }
     let held = ctx.claim(1).await?;
-    ensure!(held.events[0].attempts == 2 && held.events[0].claims == 4, "claimed was {:?}", held.events);
+    ensure!(held.events[0].attempts == 2 && held.events[0].claims == 4, "unexpected claim {:?}", held.events);
     Ok(())
 }
 
@@ -55,7 +55,7 @@ async fn h15_what_has_failed_stays<S: OutboxStore>(ctx: TestContext<S>) -> TestR
     let row = ctx.stage.rows().await?.remove(0);
     ensure!(
         deleted == 0 && row.status == "failed" && row.attempts == 1,
-        "of a failed event there is {row:?}"
+        "unexpected row for a failed event: {row:?}"
     );
     Ok(())
 }
@@ -72,36 +72,36 @@ async fn only_what_was_published_long_ago_is_deleted<S: OutboxStore>(ctx: TestCo
     ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
     ctx.complete(&ctx.claim(3).await?).await?;
     let early = ctx.store.prune(HOUR, 10).await?;
-    ensure!(early == 0, "{early} young ones were deleted");
+    ensure!(early == 0, "{early} recent events were pruned");
     ctx.stage.pass(2 * HOUR).await?;
     let deleted = [ctx.store.prune(HOUR, 2).await?, ctx.store.prune(HOUR, 2).await?];
-    ensure!(deleted == [2, 1], "deleted were {deleted:?}");
+    ensure!(deleted == [2, 1], "unexpected prune counts {deleted:?}");
     ctx.claim(10).await?.expect(&["4"])
 }
 
 async fn the_backlog_says_what_is_left<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let empty = ctx.store.backlog().await?;
-    ensure!(empty == Backlog::default(), "of nothing there is {empty:?}");
+    ensure!(empty == Backlog::default(), "an empty outbox has the backlog {empty:?}");
     ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
     ctx.complete(&ctx.claim(1).await?).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.stage.pass(HOUR).await?;
     let found = ctx.store.backlog().await?;
-    ensure!((found.pending, found.failed) == (2, 1), "there is {found:?}");
+    ensure!((found.pending, found.failed) == (2, 1), "unexpected backlog {found:?}");
     ensure!(found.oldest >= HOUR && found.oldest < 2 * HOUR, "the oldest is {:?}", found.oldest);
     let _held = ctx.claim(10).await?;
     let held = ctx.store.backlog().await?;
-    ensure!(held.pending == 2 && held.oldest.is_zero(), "while all are held there is {held:?}");
+    ensure!(held.pending == 2 && held.oldest.is_zero(), "the backlog with all claimed is {held:?}");
     Ok(())
 }
 
-/// Or nobody would be told of events that are refused again and again.
+/// Otherwise repeatedly refused events would never trigger an alert.
 async fn what_is_put_off_grows_old_all_the_same<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut message = Message::new("{}").with_id("1");
     message.occurred_at = Some(OffsetDateTime::now_utc() - 2 * HOUR);
     ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: HOUR }).await?;
     let found = ctx.store.backlog().await?;
-    ensure!(found.pending == 1 && found.oldest > HOUR && found.oldest < 3 * HOUR, "there is {found:?}");
+    ensure!(found.pending == 1 && found.oldest > HOUR && found.oldest < 3 * HOUR, "unexpected {found:?}");
     Ok(())
 }

@@ -115,7 +115,7 @@ async fn latency_delays_each_way_without_slowing_the_stream() {
     works(&mut client, &mut server).await;
     assert!(start.elapsed() >= 2 * EACH_WAY, "{:?}", start.elapsed());
 
-    // At least 128 pieces, each of which is due on its own.
+    // At least 128 chunks, each with its own delay.
     let much = vec![7; 8 * 1024 * 1024];
     let start = Instant::now();
     tokio::join!(send(&mut client, &much), arrives(&mut server, &much));
@@ -132,7 +132,7 @@ async fn bytes_stay_in_order_when_latency_ends() {
     stage.proxy.latency(Duration::ZERO);
     send(&mut client, b"second").await;
     arrives(&mut server, b"first second").await;
-    // With latency all of them would take longer. Without it a slow machine may hold up one, but not all.
+    // With latency every round trip would be slow. Without it, a busy machine may delay some but not all.
     let is_quick = async {
         loop {
             let start = Instant::now();

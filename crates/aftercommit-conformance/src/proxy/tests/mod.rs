@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::Proxy;
 
-/// A proxy before a server whose side of each connection the test holds in its hand.
+/// A proxy and an upstream listener, so that tests control both ends of each connection.
 struct Stage {
     proxy: Proxy,
     server: TcpListener,
@@ -52,14 +52,14 @@ async fn arrives(at: &mut TcpStream, bytes: &[u8]) {
     assert_eq!(got, bytes);
 }
 
-/// All bytes up to an orderly end.
+/// Reads until a clean close.
 async fn rest(of: &mut TcpStream) -> Vec<u8> {
     let mut got = Vec::new();
     soon(of.read_to_end(&mut got)).await.unwrap();
     got
 }
 
-/// After whatever it can still read.
+/// Asserts a reset after any remaining bytes.
 async fn is_reset(stream: &mut TcpStream) {
     let outcome = soon(stream.read_to_end(&mut Vec::new())).await;
     assert_eq!(outcome.map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
@@ -72,7 +72,7 @@ async fn works(client: &mut TcpStream, server: &mut TcpStream) {
     arrives(client, b"answer").await;
 }
 
-/// Nothing has come, and the connection has not ended.
+/// Asserts that the connection is open and has no data.
 fn is_silent(stream: &TcpStream) {
     let outcome = stream.try_read(&mut [0; 16]);
     assert!(matches!(&outcome, Err(e) if e.kind() == ErrorKind::WouldBlock), "{outcome:?}");

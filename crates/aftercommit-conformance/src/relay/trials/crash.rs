@@ -1,4 +1,4 @@
-//! Relays that die or stand still.
+//! Relays that crash, freeze or shut down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ cases! { "crash":
     a_shutdown_finishes_what_is_on_its_way,
 }
 
-/// Claimed; publishing; published and not marked; marking.
+/// The crash points: both sides of the claim, the publish and the completion.
 const STEPS: [(Seam, Side); 6] = [
     (Seam::Claim, Side::After),
     (Seam::Publish, Side::Before),
@@ -31,7 +31,7 @@ async fn scripted<S: OutboxStore>(
 ) -> Result<TestRelay, aftercommit_core::BoxError> {
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
-    // Another lane's claim could be on its way when this one dies, and be done when its lease should have passed.
+    // One lane only: another lane's claim could be in flight at the crash and commit after the clock has advanced.
     ctx.start_on(fast_relay(store).lanes(1), broker).await
 }
 
@@ -41,7 +41,7 @@ async fn killed_at_any_step_another_relay_finishes<S: OutboxStore>(ctx: TestCont
         ctx.write_ids(step * EACH..(step + 1) * EACH).await?;
         let script = Script::record().at(seam, side, 0, Fault::Crash);
         let dead = scripted(&ctx, &script).await?;
-        ctx.within("the relay dies", script.crashed()).await?;
+        ctx.within("the relay to crash", script.crashed()).await?;
         drop(dead);
         ctx.database.pass(LEASE + Duration::from_secs(1)).await?;
         let heir = ctx.start(ctx.relay().await?).await?;
@@ -55,24 +55,24 @@ async fn a_relay_that_stood_still_past_its_lease_changes_nothing<S: OutboxStore>
     ctx: TestContext<S>,
 ) -> TestResult {
     ctx.write_ids(0..5).await?;
-    // It claims nothing more: its own lanes would take the events up again when their lease has ended.
+    // Block further claims, or the relay would reclaim its own events after the lease expires.
     let script =
         (1..10).fold(Script::record(), |script, nth| script.at(Seam::Claim, Side::Before, nth, Fault::Delay));
     let script = script.at(Seam::Publish, Side::After, 2, Fault::Delay);
     let zombie = scripted(&ctx, &script).await?;
-    ctx.within("the relay stands still", script.delayed()).await?;
+    ctx.within("the relay to freeze", script.delayed()).await?;
     ctx.database.pass(LEASE + Duration::from_secs(1)).await?;
-    // They are in its hands when the first one goes on. Once they are published nobody could change them.
+    // The second relay must still hold the events when the first resumes; published events cannot change anyway.
     let held = Script::record().at(Seam::Complete, Side::Before, 0, Fault::Delay);
     let heir = scripted(&ctx, &held).await?;
-    ctx.within("another relay has its events", held.delayed()).await?;
+    ctx.within("the takeover", held.delayed()).await?;
     let before = ctx.database.rows().await?;
     script.release();
-    // Others of its claim may have been marked before it stood still.
+    // Some events of the claim may have been completed before the freeze.
     let sees = || zombie.metrics.count(metric::TAKEN_OVER, "") >= 1;
-    ctx.within("the relay sees that it was taken over", crate::inbox::until(sees)).await?;
+    ctx.within("the relay to notice the takeover", crate::inbox::until(sees)).await?;
     ctx.stop(zombie).await?;
-    ensure!(ctx.database.rows().await? == before, "the relay changed what was another's");
+    ensure!(ctx.database.rows().await? == before, "the stale relay changed the table");
     held.release();
     ctx.until_published().await?;
     ctx.stop(heir).await?;
@@ -83,7 +83,7 @@ async fn a_shutdown_finishes_what_is_on_its_way<S: OutboxStore>(ctx: TestContext
     ctx.write_ids(0..100).await?;
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
     let relay = scripted(&ctx, &script).await?;
-    ctx.within("an event is on its way", script.delayed()).await?;
+    ctx.within("an event in flight", script.delayed()).await?;
     relay.running.shut_down();
     script.release();
     ctx.stop(relay).await?;

@@ -1,4 +1,4 @@
-//! Everything that is committed leaves, each aggregate's events in order.
+//! Every committed event is published, in order within its aggregate.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -21,7 +21,7 @@ cases! { "leaving":
     h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order,
 }
 
-/// A lease that does not end by itself while a busy machine takes its time.
+/// A lease that cannot expire during the test, even on a busy machine.
 const HOUR: Duration = Duration::from_secs(3600);
 
 async fn what_is_published_is_in_the_queue<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -37,7 +37,7 @@ async fn what_is_published_is_in_the_queue<S: OutboxStore>(ctx: TestContext<S>) 
     Ok(())
 }
 
-/// Fifty writers hold their transactions open for as long as they like, some roll back, and a relay is replaced meanwhile.
+/// Fifty writers hold transactions open for different times, some roll back, and the relay is replaced meanwhile.
 async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let first = ctx.start(ctx.relay().await?).await?;
     let store = ctx.database.store().await?;
@@ -45,7 +45,7 @@ async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(ctx: TestConte
         let (ctx, store) = (&ctx, &store);
         async move {
             let mut writer = ctx.database.writer(true).await?;
-            // Every fifth is rolled back; what is written first mostly commits last.
+            // Every fifth rolls back. Earlier writes mostly commit later.
             let kept = number % 5 != 4;
             let name = if kept { id(number / 5 * 4 + number % 5) } else { format!("undone-{number}") };
             store.append(writer.connection(), &[event(&ctx.to, &name)?]).await?;
@@ -65,7 +65,7 @@ async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(ctx: TestConte
     ctx.expect_received(0..40).await.map(drop)
 }
 
-/// Writes so many events of each of these aggregates, the last one first.
+/// Writes these sequence numbers for each aggregate, in reverse order.
 pub(super) async fn write<S: OutboxStore>(
     ctx: &TestContext<S>,
     aggregates: &[&str],
@@ -81,25 +81,24 @@ pub(super) async fn write<S: OutboxStore>(
     ctx.write(&events.collect::<Result<Vec<_>, _>>()?).await
 }
 
-/// Fails unless each of these aggregates has left from its first event to this one, in order. Some may come again: whoever has an
-/// inbox knows them.
+/// Checks that each aggregate's events 1 to `last` arrived in order. Duplicates are allowed; an inbox removes them.
 pub(super) fn left_in_order(received: &[String], aggregates: &[&str], last: i64) -> TestResult {
     let mut newest: BTreeMap<&str, i64> = BTreeMap::new();
     for name in received {
-        let (aggregate, number) = name.split_once('-').ok_or("a strange id")?;
+        let (aggregate, number) = name.split_once('-').ok_or("unexpected id format")?;
         let (number, before) = (number.parse::<i64>()?, newest.entry(aggregate).or_default());
-        ensure!(number <= *before + 1, "{name} came after {before}: {received:?}");
+        ensure!(number <= *before + 1, "{name} arrived after {before}: {received:?}");
         *before = number.max(*before);
     }
     let all = aggregates.iter().all(|aggregate| newest.get(aggregate) == Some(&last));
-    ensure!(all && newest.len() == aggregates.len(), "the last were {newest:?}");
+    ensure!(all && newest.len() == aggregates.len(), "unexpected last sequence numbers {newest:?}");
     Ok(())
 }
 
 async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let aggregates = ["K", "L", "M"];
     write(&ctx, &aggregates, 1..=8).await?;
-    // Small batches: with two that hold everything, claims that ignore the order could be published in order by chance.
+    // Small batches: with large ones, claims that ignore the order could still be published in order by chance.
     let start = async || ctx.start(ctx.relay().await?.batch(6)).await;
     let relays = [start().await?, start().await?];
     ctx.until_published().await?;
@@ -124,7 +123,7 @@ async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxS
     left_in_order(&received, &["K", "L"], 60)
 }
 
-/// It holds the first of K while another relay runs, has the third refused, and dies with the sixth, while its lease goes on.
+/// The first relay freezes holding K-1 while another runs, has K-3 refused, and crashes at K-6 with its lease live.
 async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -136,29 +135,29 @@ async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: Out
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
     let mortal = ctx.start_on(fast_relay(store).lanes(1).batch(5).lease(HOUR), broker).await?;
-    ctx.within("the relay stands still", script.delayed()).await?;
+    ctx.within("the relay to freeze", script.delayed()).await?;
 
     let other = ctx.start(ctx.relay().await?.batch(5)).await?;
-    // Whoever is held up by K stays behind, and whoever passes it by has left too early.
+    // K must wait, and must not block other aggregates.
     let only_k_waits = |row: &crate::outbox::Row| (row.status == "published") != row.id.starts_with('K');
     write(&ctx, &["L"], 1..=10).await?;
-    ctx.until_all("L leaves beside K", only_k_waits).await?;
+    ctx.until_all("L to be published while K waits", only_k_waits).await?;
     ctx.stop(other).await?;
     script.release();
-    ctx.within("the relay dies", script.crashed()).await?;
+    ctx.within("the relay to crash", script.crashed()).await?;
     let third = ctx.database.rows().await?.into_iter().find(|row| row.id == "K-3");
     ensure!(third.as_ref().is_some_and(|row| row.attempts == 1), "K-3 was not refused once: {third:?}");
     drop(mortal);
 
     let heir = ctx.start(ctx.relay().await?.batch(5)).await?;
     write(&ctx, &["M"], 1..=10).await?;
-    // The third to the fifth have left, and may be marked or not.
+    // K-3 to K-5 were published but may not be marked yet.
     let k_waits = |row: &crate::outbox::Row| match row.id.as_str() {
         "K-3" | "K-4" | "K-5" => true,
         "K-6" | "K-7" | "K-8" | "K-9" | "K-10" => row.status != "published",
         _ => row.status == "published",
     };
-    ctx.until_all("M leaves while the lease of the dead goes on", k_waits).await?;
+    ctx.until_all("M to be published while the crashed relay holds K", k_waits).await?;
     ctx.database.pass(HOUR + Duration::from_secs(1)).await?;
     ctx.until_published().await?;
     ctx.stop(heir).await?;

@@ -1,4 +1,4 @@
-//! A broker that is away, and answers that are lost.
+//! Outages, unresponsive destinations and lost responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::inbox::{id, until};
 use crate::outbox::Row;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 
-/// Of one publish.
+/// The publish timeout.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// Longer than any trial has patience.
+/// Longer than any stage's patience.
 const NEVER: Duration = Duration::from_secs(600);
 
 cases! { "outage":
@@ -33,16 +33,16 @@ async fn h15_an_outage_costs_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> 
     ctx.write_ids(0..30).await?;
     let is_up =
         |part: &str| relay.running.signals().iter().all(|signal| signal.part() != part || signal.is_up());
-    ctx.within("the relay sees that the broker is away", until(|| !is_up("broker"))).await?;
-    ensure!(is_up("database"), "the database is blamed for the broker");
+    ctx.within("the relay to report the broker down", until(|| !is_up("broker"))).await?;
+    ensure!(is_up("database"), "a broker outage was reported as a database outage");
     ctx.stage.bring_up().await?;
-    ctx.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
-    ctx.within("the relay sees that the broker is back", until(|| is_up("broker"))).await?;
+    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.within("the relay to report the broker up", until(|| is_up("broker"))).await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..30).await.map(drop)
 }
 
-/// As a queue without a majority of its nodes: each publish there takes its whole deadline.
+/// Models a queue without a majority of its replicas: every publish to it times out.
 async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.broker.declare(&ctx.stage.subscription("billing", "silent")?).await?;
     let silent: Vec<_> = (0..30).map(|number| format!("silent-{number}")).collect();
@@ -57,16 +57,16 @@ async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(ctx: TestContext
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
     let relay = ctx.start_on(ctx.relay().await?.publish_within(DEADLINE), broker).await?;
     let others_alone = |row: &Row| row.id.starts_with("silent") != (row.status == "published");
-    ctx.until_all("all others are published, and they alone", others_alone).await?;
+    ctx.until_all("only the other events to be published", others_alone).await?;
     ctx.write_ids(30..40).await?;
-    ctx.until_all("later ones are, too", others_alone).await?;
+    ctx.until_all("later events to be published", others_alone).await?;
     script.release();
-    ctx.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0).await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..40).await.map(drop)
 }
 
-/// As a topic of which one partition has no leader. What waits behind such an event in its aggregate waits with it.
+/// Models a topic with one leaderless partition. Only later events of a stuck event's aggregate wait for it.
 async fn events_without_an_answer_hold_up_no_others_of_their_destination<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -81,7 +81,7 @@ async fn events_without_an_answer_hold_up_no_others_of_their_destination<S: Outb
     let waits = |row: &Row| row.id.starts_with('K') || stuck.contains(&row.id);
     for begin in [0, 30, 60] {
         ctx.write_ids(begin..begin + 30).await?;
-        ctx.until_all("only these wait", |row| waits(row) != (row.status == "published")).await?;
+        ctx.until_all("the unblocked events", |row| waits(row) != (row.status == "published")).await?;
     }
     script.release();
     ctx.until_published().await?;
@@ -99,14 +99,14 @@ async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(
     let script = Script::record().at(Seam::Publish, Side::After, 3, Fault::LoseAnswer);
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script));
     let relay = ctx.start_on(ctx.relay().await?, broker).await?;
-    ctx.until_all("every event is published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0).await?;
     ctx.stop(relay).await?;
     let mut received = ctx.expect_received(0..10).await?;
     for number in 0..10 {
         let first = received.iter().position(|found| *found == id(number));
         first.map(|at| received.remove(at));
     }
-    ensure!(received.len() == 1, "sent again were {received:?}, and it should be the one without an answer");
+    ensure!(received.len() == 1, "expected one resend, got {received:?}");
     Ok(())
 }
 
@@ -120,7 +120,7 @@ async fn a_database_that_fails_for_a_while_loses_nothing<S: OutboxStore>(ctx: Te
     ctx.until_published().await?;
     let taken_over = relay.metrics.count(metric::TAKEN_OVER, "");
     ctx.stop(relay).await?;
-    ensure!(taken_over == 0, "{taken_over} events count as taken over, and nobody was there");
+    ensure!(taken_over == 0, "{taken_over} takeovers were counted without a second relay");
     let received = ctx.expect_received(0..10).await?;
     ensure!(received.len() == 10, "10 events became {} messages", received.len());
     Ok(())
@@ -129,7 +129,7 @@ async fn a_database_that_fails_for_a_while_loses_nothing<S: OutboxStore>(ctx: Te
 async fn events_are_held_for_as_long_as_an_answer_is_waited_for<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    // The shortest lease, which is renewed when a third of it has passed.
+    // The shortest allowed lease. It is renewed after a third of its duration.
     let (deadline, lease) = (Duration::from_secs(8), Duration::from_secs(18));
     ctx.write_ids(0..1).await?;
     let script = (0..100).fold(Script::record(), |script, nth| {
@@ -140,7 +140,7 @@ async fn events_are_held_for_as_long_as_an_answer_is_waited_for<S: OutboxStore>(
     let relay = ctx.start_on(relay.publish_within(deadline).lease(lease), broker).await?;
     let is_renewed =
         || script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Renew, Side::After));
-    ctx.within("the lease is renewed", until(is_renewed)).await?;
+    ctx.within("the lease to be renewed", until(is_renewed)).await?;
     script.release();
     ctx.until_published().await?;
     ctx.stop(relay).await?;

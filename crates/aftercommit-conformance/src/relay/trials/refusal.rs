@@ -1,4 +1,4 @@
-//! What the broker says no to.
+//! Events that the broker refuses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ async fn h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves
     ctx.stage.remove(Part::Route, &ctx.subscription).await?;
     ctx.write_ids(0..10).await?;
     let relay = ctx.start(ctx.relay().await?.attempts(1000)).await?;
-    ctx.until_all("every event was refused", |row| row.attempts > 0 && row.status != "published").await?;
+    ctx.until_all("every event to be refused", |row| row.attempts > 0 && row.status != "published").await?;
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_published().await?;
     ctx.stop(relay).await?;
@@ -33,7 +33,7 @@ async fn h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves
     Ok(())
 }
 
-/// Another consumer gets them, so that the broker would say yes.
+/// A second consumer is bound too, so the broker would confirm the publishes.
 async fn while_a_consumer_cannot_be_reached_nothing_is_sent<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
@@ -49,8 +49,8 @@ async fn while_a_consumer_cannot_be_reached_nothing_is_sent<S: OutboxStore>(
     let relay = ctx.relay().await?.check_every(Duration::from_millis(50)).reaching(ctx.subscription.clone());
     let relay = ctx.start(relay).await?;
     let is_down = relay.running.signals().iter().any(|signal| signal.part() == "routes" && !signal.is_up());
-    ensure!(is_down, "the relay does not see that a route is missing");
-    ctx.until_all("no event was touched", |row| row.status == "pending" && row.claims == 0).await?;
+    ensure!(is_down, "the relay did not report the missing route");
+    ctx.until_all("all events to be unclaimed", |row| row.status == "pending" && row.claims == 0).await?;
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_published().await?;
     ctx.stop(relay).await?;
@@ -65,7 +65,7 @@ async fn h15_a_missing_destination_harms_no_other<S: OutboxStore>(ctx: TestConte
         "astray" => row.status == "failed" && row.attempts == 3 && row.last_error.is_some(),
         _ => row.status == "published" && row.attempts == 0,
     };
-    ctx.until_all("one has failed and all others are published", ends).await?;
+    ctx.until_all("one event to fail and the rest to be published", ends).await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..30).await.map(drop)
 }
@@ -83,9 +83,9 @@ async fn h15_what_is_too_large_fails_at_once<S: OutboxStore>(ctx: TestContext<S>
     let relay = ctx.start(relay).await?;
     let ends =
         |row: &crate::outbox::Row| row.status == if row.id == "large" { "failed" } else { "published" };
-    ctx.until_all("one has failed and all others are published", ends).await?;
+    ctx.until_all("one event to fail and the rest to be published", ends).await?;
     ctx.stop(relay).await?;
     let told = told.load(Ordering::SeqCst);
-    ensure!(told == 1, "of one failed event {told} were told");
+    ensure!(told == 1, "on_failed ran {told} times for one event");
     ctx.expect_received(0..5).await.map(drop)
 }

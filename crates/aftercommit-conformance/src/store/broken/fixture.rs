@@ -9,7 +9,7 @@ use super::{Broken, BrokenStore};
 use crate::store::fixture::{Ability, StoreFixture};
 use crate::store::stage::{Act, Attempts, Lost, StoreStage};
 
-/// A fixture whose stores have one promise broken.
+/// A fixture whose inbox stores have one defect.
 #[derive(Debug)]
 pub struct BrokenFixture<F> {
     inner: F,
@@ -17,7 +17,7 @@ pub struct BrokenFixture<F> {
 }
 
 impl<F> BrokenFixture<F> {
-    /// Breaks a promise of every store of a fixture.
+    /// Introduces `broken` into every store of the fixture.
     #[must_use]
     pub const fn new(inner: F, broken: Broken) -> Self {
         Self { inner, broken }
@@ -112,14 +112,14 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
 
     fn patience(&self) -> Duration {
         match self.broken {
-            // The one that lets trials wait in vain. What does come must come in time on a busy machine too.
+            // Tests time out under this defect, so wait less, but long enough for the others on a busy machine.
             Broken::KeepsDropped => Duration::from_secs(10),
             _ => self.inner.patience(),
         }
     }
 }
 
-/// As a migration that makes a table anew.
+/// Models a migration that recreates a table.
 async fn lose_a_row<S: InboxStore>(stage: &dyn StoreStage<S>, store: &S) -> Result<(), BoxError> {
     let consumer = ConsumerName::new("billing")?;
     let one = MessageId::new("1")?;

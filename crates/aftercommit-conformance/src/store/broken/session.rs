@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 
 use super::Broken;
 
-/// A session around another one, with one promise broken.
+/// A session of a [`BrokenStore`](super::BrokenStore).
 #[derive(Debug)]
 pub struct BrokenSession<X: Session> {
     inner: Option<X>,
@@ -87,7 +87,7 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
             return if self.is(Broken::BeginsTwice) { Ok(()) } else { begun };
         }
         if self.is(Broken::NeverWaits) && self.open.load(Ordering::SeqCst) > 0 {
-            return Err(StoreError::new(Fault::Conflict, "somebody else is at work"));
+            return Err(StoreError::new(Fault::Conflict, "another transaction is open"));
         }
         self.open.fetch_add(1, Ordering::SeqCst);
         self.is_open = true;
@@ -174,7 +174,7 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
         match (self.broken, committed) {
             (Broken::SwallowsCommitErrors, Err(_)) => Ok(()),
             (Broken::MistakesRefusals, Err(error)) if error.fault() == Fault::Refused => {
-                Err(StoreError::new(Fault::Unknown, "no answer"))
+                Err(StoreError::new(Fault::Unknown, "no response"))
             }
             (_, committed) => committed,
         }

@@ -1,4 +1,4 @@
-//! Events, a handler that writes down what it is given, and the transaction around it.
+//! Setup and assertions shared by the sequence tests.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,7 +11,7 @@ use crate::store::context::{self, CONSUMER, ids};
 pub(super) use crate::store::context::{TestResult, ensure};
 use crate::store::stage::{Act, StoreStage};
 
-/// A store over fresh tables, and what was written on them.
+/// One store over fresh tables.
 pub(super) struct TestContext<S: SequenceStore> {
     pub(super) stage: Arc<dyn StoreStage<S>>,
     pub(super) store: S,
@@ -24,7 +24,7 @@ impl<S: SequenceStore> TestContext<S> {
         Ok(Self { stage, store, consumer })
     }
 
-    /// The handler of this scene's consumer, in sequence.
+    /// A `sequenced` handler for the default consumer.
     pub(super) async fn guarded(&self) -> Result<Sequenced<S, Writer<S>>, BoxError> {
         self.guarded_as(CONSUMER).await
     }
@@ -34,7 +34,7 @@ impl<S: SequenceStore> TestContext<S> {
         Ok(sequenced(self.stage.store(3).await?, &ConsumerName::new(consumer)?, writer))
     }
 
-    /// Delivers an event as the core does: read, claimed, handled, proved, committed; from the start after a conflict.
+    /// Handles an event as the consumer does: decode, claim, handle, prove, commit. Retries after a conflict.
     pub(super) async fn deliver(
         &self,
         handler: &impl Handler<S>,
@@ -83,12 +83,12 @@ impl<S: SequenceStore> TestContext<S> {
             (Err(failure), Expected::Failed(words)) => failure.to_string() == words,
             _ => false,
         };
-        ensure!(is_right, "{} was answered {found:?}, not {expected:?}", name(event));
+        ensure!(is_right, "{}: expected {expected:?}, got {found:?}", name(event));
         Ok(())
     }
 }
 
-/// What must come of an event.
+/// The expected result of handling an event.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expected {
     Handled(Handled),
@@ -106,7 +106,7 @@ impl Calls {
     }
 }
 
-/// Writes the name of each event as an effect. An event whose body says so fails after that.
+/// Writes each event's name as an effect, then fails if the body is `fail`.
 pub(super) struct Writer<S: InboxStore> {
     pub(super) stage: Arc<dyn StoreStage<S>>,
     pub(super) calls: Calls,
@@ -126,7 +126,7 @@ impl<S: InboxStore> Handler<S> for Writer<S> {
     }
 }
 
-/// The `sequence`th event of an aggregate, under an id of its own.
+/// An event with an aggregate and a sequence number.
 pub(super) fn event(id: &str, aggregate: &str, sequence: i64) -> Message {
     let mut event = Message::new("").with_id(id.to_owned());
     event.aggregate_id = Some(aggregate.to_owned());
@@ -134,14 +134,14 @@ pub(super) fn event(id: &str, aggregate: &str, sequence: i64) -> Message {
     event
 }
 
-/// The same as products have it whose headers are texts.
+/// Converts the sequence header to text, as a broker with text-only headers does.
 pub(super) fn in_text(mut event: Message) -> Message {
     let number = event.headers.get(header::SEQUENCE).and_then(HeaderValue::as_i64).unwrap_or_default();
     event.headers.set(header::SEQUENCE, number.to_string());
     event
 }
 
-/// Aggregate and number.
+/// The aggregate id followed by the sequence number.
 pub(super) fn name(event: &Message) -> String {
     let number = aftercommit_core::envelope::text(&event.headers, header::SEQUENCE);
     format!("{}{}", event.aggregate_id.as_deref().unwrap_or("-"), number.as_deref().unwrap_or("-"))

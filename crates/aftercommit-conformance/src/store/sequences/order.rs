@@ -1,4 +1,4 @@
-//! What becomes of an event that is the next one, ahead, or behind.
+//! Events that are next in sequence, ahead of it or behind it.
 
 use std::sync::Arc;
 
@@ -28,12 +28,12 @@ async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(
     for (event, expected) in [
         (event("a", "K", 2), Expected::Failed("transient: event 2 of \"K\" is ahead: event 1 is missing")),
         (event("b", "K", 1), APPLIED),
-        // A failure leaves the number where it was.
+        // A failure does not advance the sequence.
         (failing, Expected::Failed("transient: it fails")),
         (event("c", "K", 3), Expected::Failed("transient: event 3 of \"K\" is ahead: event 2 is missing")),
         (in_text(event("a", "K", 2)), APPLIED),
         (event("c", "K", 3), APPLIED),
-        // The inbox does not know these ids.
+        // New message ids with old sequence numbers.
         (event("d", "K", 1), DUPLICATE),
         (event("e", "K", 3), DUPLICATE),
         // Another aggregate.
@@ -77,7 +77,7 @@ async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chose
     ctx.expect(&handler, &event("a", "K", 1), APPLIED).await?;
     let skipped = ctx.store.skip(&ctx.consumer, "K", 4).await?;
     let again = ctx.store.skip(&ctx.consumer, "K", 3).await?;
-    ensure!((skipped, again) == (true, false), "skipping was answered {skipped}, then {again}");
+    ensure!((skipped, again) == (true, false), "skip returned {skipped}, then {again}");
     ctx.expect(&handler, &event("b", "K", 4), DUPLICATE).await?;
     ctx.expect(&handler, &event("c", "K", 5), APPLIED).await?;
 
@@ -108,7 +108,7 @@ async fn of_one_event_at_the_same_time_one_is_applied<S: SequenceStore>(
         let count =
             |wanted| answers.iter().filter(|found| matches!(found, Ok(found) if *found == wanted)).count();
         let found = (count(Handled::Applied), count(Handled::Duplicate));
-        ensure!(found == (1, 3), "four copies of event {sequence} were answered {answers:?}");
+        ensure!(found == (1, 3), "four copies of event {sequence} returned {answers:?}");
     }
     let effects = ctx.stage.effects().await?.len();
     ensure!(effects == 10, "{effects} effects of 10 events");

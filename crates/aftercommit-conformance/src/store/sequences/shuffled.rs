@@ -1,4 +1,4 @@
-//! Whatever order events come in, and however often.
+//! Shuffled and repeated events.
 
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ cases! { "sequence":
 const AGGREGATES: [&str; 3] = ["K", "L", "M"];
 const EVENTS: i64 = 5;
 
-/// The real consumer, whose batches hold events of several aggregates.
+/// Runs the real consumer, whose batches mix several aggregates.
 async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: SequenceStore>(
     ctx: TestContext<S>,
     broker: Arc<dyn Broker>,
 ) -> TestResult {
     let seed = RandomState::new().hash_one(0);
-    // Enough of them for every order: each round applies at least one event.
+    // Enough retries for any order: each round applies at least one event.
     let often = RetryPolicy::new(vec![Duration::from_millis(50); 1000])?;
     let subscription = Subscription::new(CONSUMER, "events")?.with_retry(often);
     broker.declare(&subscription).await?;
@@ -42,7 +42,7 @@ async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: Seq
         Ok::<_, BoxError>(())
     };
     let waited = tokio::time::timeout(Duration::from_secs(90), decided).await;
-    waited.map_err(|_| format!("not every event was decided, with the seed {seed}"))??;
+    waited.map_err(|_| format!("timed out waiting for every event, with the seed {seed}"))??;
     running.shut_down();
     running.ended().await?;
 
@@ -62,8 +62,8 @@ async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: Seq
     Ok(())
 }
 
-/// Each event three times in any order, once under another id, as if the inbox had forgotten it. Answers how many ids there
-/// are.
+/// Publishes each event three times in random order, once under a different id so that the inbox cannot deduplicate it.
+/// Returns the number of distinct ids.
 async fn publish(broker: &dyn Broker, subscription: &Subscription, seed: u64) -> Result<usize, BoxError> {
     let mut events = Vec::new();
     for aggregate in AGGREGATES {
@@ -84,7 +84,7 @@ async fn publish(broker: &dyn Broker, subscription: &Subscription, seed: u64) ->
     let publisher = broker.publisher().await?;
     let back = |event: Message| broker.again(subscription, event, Duration::ZERO);
     for (_, event) in events {
-        publisher.publish(back(event).ok_or("the broker has no way back to the consumer")?).await?;
+        publisher.publish(back(event).ok_or("Broker::again returned None for a zero delay")?).await?;
     }
     Ok(count / 3 * 2)
 }

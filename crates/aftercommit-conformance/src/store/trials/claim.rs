@@ -1,4 +1,4 @@
-//! Who handles what: each id once per consumer, byte by byte, whoever asks at the same time.
+//! Each id is claimed once per consumer, compared byte by byte, even under concurrency.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ async fn the_second_claim_is_a_duplicate<S: InboxStore>(stage: Stage<S>) -> Test
     ctx.finish(&mut session, &one).await?;
     session.begin().await?;
     let again = session.claim(&ctx.consumer, &one.refs()).await?;
-    ensure!(again == [false], "a handled id was answered {again:?}");
+    ensure!(again == [false], "claiming a handled id returned {again:?}");
     session.rollback().await?;
     ctx.expect_claims(&one).await
 }
@@ -43,7 +43,7 @@ async fn each_id_gets_its_own_answer<S: InboxStore>(stage: Stage<S>) -> TestResu
     ctx.handle(&mut session, &ids(&["b", "d", "e"])?).await?;
     session.begin().await?;
     let answers = session.claim(&ctx.consumer, &ids(&["a", "b", "c", "d", "e", "f"])?.refs()).await?;
-    ensure!(answers == [true, false, true, false, false, true], "answers are {answers:?}");
+    ensure!(answers == [true, false, true, false, false, true], "the claim returned {answers:?}");
     Ok(session.rollback().await?)
 }
 
@@ -65,7 +65,7 @@ async fn h01_keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestRe
             let one = ids(&[id])?;
             let mut session = ctx.begun().await?;
             let ours = session.claim(&consumer, &one.refs()).await?;
-            ensure!(ours == [true], "{id:?} of {consumer} was taken for another");
+            ensure!(ours == [true], "{id:?} of {consumer} collided with another key");
             session.prove(&consumer, &one.refs()).await?;
             session.commit().await?;
         }
@@ -83,7 +83,7 @@ async fn h04_consumers_are_apart<S: InboxStore>(stage: Stage<S>) -> TestResult {
         for expected in [true, false] {
             let mut session = ctx.begun().await?;
             let ours = session.claim(&consumer, &one.refs()).await?;
-            ensure!(ours == [expected], "{consumer} was answered {ours:?}");
+            ensure!(ours == [expected], "the claim of {consumer} returned {ours:?}");
             let held = if expected { one.refs() } else { Vec::new() };
             session.prove(&consumer, &held).await?;
             session.commit().await?;
@@ -144,7 +144,7 @@ async fn any_text_is_an_id<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ctx.expect_claims(&odd).await?;
     session.begin().await?;
     let again = session.claim(&ctx.consumer, &odd.refs()).await?;
-    ensure!(again.iter().all(|ours| !ours), "not all were known again: {again:?}");
+    ensure!(again.iter().all(|ours| !ours), "some ids were claimed again: {again:?}");
     Ok(session.rollback().await?)
 }
 
@@ -167,7 +167,7 @@ async fn any_number_of_ids_is_one_claim<S: InboxStore>(stage: Stage<S>) -> TestR
     ctx.expect_claims(&numbers(5000)?).await
 }
 
-/// H05: PostgreSQL's transaction is lost when a duplicate is found by a failing insert.
+/// Detecting a duplicate through a failing INSERT would abort a PostgreSQL transaction.
 async fn h05_a_duplicate_leaves_the_transaction_alive<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
@@ -179,17 +179,17 @@ async fn h05_a_duplicate_leaves_the_transaction_alive<S: InboxStore>(stage: Stag
 
 async fn h05_a_duplicate_waits_for_the_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let second = waiting_claim(stage, true).await?;
-    ensure!(second.new == 0, "both claims of one id were answered yes");
+    ensure!(second.new == 0, "both claims of one id succeeded");
     Ok(())
 }
 
 async fn h05_a_waiting_claim_takes_over_after_a_rollback<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let second = waiting_claim(stage, false).await?;
-    ensure!(second.new == 1, "a claim was lost with the transaction that it had waited for");
+    ensure!(second.new == 1, "the waiting claim failed although the first was rolled back");
     Ok(())
 }
 
-/// H05: a second transaction claims what a first one has claimed and not ended.
+/// Claims an id while another open transaction holds it.
 async fn waiting_claim<S: InboxStore>(stage: Stage<S>, commit: bool) -> Result<Handled, BoxError> {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
@@ -198,18 +198,18 @@ async fn waiting_claim<S: InboxStore>(stage: Stage<S>, commit: bool) -> Result<H
     let mut other = ctx.store.open().await?;
     let waiting = async { ctx.handle(&mut other, &one).await };
     let ending = async {
-        // Long enough for the other one to be waiting, whichever call it waits in.
+        // Long enough for the second transaction to block.
         tokio::time::sleep(Duration::from_millis(300)).await;
         if commit { ctx.finish(&mut first, &one).await } else { Ok(first.rollback().await?) }
     };
     let (second, ()) =
-        ctx.within("both transactions end", async { tokio::try_join!(waiting, ending) }).await??;
-    ensure!(second.conflicts == 0, "waiting for a claim ended {} times as a conflict", second.conflicts);
+        ctx.within("both transactions to end", async { tokio::try_join!(waiting, ending) }).await??;
+    ensure!(second.conflicts == 0, "the waiting claim had {} conflicts", second.conflicts);
     ctx.expect_effects(&["1"]).await?;
     Ok(second)
 }
 
-/// Batches that share ids, each sorted, from four sessions at once: no deadlock, one effect each.
+/// Four sessions claim overlapping sorted batches without deadlock, with one effect per id.
 async fn same_ids_in_parallel_end_once_each<S: InboxStore>(stage: Stage<S>) -> TestResult {
     const ROUNDS: usize = 25;
     const BATCH: usize = 20;
@@ -218,7 +218,7 @@ async fn same_ids_in_parallel_end_once_each<S: InboxStore>(stage: Stage<S>) -> T
         let mut session = ctx.store.open().await?;
         let (mut new, mut conflicts) = (0, 0);
         for round in 0..ROUNDS {
-            // Shifted, so that lanes meet in the middle of each other's batches.
+            // Offset, so that the batches overlap partially.
             let first = round * BATCH / 2 + lane * 3;
             let batch = (first..first + BATCH).map(|number| format!("{number:04}")).collect::<Vec<_>>();
             let handled = ctx.handle(&mut session, &ids(&batch)?).await?;
@@ -228,7 +228,7 @@ async fn same_ids_in_parallel_end_once_each<S: InboxStore>(stage: Stage<S>) -> T
         Ok::<_, BoxError>((new, conflicts))
     };
     let all = async { tokio::try_join!(lane(0), lane(1), lane(2), lane(3)) };
-    let (a, b, c, d) = ctx.within("four lanes end", all).await??;
+    let (a, b, c, d) = ctx.within("four lanes to finish", all).await??;
     let conflicts = a.1 + b.1 + c.1 + d.1;
     ensure!(conflicts == 0, "{conflicts} conflicts between sorted claims");
     let effects = ctx.stage.effects().await?;

@@ -1,4 +1,4 @@
-//! What COMMIT answers, and what it does not.
+//! Refused commits and commits with an unknown outcome.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ async fn a_lost_answer_is_unknown_and_a_duplicate<S: InboxStore>(stage: Stage<S>
     lost(stage, Lost::Answer).await
 }
 
-/// Claiming again on a new connection says what became of it, and there is one effect either way.
+/// Claiming again on a new connection resolves the outcome, and there is one effect either way.
 async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> TestResult {
     let ctx = TestContext::open(Arc::clone(&stage)).await?;
     let losing = TestContext { store: stage.losing(lost).await?, stage, consumer: ctx.consumer.clone() };
@@ -46,13 +46,13 @@ async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> TestResult {
     let mut session = losing.claimed(&one).await?;
     losing.act(&mut session, Act::Effect("1")).await?;
     session.prove(&losing.consumer, &one.refs()).await?;
-    let answer = losing.within("an answer to the commit, or its end", session.commit()).await?;
+    let answer = losing.within("the commit to return", session.commit()).await?;
     expect_fault("the commit", answer, Fault::Unknown)?;
     session.discard();
     let mut session = ctx.store.open().await?;
-    let again = ctx.within("the claim again", ctx.handle(&mut session, &one)).await??;
+    let again = ctx.within("the repeated claim", ctx.handle(&mut session, &one)).await??;
     let expected = usize::from(lost == Lost::Request);
-    ensure!(again.new == expected, "after a lost {lost:?} the claim again found {} new", again.new);
+    ensure!(again.new == expected, "after a lost {lost:?}, the repeated claim found {} new ids", again.new);
     ctx.expect_effects(&["1"]).await?;
     ctx.until_none_is_open().await
 }

@@ -1,4 +1,4 @@
-//! Failures and starts, counted in commits of their own.
+//! Failure and start counters, which commit independently of the handler's transaction.
 
 use std::sync::Arc;
 
@@ -29,12 +29,12 @@ async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -
     let one = id("1")?;
     let first = session.record_failure(&ctx.consumer, &one, "first").await?;
     ensure!(first.count == 1 && first.first_at == first.last_at, "the first failure is {first:?}");
-    // The coarsest clock of a database in use ticks in milliseconds.
+    // The coarsest supported database clock has millisecond resolution.
     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     let second = session.record_failure(&ctx.consumer, &one, "second").await?;
     ensure!(second.count == 2, "the second failure is {second:?}");
-    ensure!(second.first_at == first.first_at, "the first time moved from {first:?} to {second:?}");
-    ensure!(second.last_at > first.last_at, "the last time stayed: {second:?}");
+    ensure!(second.first_at == first.first_at, "first_at changed from {first:?} to {second:?}");
+    ensure!(second.last_at > first.last_at, "last_at did not advance: {second:?}");
     let rows = ctx.stage.attempts().await?;
     let last_error = Some("second".to_owned());
     let expected =
@@ -72,7 +72,7 @@ async fn counting_in_parallel_is_exact<S: InboxStore>(stage: Stage<S>) -> TestRe
         Ok::<_, BoxError>(())
     };
     let all = async { tokio::try_join!(lane(), lane(), lane(), lane()) };
-    ctx.within("four lanes have counted", all).await??;
+    ctx.within("four lanes to finish", all).await??;
     let rows = ctx.stage.attempts().await?;
     let exact = rows.len() == 1 && rows[0].failures == 4 * TIMES && rows[0].starts == 4 * TIMES;
     ensure!(exact, "{} counts in parallel became {rows:?}", 4 * TIMES);
@@ -129,7 +129,7 @@ async fn a_handled_message_is_not_started<S: InboxStore>(stage: Stage<S>) -> Tes
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
     let starts = session.record_start(&ctx.consumer, &id("1")?).await?;
-    ensure!(starts == 0, "a handled message was started for the {starts}th time");
+    ensure!(starts == 0, "a handled message has {starts} starts");
     let rows = ctx.stage.attempts().await?;
     ensure!(rows.is_empty(), "a handled message was counted: {rows:?}");
     Ok(())
@@ -146,15 +146,15 @@ async fn what_is_forgotten_begins_anew<S: InboxStore>(stage: Stage<S>) -> TestRe
     session.forget_attempts(&ctx.consumer, &id("never counted")?).await?;
     let anew = session.record_failure(&ctx.consumer, &id("1")?, "x").await?;
     let kept = session.record_failure(&ctx.consumer, &id("2")?, "x").await?;
-    ensure!(anew.count == 1, "what was forgotten has {} failures", anew.count);
-    ensure!(anew.first_at == anew.last_at, "what was forgotten still has its first time");
-    ensure!(kept.count == 2, "forgetting one message changed another");
+    ensure!(anew.count == 1, "a cleared counter has {} failures", anew.count);
+    ensure!(anew.first_at == anew.last_at, "a cleared counter kept its first_at");
+    ensure!(kept.count == 2, "clearing one counter changed another");
     let starts = session.record_start(&ctx.consumer, &id("1")?).await?;
-    ensure!(starts == 1, "starts were not forgotten: {starts}");
+    ensure!(starts == 1, "starts were not cleared: {starts}");
     Ok(())
 }
 
-/// H12: a NUL in a text is refused by PostgreSQL; the row that counts must not fail for it.
+/// PostgreSQL rejects NUL in text, which must not prevent counting the failure.
 async fn h12_any_error_text_can_be_stored<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
@@ -170,6 +170,6 @@ async fn h12_any_error_text_can_be_stored<S: InboxStore>(stage: Stage<S>) -> Tes
     };
     ensure!(rows.len() == texts.len(), "{} of {} were stored", rows.len(), texts.len());
     ensure!(stored(1) == Some("a\\u{0}b"), "a NUL became {:?}", stored(1));
-    ensure!(stored(5).is_some_and(|text| text.len() <= 1024), "a long text was stored as it is");
+    ensure!(stored(5).is_some_and(|text| text.len() <= 1024), "a long text was not truncated");
     Ok(())
 }

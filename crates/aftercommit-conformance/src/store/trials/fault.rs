@@ -1,4 +1,4 @@
-//! What errors mean: by code, along the chain, never by text.
+//! Errors are classified by code, through the source chain, never by text.
 
 use std::error::Error;
 use std::fmt;
@@ -21,7 +21,7 @@ cases! { "fault":
 
 type Stage<S> = Arc<dyn StoreStage<S>>;
 
-/// An application's own error around another one.
+/// An application error that wraps another.
 #[derive(Debug)]
 struct Wrapper(BoxError);
 
@@ -45,10 +45,10 @@ async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> TestR
     let ctx = TestContext::with_connections(stage, 1).await?;
     let _held = ctx.store.open().await?;
     let Err(error) = ctx.store.open().await else {
-        return Err("a second of one connection was given out".into());
+        return Err("a pool of one returned a second connection".into());
     };
     let found = judge(&ctx.store, Box::new(error));
-    ensure!(found == Some(Fault::Unavailable), "an empty pool behind two errors is {found:?}");
+    ensure!(found == Some(Fault::Unavailable), "a wrapped pool timeout was classified as {found:?}");
     Ok(())
 }
 
@@ -56,13 +56,13 @@ async fn other_errors_are_the_handlers_own<S: InboxStore>(stage: Stage<S>) -> Te
     let ctx = TestContext::open(stage).await?;
     let foreign = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
     let found = judge(&ctx.store, Box::new(foreign));
-    ensure!(found.is_none(), "an error that is not the database's is {found:?}");
+    ensure!(found.is_none(), "a non-database error was classified as {found:?}");
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::Fail).await else {
-        return Err("a statement that must fail did not".into());
+        return Err("expected the statement to fail".into());
     };
     let found = judge(&ctx.store, error);
-    ensure!(found.is_none(), "a wrong statement is {found:?}");
+    ensure!(found.is_none(), "an invalid statement was classified as {found:?}");
     Ok(session.rollback().await?)
 }
 
@@ -70,10 +70,10 @@ async fn h07_texts_mislead_nobody<S: InboxStore>(stage: Stage<S>) -> TestResult 
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
-        return Err("an act that must fail did not".into());
+        return Err("expected the act to fail".into());
     };
     let found = judge(&ctx.store, error);
-    ensure!(found.is_none(), "an error that only speaks of conflicts is {found:?}");
+    ensure!(found.is_none(), "a misleading error was classified as {found:?}");
     Ok(())
 }
 
@@ -81,10 +81,10 @@ async fn h07_a_conflict_in_any_language_is_one<S: InboxStore>(stage: Stage<S>) -
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
-        return Err("an act that must fail did not".into());
+        return Err("expected the act to fail".into());
     };
     let found = judge(&ctx.store, error);
-    ensure!(found == Some(Fault::Conflict), "a serialization failure is {found:?}");
+    ensure!(found == Some(Fault::Conflict), "a serialization failure was classified as {found:?}");
     session.rollback().await?;
     ctx.expect_usable(&mut session).await
 }
@@ -96,12 +96,12 @@ async fn an_ended_connection_is_unavailable<S: InboxStore>(stage: Stage<S>) -> T
     ctx.act(&mut session, Act::Effect("1")).await?;
     ctx.stage.kill().await?;
     let Err(error) = ctx.act(&mut session, Act::Effect("2")).await else {
-        return Err("a statement on an ended connection succeeded".into());
+        return Err("a statement on a terminated connection succeeded".into());
     };
     let found = judge(&ctx.store, error);
-    ensure!(found == Some(Fault::Unavailable), "an ended connection is {found:?} to the handler");
+    ensure!(found == Some(Fault::Unavailable), "the handler's connection error was classified as {found:?}");
     let found = fault(session.prove(&ctx.consumer, &one.refs()).await)?;
-    ensure!(found == Fault::Unavailable, "an ended connection is {found:?} to the store");
+    ensure!(found == Fault::Unavailable, "the store's connection error was classified as {found:?}");
     session.discard();
     ctx.expect_effects(&[]).await?;
     ctx.expect_claims(&Ids(Vec::new())).await?;

@@ -1,4 +1,4 @@
-//! The last statement: whatever a handler did to the transaction, what is committed was proved.
+//! The proof before COMMIT detects anything a handler did to break the transaction.
 
 use std::sync::Arc;
 
@@ -61,13 +61,13 @@ async fn no_claims_are_proved_too<S: InboxStore>(stage: Stage<S>) -> TestResult 
     ctx.expect_claims(&one).await
 }
 
-/// PostgreSQL answers COMMIT of a failed transaction with ROLLBACK, and drivers call that success.
+/// PostgreSQL answers COMMIT of an aborted transaction with ROLLBACK, which drivers report as success.
 async fn a_swallowed_error_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
-    ensure!(ctx.act(&mut session, Act::Fail).await.is_err(), "a statement that must fail did not");
+    ensure!(ctx.act(&mut session, Act::Fail).await.is_err(), "expected the statement to fail");
     expect_fault("the proof", session.prove(&ctx.consumer, &one.refs()).await, Fault::Aborted)?;
     session.rollback().await?;
     ctx.expect_effects(&[]).await?;
@@ -79,7 +79,7 @@ async fn a_swallowed_error_is_found_at_the_savepoint<S: InboxStore>(stage: Stage
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     session.savepoint().await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
-    ensure!(ctx.act(&mut session, Act::Fail).await.is_err(), "a statement that must fail did not");
+    ensure!(ctx.act(&mut session, Act::Fail).await.is_err(), "expected the statement to fail");
     expect_fault("the release", session.release().await, Fault::Aborted)?;
     session.rollback_to().await?;
     session.unclaim(&ctx.consumer, &ids(&["1"])?.refs()).await?;
@@ -108,21 +108,21 @@ async fn a_statement_that_ends_the_transaction_is_found<S: InboxStore>(stage: St
     ended_by(stage, Act::EndInStatement).await
 }
 
-/// The transaction that made the claims is over: no proof, and the connection serves nobody else.
+/// After a handler ends the transaction, the proof fails and the session cannot be reused.
 async fn ended_by<S: InboxStore>(stage: Stage<S>, end: Act<'_>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     let _ = ctx.act(&mut session, end).await;
     expect_fault("the proof", session.prove(&ctx.consumer, &one.refs()).await, Fault::Aborted)?;
-    ensure!(session.rollback().await.is_err(), "a session whose transaction was ended by a handler goes on");
+    ensure!(session.rollback().await.is_err(), "a session is reusable after a handler ended its transaction");
     session.discard();
     ctx.until_none_is_open().await?;
     let mut session = ctx.store.open().await?;
     ctx.expect_usable(&mut session).await
 }
 
-/// Whatever a handler writes after it ended the transaction goes with the message.
+/// Writes that a handler makes after ending the transaction are discarded too.
 async fn nothing_passes_but_the_stores_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
@@ -138,7 +138,7 @@ async fn nothing_passes_but_the_stores_commit<S: InboxStore>(stage: Stage<S>) ->
         session.discard();
         ctx.until_none_is_open().await?;
         let found = ctx.stage.effects().await?;
-        ensure!(found.is_empty(), "after {end:?} there is {found:?}");
+        ensure!(found.is_empty(), "effects survived {end:?}: {found:?}");
         ctx.expect_claims(&Ids(Vec::new())).await?;
     }
     Ok(())
@@ -176,7 +176,7 @@ async fn what_was_handled_earlier_is_not_proved<S: InboxStore>(stage: Stage<S>) 
     ctx.expect_claims(&one).await
 }
 
-/// A claim that is committed and was not handled swallows the message.
+/// Committing a claim for an unhandled message would lose the message.
 async fn a_forgotten_claim_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;

@@ -1,4 +1,4 @@
-//! Connections: what is dropped leaves nothing behind, and nobody is starved.
+//! Sessions clean up when dropped and do not exhaust the pool.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ async fn dropped_at_any_step_it_leaves_nothing<S: InboxStore>(stage: Stage<S>) -
     ctx.expect_usable(&mut session).await
 }
 
-/// The first `steps` calls of a transaction that stops short of its commit.
+/// Runs the first `steps` calls of a transaction, without committing.
 async fn walk<S: InboxStore>(
     ctx: &TestContext<S>,
     session: &mut S::Session,
@@ -57,7 +57,7 @@ async fn walk<S: InboxStore>(
     Ok(())
 }
 
-/// H06: futures dropped at all moments of a transaction, then normal work on the same small pool.
+/// Cancels transactions at every stage, then does normal work on the same small pool.
 async fn h06_dropped_futures_leave_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 2).await?;
     let whole = {
@@ -75,7 +75,7 @@ async fn h06_dropped_futures_leave_nothing<S: InboxStore>(stage: Stage<S>) -> Te
             session.record_failure(&ctx.consumer, &one.0[0], "x").await?;
             Ok::<_, BoxError>(())
         };
-        // From at once to a little later than a whole transaction takes.
+        // Timeouts range from zero to 1.5 times a whole transaction.
         match tokio::time::timeout(whole.mul_f64(1.5) * round / ROUNDS, work).await {
             Ok(done) => done?,
             Err(_) => tokio::task::yield_now().await,
@@ -100,9 +100,9 @@ async fn h06_dropped_futures_leave_nothing<S: InboxStore>(stage: Stage<S>) -> Te
 async fn an_empty_pool_is_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 1).await?;
     let held = ctx.store.open().await?;
-    expect_fault("taking a second of one connection", ctx.store.open().await, Fault::Unavailable)?;
+    expect_fault("opening a second session on a pool of one", ctx.store.open().await, Fault::Unavailable)?;
     drop(held);
-    let mut session = ctx.within("the connection is free again", ctx.store.open()).await??;
+    let mut session = ctx.within("the connection to be released", ctx.store.open()).await??;
     ctx.expect_usable(&mut session).await
 }
 
@@ -135,7 +135,7 @@ async fn some_connections_are_left_for_others<S: InboxStore>(stage: Stage<S>) ->
         let sessions = store.max_sessions();
         ensure!(
             (1..=most).contains(&sessions),
-            "{sessions} of {connections} connections may be held for good"
+            "max_sessions is {sessions} for a pool of {connections}"
         );
     }
     Ok(())
@@ -155,7 +155,7 @@ async fn calls_out_of_order_are_refused<S: InboxStore>(stage: Stage<S>) -> TestR
     session.begin().await?;
     ensure!(session.begin().await.is_err(), "a transaction began inside another one");
     let counted = session.record_failure(&ctx.consumer, &one.0[0], "x").await;
-    ensure!(counted.is_err(), "a failure was counted inside a transaction, with which it may go");
+    ensure!(counted.is_err(), "a failure was recorded inside a transaction that could roll back");
     session.rollback().await?;
     ctx.expect_claims(&Ids(Vec::new())).await?;
     ctx.expect_usable(&mut session).await

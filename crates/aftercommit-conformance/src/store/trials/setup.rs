@@ -1,4 +1,4 @@
-//! Tables and settings, before anything is consumed.
+//! Migrations and the startup check.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ async fn newer_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResult 
 async fn a_commit_that_can_vanish_is_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let unsafe_stores = ctx.stage.unsafe_stores().await?;
-    ensure!(!unsafe_stores.is_empty(), "the stage knows no setting under which a COMMIT vanishes");
+    ensure!(!unsafe_stores.is_empty(), "StoreStage::unsafe_stores returned no store");
     for (setting, store) in unsafe_stores {
         let checked = store.check().await;
         let text = checked.as_ref().err().map(ToString::to_string).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Claims and the handler's writes stay together or go together.
+//! Claims and the handler's writes commit or roll back together.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ async fn what_was_released_stays<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ctx.expect_effects(&["1", "2"]).await
 }
 
-/// The second pass over a batch: each handler in a savepoint, failed ones give their claim up.
+/// Models the second pass over a batch: each handler runs in a savepoint, and failed messages are unclaimed.
 async fn what_was_rolled_back_goes_alone<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let all = ids(&["1", "2", "3", "4", "5"])?;
@@ -71,7 +71,7 @@ async fn what_was_rolled_back_goes_alone<S: InboxStore>(stage: Stage<S>) -> Test
             session.release().await?;
         } else {
             let failed = ctx.act(&mut session, Act::Fail).await;
-            ensure!(failed.is_err(), "a statement that must fail did not");
+            ensure!(failed.is_err(), "expected the statement to fail");
             session.rollback_to().await?;
             session.unclaim(&ctx.consumer, &ids(&[effect])?.refs()).await?;
         }
@@ -111,11 +111,11 @@ async fn an_unclaimed_id_can_be_claimed_again<S: InboxStore>(stage: Stage<S>) ->
     ctx.expect_claims(&kept).await?;
     session.begin().await?;
     let answers = session.claim(&ctx.consumer, &both.refs()).await?;
-    ensure!(answers == [false, true], "answers are {answers:?}");
+    ensure!(answers == [false, true], "the claim returned {answers:?}");
     Ok(session.rollback().await?)
 }
 
-/// Giving up what was handled earlier would forget it.
+/// Unclaiming an id that was handled earlier would delete its record.
 async fn only_own_claims_can_be_given_up<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
@@ -124,7 +124,7 @@ async fn only_own_claims_can_be_given_up<S: InboxStore>(stage: Stage<S>) -> Test
     session.begin().await?;
     session.claim(&ctx.consumer, &ids(&["1", "2"])?.refs()).await?;
     expect_fault(
-        "giving up an earlier claim",
+        "unclaiming an earlier claim",
         session.unclaim(&ctx.consumer, &one.refs()).await,
         Fault::Aborted,
     )?;
@@ -143,7 +143,7 @@ async fn one_session_serves_many_transactions<S: InboxStore>(stage: Stage<S>) ->
             session.rollback().await?;
         }
         let handled = ctx.handle(&mut session, &one).await?;
-        ensure!(handled.new == 1, "message {number} was taken for a duplicate");
+        ensure!(handled.new == 1, "message {number} was reported as a duplicate");
         session.record_failure(&ctx.consumer, &one.0[0], "between transactions").await?;
     }
     ensure!(ctx.stage.effects().await?.len() == 50, "not every transaction left its effect");
