@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_database_keeps_is_refused() {
+    fn values_that_no_database_can_store_are_rejected() {
         assert_eq!(event(|m| m.id = None).unwrap_err(), EventError::Id(IdError::Missing));
         assert_eq!(event(|m| m.id = Some("\u{ff}\0".into())).unwrap_err(), EventError::Id(IdError::Nul));
         assert_eq!(

@@ -25,7 +25,7 @@ pub mod name {
 
 /// One relay's instruments.
 #[derive(Clone)]
-pub(crate) struct Measures {
+pub(crate) struct Metrics {
     labels: [(&'static str, &'static str); 2],
     published: Counter,
     unanswered: Counter,
@@ -38,7 +38,7 @@ pub(crate) struct Measures {
     oldest: Gauge,
 }
 
-impl Measures {
+impl Metrics {
     pub(crate) fn new(database: &'static str, product: &'static str) -> Self {
         let labels = [("database", database), ("product", product)];
         let events = |result| counter!(name::EVENTS, &[labels[0], labels[1], ("result", result)]);

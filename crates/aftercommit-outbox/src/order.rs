@@ -23,41 +23,41 @@ pub enum Order {
 /// The order at each destination: one for most, and exceptions from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Orders {
-    usual: Order,
-    others: BTreeMap<String, Order>,
+    default: Order,
+    overrides: BTreeMap<String, Order>,
 }
 
 impl Orders {
     /// The same order everywhere.
     #[must_use]
     pub const fn all(order: Order) -> Self {
-        Self { usual: order, others: BTreeMap::new() }
+        Self { default: order, overrides: BTreeMap::new() }
     }
 
     /// Sets the order of one destination, by its name: exchange or topic.
     #[must_use]
     pub fn with(mut self, destination: impl Into<String>, order: Order) -> Self {
-        self.others.insert(destination.into(), order);
+        self.overrides.insert(destination.into(), order);
         self
     }
 
     /// The order at a destination.
     #[must_use]
     pub fn of(&self, destination: &str) -> Order {
-        self.others.get(destination).copied().unwrap_or(self.usual)
+        self.overrides.get(destination).copied().unwrap_or(self.default)
     }
 
     /// Whether sequences are kept where nothing else is said.
     #[must_use]
     pub fn is_usually_kept(&self) -> bool {
-        self.usual != Order::None
+        self.default != Order::None
     }
 
     /// The destinations where it is the other way round.
     #[must_use]
     pub fn exceptions(&self) -> Vec<&str> {
-        let is_other = |order: Order| (order != Order::None) != self.is_usually_kept();
-        self.others.iter().filter(|(_, order)| is_other(**order)).map(|(name, _)| name.as_str()).collect()
+        let differs = |order: Order| (order != Order::None) != self.is_usually_kept();
+        self.overrides.iter().filter(|(_, order)| differs(**order)).map(|(name, _)| name.as_str()).collect()
     }
 }
 

@@ -17,18 +17,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::RelayError;
 use crate::lane::Lane;
-use crate::lane::batch::Shipments;
+use crate::lane::batch::InFlightBatches;
 use crate::lane::record::{Failed, OnFailed};
-use crate::lane::scan::{Again, Search};
-use crate::lane::stalled::Siding;
-use crate::metrics::Measures;
+use crate::lane::scan::{RescanSignal, ScanWindow};
+use crate::lane::stalled::StalledLane;
+use crate::metrics::Metrics;
 use crate::order::Orders;
-use crate::relay::maintenance::Keeper;
-use crate::relay::retrying_store::Desk;
-use crate::relay::routes::Routes;
+use crate::relay::maintenance::Maintenance;
+use crate::relay::retrying_store::RetryingStore;
+use crate::relay::routes::RouteCheck;
 use crate::relay::running::Running;
 use crate::relay::settings::Settings;
-use crate::sender::Line;
+use crate::sender::Sender;
 use crate::store::OutboxStore;
 
 /// Sends the events of an outbox to a broker.
@@ -85,7 +85,7 @@ impl<S: OutboxStore> Relay<S> {
     /// How long a publish may take. Default: 30 s. It then counts as unanswered.
     #[must_use]
     pub const fn publish_within(mut self, time: Duration) -> Self {
-        self.settings.deadline = time;
+        self.settings.publish_timeout = time;
         self
     }
 
@@ -110,7 +110,7 @@ impl<S: OutboxStore> Relay<S> {
     #[must_use]
     pub const fn delays(mut self, first: Duration, longest: Duration) -> Self {
         self.settings.first_delay = first;
-        self.settings.longest_delay = longest;
+        self.settings.max_delay = longest;
         self
     }
 
@@ -139,14 +139,14 @@ impl<S: OutboxStore> Relay<S> {
     /// How long published events are kept; `None`: for ever. Default: 7 days. No others are ever deleted.
     #[must_use]
     pub const fn keep_published(mut self, time: Option<Duration>) -> Self {
-        self.settings.keep = time;
+        self.settings.retention = time;
         self
     }
 
     /// How long a shutdown waits for what is on its way. Default: 45 s.
     #[must_use]
     pub const fn shutdown_within(mut self, time: Duration) -> Self {
-        self.settings.shutdown = time;
+        self.settings.shutdown_timeout = time;
         self
     }
 
@@ -161,8 +161,8 @@ impl<S: OutboxStore> Relay<S> {
 
     /// Called for each event that has failed, once that is written down: for a pager, or a ticket. It must not block.
     #[must_use]
-    pub fn on_failed(mut self, tell: impl Fn(&Failed) + Send + Sync + 'static) -> Self {
-        self.on_failed = Some(Arc::new(tell));
+    pub fn on_failed(mut self, callback: impl Fn(&Failed) + Send + Sync + 'static) -> Self {
+        self.on_failed = Some(Arc::new(callback));
         self
     }
 
@@ -177,13 +177,15 @@ impl<S: OutboxStore> Relay<S> {
         let Self { store, settings, consumers, on_failed } = self;
         settings.check()?;
         store.check().await?;
-        let line = Arc::new(Line::new(broker.publisher().await?, settings.deadline, settings.in_flight));
+        let sender =
+            Arc::new(Sender::new(broker.publisher().await?, settings.publish_timeout, settings.in_flight));
         let signal = Signal::new("database", "not used yet");
         signal.set_up();
         let (stop, wake) = (CancellationToken::new(), Arc::new(Notify::new()));
-        let mut signals = vec![signal.clone(), line.signal()];
-        let measures = Measures::new(store.product(), broker.product());
-        let desk = Desk { store, measures, signal, stop: stop.clone(), lease: settings.lease };
+        let mut signals = vec![signal.clone(), sender.signal()];
+        let metrics = Metrics::new(store.product(), broker.product());
+        let store =
+            RetryingStore { inner: store, metrics, signal, stop: stop.clone(), lease: settings.lease };
         let (relay, settings) = (uuid::Uuid::new_v4().simple(), Arc::new(settings));
         let mut tasks = JoinSet::new();
         let mut routes = None;
@@ -192,31 +194,31 @@ impl<S: OutboxStore> Relay<S> {
             signals.push(signal.clone());
             routes = Some(signal.clone());
             let (broker, every, stop) = (Arc::clone(&broker), settings.check_every, stop.clone());
-            let looking = Routes { broker, consumers, signal, every, stop };
-            match looking.look().await {
+            let route_check = RouteCheck { broker, consumers, signal, every, stop };
+            match route_check.check().await {
                 Err(error) if !error.is_retryable() => return Err(error.into()),
-                Err(error) => looking.not_seen(chain(&error)),
+                Err(error) => route_check.report_unchecked(chain(&error)),
                 Ok(()) => {}
             }
-            tasks.spawn(looking.run());
+            tasks.spawn(route_check.run());
         }
-        let (again, refusals) = (Again::default(), Arc::new(Notify::new()));
+        let (rescan, refusals) = (RescanSignal::default(), Arc::new(Notify::new()));
         let lane = |index: usize, refused: Option<bool>| Lane {
-            desk: desk.clone(),
-            line: Arc::clone(&line),
+            store: store.clone(),
+            sender: Arc::clone(&sender),
             settings: Arc::clone(&settings),
             name: format!("{relay}/{index}"),
             routes: routes.clone(),
             claims: 0,
-            search: Search::new(again.clone()),
+            scan: ScanWindow::new(rescan.clone()),
             refused,
-            heard: Instant::now(),
+            last_active: Instant::now(),
             refusals: Arc::clone(&refusals),
-            silent: Vec::new(),
-            batch: settings.batch,
+            stalled: Vec::new(),
+            batch_size: settings.batch,
             wake: Arc::clone(&wake),
             on_failed: on_failed.clone(),
-            shipments: Shipments::default(),
+            batches: InFlightBatches::default(),
         };
         for index in 0..=settings.lanes {
             let is_for_refused = index == settings.lanes;
@@ -229,13 +231,13 @@ impl<S: OutboxStore> Relay<S> {
                 lane.finish().await;
             });
         }
-        let mut siding = lane(settings.lanes + 1, None);
+        let mut stalled_lane = lane(settings.lanes + 1, None);
         // Whoever wakes the relay means the others.
-        siding.wake = Arc::default();
-        tasks.spawn(Siding { broker, line: Arc::clone(&line), lane: siding }.run());
-        tasks.spawn(Keeper { desk, every: settings.check_every, keep: settings.keep }.run());
+        stalled_lane.wake = Arc::default();
+        tasks.spawn(StalledLane { broker, sender: Arc::clone(&sender), lane: stalled_lane }.run());
+        tasks.spawn(Maintenance { store, every: settings.check_every, retention: settings.retention }.run());
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "the relay has started");
-        Ok(Running::new(tasks, signals, wake, stop, settings.shutdown))
+        Ok(Running::new(tasks, signals, wake, stop, settings.shutdown_timeout))
     }
 
     /// Starts and runs until `until` is ready, then shuts down gracefully: claims no more and finishes what is on its way.

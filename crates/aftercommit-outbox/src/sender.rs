@@ -5,7 +5,7 @@
 //! at a time, with nothing else under way, until as many have an answer. One that closes the channel alone is refused by
 //! name. While not even a single event gets an answer the broker is away, and the pauses between tries grow.
 //!
-//! Nobody is in doubt where the silence is that of a destination; see [`Silent`].
+//! Nobody is in doubt where the silence is that of a destination; see [`StalledDestinations`].
 
 mod log_throttle;
 pub(crate) mod ordering;
@@ -21,99 +21,99 @@ use aftercommit_core::{Publisher, Signal};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore};
 use tokio::time::Instant;
 
-use crate::sender::log_throttle::Notices;
-use crate::sender::outcome::Said;
-use crate::sender::stalled::Silent;
+use crate::sender::log_throttle::LogThrottle;
+use crate::sender::outcome::PublishOutcome;
+use crate::sender::stalled::StalledDestinations;
 
 /// The pauses between tries while the broker is away.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A channel or connection that ends says so sooner. Whoever waits longer is not answered by the destination.
-const LONGEST_FAREWELL: Duration = Duration::from_secs(5);
+const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
-pub(crate) struct Line {
+pub(crate) struct Sender {
     publisher: Box<dyn Publisher>,
-    deadline: Duration,
+    publish_timeout: Duration,
     /// When a publish counts as slow.
     slow_after: Duration,
     /// For each publish that may be on its way, but for those to silent destinations.
     window: Semaphore,
     /// The same for events that were refused before.
-    window_of_refused: Semaphore,
-    turns: Arc<RwLock<()>>,
-    doubt: Mutex<Doubt>,
+    retry_window: Semaphore,
+    permits: Arc<RwLock<()>>,
+    isolation: Mutex<IsolationState>,
     signal: Signal,
-    silent: Arc<Silent>,
-    notices: Arc<Notices>,
-    is_siding: bool,
+    stalled: Arc<StalledDestinations>,
+    log_throttle: Arc<LogThrottle>,
+    is_for_stalled: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Doubt {
+struct IsolationState {
     /// How many events are still to be sent alone.
-    alone: usize,
+    remaining: usize,
     /// How many of those had no answer in a row.
-    strikes: u32,
+    consecutive_failures: u32,
     /// Whether nothing was due any more, of what was never refused and of what was.
     nothing_is_due: [bool; 2],
     /// When the broker said something last.
-    heard: Option<Instant>,
+    last_response: Option<Instant>,
 }
 
 /// The right to send: many events beside other lanes, or one with nothing beside it.
-pub(crate) enum Turn {
-    Together { _beside: OwnedRwLockReadGuard<()> },
-    Alone { _beside_none: OwnedRwLockWriteGuard<()> },
+pub(crate) enum SendPermit {
+    Shared { _guard: OwnedRwLockReadGuard<()> },
+    Exclusive { _guard: OwnedRwLockWriteGuard<()> },
 }
 
-impl Turn {
-    pub(crate) const fn is_alone(&self) -> bool {
-        matches!(self, Self::Alone { .. })
+impl SendPermit {
+    pub(crate) const fn is_isolated(&self) -> bool {
+        matches!(self, Self::Exclusive { .. })
     }
 }
 
-impl Line {
-    pub(crate) fn new(publisher: Box<dyn Publisher>, deadline: Duration, in_flight: usize) -> Self {
+impl Sender {
+    pub(crate) fn new(publisher: Box<dyn Publisher>, publish_timeout: Duration, in_flight: usize) -> Self {
         let signal = Signal::new("broker", "not used yet");
         signal.set_up();
         let window = || Semaphore::new(in_flight.min(Semaphore::MAX_PERMITS));
         Self {
             publisher,
-            deadline,
-            slow_after: LONGEST_FAREWELL.min(deadline / 2),
+            publish_timeout,
+            slow_after: STALL_THRESHOLD.min(publish_timeout / 2),
             window: window(),
-            window_of_refused: window(),
-            turns: Arc::default(),
-            doubt: Mutex::default(),
+            retry_window: window(),
+            permits: Arc::default(),
+            isolation: Mutex::default(),
             signal,
-            silent: Arc::default(),
-            notices: Arc::default(),
-            is_siding: false,
+            stalled: Arc::default(),
+            log_throttle: Arc::default(),
+            is_for_stalled: false,
         }
     }
 
     /// A way beside this one, for what is silent here.
-    pub(crate) fn siding(&self, publisher: Box<dyn Publisher>, in_flight: usize) -> Self {
+    pub(crate) fn for_stalled(&self, publisher: Box<dyn Publisher>, in_flight: usize) -> Self {
         Self {
             signal: self.signal(),
-            silent: Arc::clone(&self.silent),
-            notices: Arc::clone(&self.notices),
-            is_siding: true,
-            ..Self::new(publisher, self.deadline, in_flight)
+            stalled: Arc::clone(&self.stalled),
+            log_throttle: Arc::clone(&self.log_throttle),
+            is_for_stalled: true,
+            ..Self::new(publisher, self.publish_timeout, in_flight)
         }
     }
 
-    pub(crate) const fn is_siding(&self) -> bool {
-        self.is_siding
+    pub(crate) const fn is_for_stalled(&self) -> bool {
+        self.is_for_stalled
     }
 
-    pub(crate) fn silent(&self) -> &Silent {
-        &self.silent
+    pub(crate) fn stalled(&self) -> &StalledDestinations {
+        &self.stalled
     }
 
-    pub(crate) fn notices(&self) -> &Notices {
-        &self.notices
+    pub(crate) fn log_throttle(&self) -> &LogThrottle {
+        &self.log_throttle
     }
 
     pub(crate) fn signal(&self) -> Signal {
@@ -124,78 +124,81 @@ impl Line {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn turn(&self) -> Turn {
+    pub(crate) async fn permit(&self) -> SendPermit {
         loop {
-            if self.doubt().alone == 0 {
-                let turn = Turn::Together { _beside: Arc::clone(&self.turns).read_owned().await };
+            if self.isolation().remaining == 0 {
+                let permit = SendPermit::Shared { _guard: Arc::clone(&self.permits).read_owned().await };
                 // A lane that had the turn before may have come into doubt.
-                if self.doubt().alone == 0 {
-                    return turn;
+                if self.isolation().remaining == 0 {
+                    return permit;
                 }
                 continue;
             }
-            let turn = Turn::Alone { _beside_none: Arc::clone(&self.turns).write_owned().await };
-            let doubt = *self.doubt();
-            if let Some(step) = doubt.strikes.checked_sub(1) {
-                tokio::time::sleep(delay(step, FIRST_PAUSE, LONGEST_PAUSE)).await;
+            let permit = SendPermit::Exclusive { _guard: Arc::clone(&self.permits).write_owned().await };
+            let isolation = *self.isolation();
+            if let Some(step) = isolation.consecutive_failures.checked_sub(1) {
+                tokio::time::sleep(delay(step, INITIAL_BACKOFF, MAX_BACKOFF)).await;
             }
-            if doubt.alone > 0 {
-                return turn;
+            if isolation.remaining > 0 {
+                return permit;
             }
         }
     }
 
     /// Draws the conclusions from answers.
-    pub(crate) fn learn(&self, is_alone: bool, answers: &[Said]) {
-        let has_answer = answers.iter().any(Said::is_answered);
-        let mut doubt = self.doubt();
-        if has_answer {
-            doubt.heard = Some(Instant::now());
+    pub(crate) fn observe(&self, is_isolated: bool, outcomes: &[PublishOutcome]) {
+        let has_response = outcomes.iter().any(PublishOutcome::is_answered);
+        let mut isolation = self.isolation();
+        if has_response {
+            isolation.last_response = Some(Instant::now());
         }
-        let was_heard = doubt.heard.is_some_and(|at| at.elapsed() < LONGEST_FAREWELL);
-        match answers.iter().find_map(Said::unknown) {
-            _ if has_answer => self.signal.set_up(),
+        let responded_recently = isolation.last_response.is_some_and(|at| at.elapsed() < STALL_THRESHOLD);
+        match outcomes.iter().find_map(PublishOutcome::unknown) {
+            _ if has_response => self.signal.set_up(),
             // On the siding silence is what is expected.
-            Some((error, _)) if !was_heard && !self.is_siding => self.signal.set_down(error.to_string()),
+            Some((error, _)) if !responded_recently && !self.is_for_stalled => {
+                self.signal.set_down(error.to_string())
+            }
             _ => {}
         }
-        let is_in_doubt =
-            |said: &&Said| said.unknown().is_some_and(|(_, destination)| !self.silent.has(destination));
-        let in_doubt = answers.iter().filter(is_in_doubt).count();
-        if in_doubt > 0 {
-            if is_alone {
-                doubt.strikes = doubt.strikes.saturating_add(1);
+        let is_suspect = |outcome: &&PublishOutcome| {
+            outcome.unknown().is_some_and(|(_, destination)| !self.stalled.contains(destination))
+        };
+        let suspects = outcomes.iter().filter(is_suspect).count();
+        if suspects > 0 {
+            if is_isolated {
+                isolation.consecutive_failures = isolation.consecutive_failures.saturating_add(1);
             } else {
-                doubt.alone += in_doubt;
-                doubt.nothing_is_due = [false; 2];
+                isolation.remaining += suspects;
+                isolation.nothing_is_due = [false; 2];
             }
             return;
         }
-        if has_answer {
-            doubt.strikes = 0;
+        if has_response {
+            isolation.consecutive_failures = 0;
         }
-        if is_alone && doubt.strikes == 0 {
+        if is_isolated && isolation.consecutive_failures == 0 {
             // On the siding a turn alone is one event for each destination.
-            let sent = answers.iter().filter(|said| said.is_sent()).count();
-            doubt.alone = doubt.alone.saturating_sub(sent);
+            let sent = outcomes.iter().filter(|outcome| outcome.is_sent()).count();
+            isolation.remaining = isolation.remaining.saturating_sub(sent);
         }
     }
 
     /// Where nothing is due any more somebody else has what was in doubt. `refused`: what was looked for.
-    pub(crate) fn nothing_is_due(&self, turn: &Turn, refused: Option<bool>) {
-        let mut doubt = self.doubt();
-        if !turn.is_alone() || doubt.strikes > 0 {
+    pub(crate) fn nothing_is_due(&self, permit: &SendPermit, refused: Option<bool>) {
+        let mut isolation = self.isolation();
+        if !permit.is_isolated() || isolation.consecutive_failures > 0 {
             return;
         }
-        let [never, before] = doubt.nothing_is_due;
-        doubt.nothing_is_due = [never || refused != Some(true), before || refused != Some(false)];
-        if doubt.nothing_is_due == [true; 2] {
-            doubt.alone = 0;
+        let [never, before] = isolation.nothing_is_due;
+        isolation.nothing_is_due = [never || refused != Some(true), before || refused != Some(false)];
+        if isolation.nothing_is_due == [true; 2] {
+            isolation.remaining = 0;
         }
     }
 
-    fn doubt(&self) -> MutexGuard<'_, Doubt> {
-        self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
+    fn isolation(&self) -> MutexGuard<'_, IsolationState> {
+        self.isolation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -207,15 +210,15 @@ mod tests {
     use async_trait::async_trait;
 
     use super::*;
-    use crate::lane::lease::Hold;
+    use crate::lane::lease::Lease;
     use crate::sender::ordering::Run;
     use crate::sender::outcome::Progress;
     use crate::store::{Claimed, Place};
 
-    struct Nobody;
+    struct Unresponsive;
 
     #[async_trait]
-    impl Publisher for Nobody {
+    impl Publisher for Unresponsive {
         async fn publish(&self, _message: Outgoing) -> Result<Receipt, PublishError> {
             std::future::pending().await
         }
@@ -224,18 +227,18 @@ mod tests {
     /// Answers after a second, and knows what it was asked for and how many waited for it at most.
     #[derive(Clone, Default)]
     struct Slow {
-        asked: Arc<Mutex<Vec<String>>>,
+        received: Arc<Mutex<Vec<String>>>,
         waiting: Arc<AtomicUsize>,
-        most: Arc<AtomicUsize>,
+        max_waiting: Arc<AtomicUsize>,
     }
 
     #[async_trait]
     impl Publisher for Slow {
         async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
             let id = message.message.id.as_deref().unwrap_or_default();
-            self.asked.lock().unwrap().push(String::from_utf8_lossy(id).into_owned());
+            self.received.lock().unwrap().push(String::from_utf8_lossy(id).into_owned());
             let waiting = self.waiting.fetch_add(1, Ordering::Relaxed) + 1;
-            self.most.fetch_max(waiting, Ordering::Relaxed);
+            self.max_waiting.fetch_max(waiting, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_secs(1)).await;
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             Ok(Receipt::new(message.destination, None))
@@ -244,37 +247,37 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_more_are_in_flight_than_allowed_and_none_beyond_the_lease() {
-        let (slow, deadline) = (Slow::default(), Duration::from_secs(5));
-        let line = Line::new(Box::new(slow.clone()), deadline, 10);
+        let (slow, publish_timeout) = (Slow::default(), Duration::from_secs(5));
+        let sender = Sender::new(Box::new(slow.clone()), publish_timeout, 10);
         let (events, run) = run(100);
         // Ten a second; the last that the lease covers begin after five seconds.
-        let answers = said(&line, &events, &run, 2 * deadline).await;
-        assert_eq!(slow.most.load(Ordering::Relaxed), 10);
-        assert_eq!(answers.iter().filter(|said| said.is_sent()).count(), 60);
+        let outcomes = publish_all(&sender, &events, &run, 2 * publish_timeout).await;
+        assert_eq!(slow.max_waiting.load(Ordering::Relaxed), 10);
+        assert_eq!(outcomes.iter().filter(|outcome| outcome.is_sent()).count(), 60);
     }
 
     #[tokio::test(start_paused = true)]
     async fn events_begin_in_their_order_however_many_there_are() {
         let slow = Slow::default();
-        let line = Line::new(Box::new(slow.clone()), Duration::from_secs(5), 300);
+        let sender = Sender::new(Box::new(slow.clone()), Duration::from_secs(5), 300);
         let (events, run) = run(1000);
-        let answers = said(&line, &events, &run, LEASE).await;
-        assert_eq!(answers.len(), 1000);
-        let asked = slow.asked.lock().unwrap();
-        assert!(asked.iter().eq(events.iter().map(|event| &event.id)), "{asked:?}");
+        let outcomes = publish_all(&sender, &events, &run, LEASE).await;
+        assert_eq!(outcomes.len(), 1000);
+        let received = slow.received.lock().unwrap();
+        assert!(received.iter().eq(events.iter().map(|event| &event.id)), "{received:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_lets_no_event_overtake_one_that_the_lease_did_not_cover() {
         let (second, is_over) = (Duration::from_secs(1), AtomicBool::new(false));
-        let line = Line::new(Box::new(Slow::default()), 5 * second, 10);
-        let (events, hold, progress) = (run(2).0, Hold::begin(5 * second), Progress::default());
+        let sender = Sender::new(Box::new(Slow::default()), 5 * second, 10);
+        let (events, lease, progress) = (run(2).0, Lease::begin(5 * second), Progress::default());
         tokio::time::advance(second).await;
-        assert!(line.send(&events[0], &hold, &is_over, &progress, &|| {}).await.0.is_none());
-        hold.renewed_at(second);
-        assert!(line.send(&events[1], &hold, &is_over, &progress, &|| {}).await.0.is_none());
+        assert!(sender.publish(&events[0], &lease, &is_over, &progress, &|| {}).await.0.is_none());
+        lease.renewed_at(second);
+        assert!(sender.publish(&events[1], &lease, &is_over, &progress, &|| {}).await.0.is_none());
         assert!(matches!(
-            line.send(&events[1], &hold, &AtomicBool::new(false), &progress, &|| {}).await,
+            sender.publish(&events[1], &lease, &AtomicBool::new(false), &progress, &|| {}).await,
             (Some(Ok(())), false)
         ));
     }
@@ -288,71 +291,79 @@ mod tests {
     const LEASE: Duration = Duration::from_secs(60);
 
     /// What comes of a run under a new lease.
-    async fn said(line: &Line, events: &[Claimed], run: &Run, lease: Duration) -> Vec<Said> {
+    async fn publish_all(
+        sender: &Sender,
+        events: &[Claimed],
+        run: &Run,
+        duration: Duration,
+    ) -> Vec<PublishOutcome> {
         let progress = Progress::default();
-        line.run(run, events, &Hold::begin(lease), &progress).await;
+        sender.publish_run(run, events, &Lease::begin(duration), &progress).await;
         assert_eq!(progress.queued.load(Ordering::Relaxed), 0);
-        progress.news()
+        progress.take()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_had_no_answer_goes_alone_until_as_many_have_one() {
-        let line = Line::new(Box::new(Nobody), Duration::from_secs(1), 10);
-        let turn = line.turn().await;
-        assert!(!turn.is_alone());
-        line.learn(false, &[Said::answered(0), Said::unanswered(0), Said::unanswered(0)]);
-        assert!(line.signal.is_up(), "somebody had an answer");
-        line.learn(false, &[Said::unanswered(0)]);
-        assert!(line.signal.is_up(), "somebody had an answer before");
-        drop(turn);
+    async fn each_unanswered_event_causes_one_isolated_publish() {
+        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(1), 10);
+        let permit = sender.permit().await;
+        assert!(!permit.is_isolated());
+        sender.observe(
+            false,
+            &[PublishOutcome::answered(0), PublishOutcome::unanswered(0), PublishOutcome::unanswered(0)],
+        );
+        assert!(sender.signal.is_up(), "somebody had an answer");
+        sender.observe(false, &[PublishOutcome::unanswered(0)]);
+        assert!(sender.signal.is_up(), "somebody had an answer before");
+        drop(permit);
         for _ in 0..3 {
-            let turn = line.turn().await;
-            assert!(turn.is_alone());
-            line.learn(true, &[Said::answered(0)]);
+            let permit = sender.permit().await;
+            assert!(permit.is_isolated());
+            sender.observe(true, &[PublishOutcome::answered(0)]);
         }
-        assert!(!line.turn().await.is_alone());
+        assert!(!sender.permit().await.is_isolated());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_destination_puts_nobody_in_doubt_and_comes_back_from_the_siding() {
-        let line = Line::new(Box::new(Nobody), Duration::from_secs(10), 10);
+    async fn a_stalled_destination_causes_no_isolation_and_recovers() {
+        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(10), 10);
         let (events, run) = run(1);
-        line.learn(false, &said(&line, &events, &run, LEASE).await);
-        assert_eq!(line.silent().all(), [Place::One(Destination::new("x"))]);
-        assert!(!line.signal.is_up() && !line.turn().await.is_alone());
-        let siding = line.siding(Box::new(Slow::default()), 10);
-        let answers = said(&siding, &events, &run, LEASE).await;
-        siding.learn(false, &answers);
-        siding.silent().learn(&events, &answers);
-        assert!(line.signal.is_up() && line.silent().all().is_empty());
+        sender.observe(false, &publish_all(&sender, &events, &run, LEASE).await);
+        assert_eq!(sender.stalled().all(), [Place::One(Destination::new("x"))]);
+        assert!(!sender.signal.is_up() && !sender.permit().await.is_isolated());
+        let stalled_sender = sender.for_stalled(Box::new(Slow::default()), 10);
+        let outcomes = publish_all(&stalled_sender, &events, &run, LEASE).await;
+        stalled_sender.observe(false, &outcomes);
+        stalled_sender.stalled().remove_recovered(&events, &outcomes);
+        assert!(sender.signal.is_up() && sender.stalled().all().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_takes_long_takes_no_room_from_others() {
-        let line = Line::new(Box::new(Nobody), Duration::from_secs(30), 1);
+    async fn a_slow_publish_releases_its_slot() {
+        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(30), 1);
         let (events, run) = run(1);
-        let begun = Instant::now();
-        let both = futures_util::future::join(said(&line, &events, &run, LEASE), async {
-            drop(line.window.acquire().await.unwrap());
-            begun.elapsed()
+        let started = Instant::now();
+        let both = futures_util::future::join(publish_all(&sender, &events, &run, LEASE), async {
+            drop(sender.window.acquire().await.unwrap());
+            started.elapsed()
         });
         assert!(both.await.1 < Duration::from_secs(30));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn while_nobody_answers_the_pauses_grow() {
-        let line = Line::new(Box::new(Nobody), Duration::from_secs(1), 10);
-        line.learn(false, &[Said::unanswered(0)]);
-        assert!(!line.signal.is_up());
+    async fn the_backoff_grows_while_the_broker_is_unresponsive() {
+        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(1), 10);
+        sender.observe(false, &[PublishOutcome::unanswered(0)]);
+        assert!(!sender.signal.is_up());
         for _ in 0..10 {
-            drop(line.turn().await);
-            line.learn(true, &[Said::unanswered(0)]);
+            drop(sender.permit().await);
+            sender.observe(true, &[PublishOutcome::unanswered(0)]);
         }
-        let begun = Instant::now();
-        drop(line.turn().await);
-        assert!(begun.elapsed() >= LONGEST_PAUSE / 2);
-        line.learn(true, &[Said::answered(0)]);
-        assert!(line.signal.is_up());
-        assert!(!line.turn().await.is_alone());
+        let started = Instant::now();
+        drop(sender.permit().await);
+        assert!(started.elapsed() >= MAX_BACKOFF / 2);
+        sender.observe(true, &[PublishOutcome::answered(0)]);
+        assert!(sender.signal.is_up());
+        assert!(!sender.permit().await.is_isolated());
     }
 }

@@ -13,127 +13,134 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::lane::lease::{Hold, Renewal};
+use crate::lane::lease::{Lease, Renewal};
 use crate::lane::record::OnFailed;
-use crate::lane::scan::Again;
-use crate::relay::retrying_store::Desk;
+use crate::lane::scan::RescanSignal;
+use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;
 use crate::sender::ordering::runs;
-use crate::sender::outcome::{Progress, Said};
-use crate::sender::{Line, Turn};
+use crate::sender::outcome::{Progress, PublishOutcome};
+use crate::sender::{SendPermit, Sender};
 use crate::store::{Claimed, OutboxStore, Token};
 
 /// How often it is written down what has an answer while others have none.
-const PATIENCE: Duration = Duration::from_millis(500);
+const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) struct Shipment<S> {
-    pub(crate) desk: Desk<S>,
-    pub(crate) line: Arc<Line>,
+pub(crate) struct InFlightBatch<S> {
+    pub(crate) store: RetryingStore<S>,
+    pub(crate) sender: Arc<Sender>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) on_failed: Option<OnFailed>,
     pub(crate) token: Token,
-    pub(crate) hold: Hold,
+    pub(crate) lease: Lease,
     pub(crate) events: Vec<Claimed>,
-    pub(crate) again: Again,
+    pub(crate) rescan: RescanSignal,
     /// What its lane is for.
     pub(crate) refused: Option<bool>,
     pub(crate) refusals: Arc<Notify>,
 }
 
-impl<S: OutboxStore> Shipment<S> {
+impl<S: OutboxStore> InFlightBatch<S> {
     /// Sends the events, and holds them until it is written down what became of them. No transaction is open while the broker
-    /// is waited for. `go_on` is told how many have an answer when others need not wait for the rest.
-    pub(crate) async fn deliver(self, turn: Turn, go_on: oneshot::Sender<usize>) {
+    /// is waited for. `resume` is told how many have an answer when others need not wait for the rest.
+    pub(crate) async fn run(self, permit: SendPermit, resume: oneshot::Sender<usize>) {
         let runs = runs(&self.events, &self.settings.orders);
-        let mut progress = Progress::new(turn.is_alone(), self.desk.stop.clone());
-        progress.were_refused = self.refused == Some(true);
+        let mut progress = Progress::new(permit.is_isolated(), self.store.stop.clone());
+        progress.is_retry = self.refused == Some(true);
         let done = CancellationToken::new();
         let sending = async {
             let _done = done.clone().drop_guard();
-            join_all(runs.iter().map(|run| self.line.run(run, &self.events, &self.hold, &progress))).await;
+            join_all(
+                runs.iter().map(|run| self.sender.publish_run(run, &self.events, &self.lease, &progress)),
+            )
+            .await;
         };
-        join(sending, self.follow(&progress, &done, turn, go_on)).await;
+        join(sending, self.record_until_done(&progress, &done, permit, resume)).await;
     }
 
     /// Writes down what is said, until all is.
-    async fn follow(
+    async fn record_until_done(
         &self,
         progress: &Progress,
         done: &CancellationToken,
-        turn: Turn,
-        go_on: oneshot::Sender<usize>,
+        permit: SendPermit,
+        resume: oneshot::Sender<usize>,
     ) {
-        let (line, is_alone) = (&self.line, progress.is_alone);
-        let mut waiting = Some((turn, go_on));
-        let mut known: Vec<Said> = Vec::with_capacity(self.events.len());
-        let mut renewal = Renewal::of(&self.hold);
+        let (sender, is_isolated) = (&self.sender, progress.is_isolated);
+        let mut waiting = Some((permit, resume));
+        let mut known: Vec<PublishOutcome> = Vec::with_capacity(self.events.len());
+        let mut renewal = Renewal::of(&self.lease);
         loop {
-            let is_over = done.run_until_cancelled(tokio::time::sleep(PATIENCE)).await.is_none();
-            let news = progress.news();
-            line.learn(is_alone, &news);
-            self.write_down(&news, is_alone || line.is_siding()).await;
-            if waiting.is_none() && news.iter().any(|said| self.frees(said)) {
+            let is_done = done.run_until_cancelled(tokio::time::sleep(RECORD_INTERVAL)).await.is_none();
+            let fresh = progress.take();
+            sender.observe(is_isolated, &fresh);
+            self.record_results(&fresh, is_isolated || sender.is_for_stalled()).await;
+            if waiting.is_none() && fresh.iter().any(|outcome| self.unblocks(outcome)) {
                 // Lanes have looked in vain for it.
-                self.again.tell();
+                self.rescan.raise();
             }
-            known.extend(news);
-            if is_over && line.is_siding() {
-                line.silent().learn(&self.events, &known);
+            known.extend(fresh);
+            if is_done && sender.is_for_stalled() {
+                sender.stalled().remove_recovered(&self.events, &known);
             }
             let none_is_queued = progress.queued.load(Ordering::Relaxed) == 0;
-            if (is_over || none_is_queued && !(is_alone && self.is_in_doubt()))
-                && let Some((_turn, go_on)) = waiting.take()
+            if (is_done || none_is_queued && !(is_isolated && self.needs_isolation()))
+                && let Some((_turn, resume)) = waiting.take()
             {
                 // The lane may have ended.
-                let _ = go_on.send(known.iter().filter(|said| said.is_answered()).count());
+                let _ = resume.send(known.iter().filter(|outcome| outcome.is_answered()).count());
             }
-            if is_over {
+            if is_done {
                 return;
             }
-            renewal.renew(&self.desk, &self.token, || self.without_answer(&known)).await;
+            renewal.renew(&self.store, &self.token, || self.unresolved(&known)).await;
         }
     }
 
     /// Whether another event can be claimed for that, or this one again.
-    fn frees(&self, said: &Said) -> bool {
-        let has_left = matches!(said.answer, Some(Ok(())));
-        !said.is_sent() || has_left && self.events[said.place].sequence.is_some()
+    fn unblocks(&self, outcome: &PublishOutcome) -> bool {
+        let is_published = matches!(outcome.result, Some(Ok(())));
+        !outcome.is_sent() || is_published && self.events[outcome.index].sequence.is_some()
     }
 
     /// Nothing else is to be under way with an event that may be to blame for silence.
-    fn is_in_doubt(&self) -> bool {
-        let silent = self.line.silent();
-        self.events.iter().any(|event| !silent.has(&event.destination))
+    fn needs_isolation(&self) -> bool {
+        let stalled = self.sender.stalled();
+        self.events.iter().any(|event| !stalled.contains(&event.destination))
     }
 
-    fn without_answer(&self, known: &[Said]) -> Vec<&str> {
+    fn unresolved(&self, known: &[PublishOutcome]) -> Vec<&str> {
         let mut open: Vec<_> = self.events.iter().map(|event| Some(event.id.as_str())).collect();
-        known.iter().for_each(|said| open[said.place] = None);
+        known.iter().for_each(|outcome| open[outcome.index] = None);
         open.into_iter().flatten().collect()
     }
 }
 
 /// The shipments of a lane that are under way.
 #[derive(Default)]
-pub(crate) struct Shipments(JoinSet<()>);
+pub(crate) struct InFlightBatches(JoinSet<()>);
 
-impl Shipments {
+impl InFlightBatches {
     /// Sends a claim off, and waits until the next one need not wait for it. Answers how many events had an answer by then.
-    pub(crate) async fn send<S: OutboxStore>(&mut self, shipment: Shipment<S>, turn: Turn) -> usize {
-        let (go_on, may_go_on) = oneshot::channel();
-        self.0.spawn(shipment.deliver(turn, go_on));
+    pub(crate) async fn send<S: OutboxStore>(
+        &mut self,
+        batch: InFlightBatch<S>,
+        permit: SendPermit,
+    ) -> usize {
+        let (resume, resumed) = oneshot::channel();
+        self.0.spawn(batch.run(permit, resume));
         // Without a word it panicked, which is found when it is waited for.
-        may_go_on.await.unwrap_or_default()
+        resumed.await.unwrap_or_default()
     }
 
-    /// Waits until no more than `most` are under way.
+    /// Waits until no more than `max` are under way.
     ///
     /// # Panics
     /// When one did.
-    pub(crate) async fn at_most(&mut self, most: usize) {
+    pub(crate) async fn drain_to(&mut self, max: usize) {
         loop {
-            let is_waited_for = self.0.len() > most;
-            let ended = if is_waited_for { self.0.join_next().await } else { self.0.try_join_next() };
+            let must_wait = self.0.len() > max;
+            let ended = if must_wait { self.0.join_next().await } else { self.0.try_join_next() };
             match ended {
                 Some(Err(error)) if error.is_panic() => {
                     // What became of the others is to be written down.

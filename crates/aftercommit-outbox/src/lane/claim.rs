@@ -10,13 +10,13 @@ use crate::store::{Claimed, Destinations, OutboxStore, Token, Wanted};
 
 impl<S: OutboxStore> Lane<S> {
     /// Where that has changed others are wanted than before, however long they have been due.
-    pub(super) fn look_who_is_silent(&mut self) {
-        let silent = self.line.silent().all();
-        if silent != self.silent {
-            self.silent = silent;
-            self.search.begin_again();
-            if self.line.is_siding() {
-                self.line.silent().tell();
+    pub(super) fn refresh_stalled(&mut self) {
+        let stalled = self.sender.stalled().all();
+        if stalled != self.stalled {
+            self.stalled = stalled;
+            self.scan.reset();
+            if self.sender.is_for_stalled() {
+                self.sender.stalled().log_new();
             }
         }
     }
@@ -24,16 +24,16 @@ impl<S: OutboxStore> Lane<S> {
     pub(super) async fn claim(
         &mut self,
         token: &Token,
-        most: usize,
+        limit: usize,
         newer_than: Option<Duration>,
     ) -> Result<Vec<Claimed>, StoreError> {
-        let begun = Instant::now();
-        let events = if self.line.is_siding() {
+        let started = Instant::now();
+        let events = if self.sender.is_for_stalled() {
             // Each has its turn, however much is due for another one.
-            let most = (most / self.silent.len().max(1)).max(1);
+            let limit = (limit / self.stalled.len().max(1)).max(1);
             let mut events = Vec::new();
-            for place in self.silent.chunks(1) {
-                match self.ask(token, most, newer_than, Destinations::Only(place)).await {
+            for place in self.stalled.chunks(1) {
+                match self.query(token, limit, newer_than, Destinations::Only(place)).await {
                     Ok(more) => events.extend(more),
                     Err(error) if events.is_empty() => return Err(error),
                     Err(_) => break,
@@ -41,23 +41,23 @@ impl<S: OutboxStore> Lane<S> {
             }
             events
         } else {
-            self.ask(token, most, newer_than, Destinations::Except(&self.silent)).await?
+            self.query(token, limit, newer_than, Destinations::Except(&self.stalled)).await?
         };
         if newer_than.is_none() {
-            self.search.learn(begun, !events.is_empty());
+            self.scan.record_full_scan(started, !events.is_empty());
         }
         Ok(events)
     }
 
-    async fn ask(
+    async fn query(
         &self,
         token: &Token,
-        most: usize,
+        limit: usize,
         newer_than: Option<Duration>,
         destinations: Destinations<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
-        let mut wanted = Wanted::new(most, &self.settings.orders);
+        let mut wanted = Wanted::new(limit, &self.settings.orders);
         (wanted.newer_than, wanted.destinations, wanted.refused) = (newer_than, destinations, self.refused);
-        self.desk.note(self.desk.store.claim(token, self.settings.lease, &wanted).await)
+        self.store.observe(self.store.inner.claim(token, self.settings.lease, &wanted).await)
     }
 }

@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::relay::retrying_store::Desk;
+use crate::relay::retrying_store::RetryingStore;
 use crate::store::{OutboxStore, Token};
 
 /// A lease as this process knows it: by its own clock, from before the database was asked. It ends here first.
-pub(crate) struct Hold {
-    begun: Instant,
-    lease: Duration,
+pub(crate) struct Lease {
+    started: Instant,
+    duration: Duration,
     /// When it was last renewed, in milliseconds after it began.
     renewed: AtomicU64,
 }
 
-impl Hold {
+impl Lease {
     /// Before the claim.
-    pub(crate) fn begin(lease: Duration) -> Self {
-        Self { begun: Instant::now(), lease, renewed: AtomicU64::new(0) }
+    pub(crate) fn begin(duration: Duration) -> Self {
+        Self { started: Instant::now(), duration, renewed: AtomicU64::new(0) }
     }
 
     /// Whether it lasts for at least so long from now. A process that stood still learns here that it did.
     pub(crate) fn covers(&self, time: Duration) -> bool {
         let renewed = Duration::from_millis(self.renewed.load(Ordering::Relaxed));
-        self.begun.elapsed() + time <= renewed + self.lease
+        self.started.elapsed() + time <= renewed + self.duration
     }
 
     /// Notes a renewal that was asked for at this age.
@@ -36,21 +36,21 @@ impl Hold {
 
 /// Keeps a lease from ending while there are events without an answer.
 pub(crate) struct Renewal<'a> {
-    hold: &'a Hold,
+    lease: &'a Lease,
     /// `None`: another relay has some of them.
     due: Option<Instant>,
 }
 
 impl<'a> Renewal<'a> {
-    pub(crate) fn of(hold: &'a Hold) -> Self {
-        Self { hold, due: Some(hold.begun + hold.lease / 3) }
+    pub(crate) fn of(lease: &'a Lease) -> Self {
+        Self { lease, due: Some(lease.started + lease.duration / 3) }
     }
 
     /// Renews the lease on these events when a third of it has passed. If that fails, or finds that another relay has them, the
     /// lease ends.
     pub(crate) async fn renew<'e, S: OutboxStore>(
         &mut self,
-        desk: &Desk<S>,
+        store: &RetryingStore<S>,
         token: &Token,
         events: impl FnOnce() -> Vec<&'e str>,
     ) {
@@ -58,10 +58,10 @@ impl<'a> Renewal<'a> {
         if self.due.is_none_or(|due| now < due) {
             return;
         }
-        let (hold, ids) = (self.hold, events());
-        self.due = Some(now + hold.lease / 3);
-        match desk.note(desk.store.renew(token, &ids, hold.lease).await) {
-            Ok(held) if held == ids.len() => hold.renewed_at(now - hold.begun),
+        let (lease, ids) = (self.lease, events());
+        self.due = Some(now + lease.duration / 3);
+        match store.observe(store.inner.renew(token, &ids, lease.duration).await) {
+            Ok(held) if held == ids.len() => lease.renewed_at(now - lease.started),
             Ok(_) => self.due = None,
             Err(_) => {}
         }
@@ -75,11 +75,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lease_ends_by_the_clock_of_this_process_too() {
         let second = Duration::from_secs(1);
-        let hold = Hold::begin(60 * second);
-        assert!(hold.covers(60 * second) && !hold.covers(61 * second));
+        let lease = Lease::begin(60 * second);
+        assert!(lease.covers(60 * second) && !lease.covers(61 * second));
         tokio::time::advance(50 * second).await;
-        assert!(hold.covers(10 * second) && !hold.covers(11 * second));
-        hold.renewed.store(30_000, Ordering::Relaxed);
-        assert!(hold.covers(40 * second) && !hold.covers(41 * second));
+        assert!(lease.covers(10 * second) && !lease.covers(11 * second));
+        lease.renewed.store(30_000, Ordering::Relaxed);
+        assert!(lease.covers(40 * second) && !lease.covers(41 * second));
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use aftercommit_core::backoff::delay;
 use aftercommit_core::{Destination, PublishError, chain};
 
-use crate::lane::batch::Shipment;
+use crate::lane::batch::InFlightBatch;
 use crate::relay::settings::Settings;
-use crate::sender::outcome::Said;
+use crate::sender::outcome::PublishOutcome;
 use crate::store::{Claimed, OutboxStore, Unsent, Verdict};
 
 /// The CLI filters on this target.
@@ -17,41 +17,41 @@ const LOG_TARGET: &str = "aftercommit_outbox::shipment";
 
 /// The longest that an event waits which had no answer though it was sent alone. Short, since usually the broker was away
 /// and is back now; not zero, since others are to be tried as well.
-const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+const MAX_UNANSWERED_DELAY: Duration = Duration::from_secs(30);
 
-impl<S: OutboxStore> Shipment<S> {
-    pub(super) async fn write_down(&self, answers: &[Said], alone: bool) {
-        let mut published = Vec::with_capacity(answers.len());
+impl<S: OutboxStore> InFlightBatch<S> {
+    pub(super) async fn record_results(&self, outcomes: &[PublishOutcome], is_isolated: bool) {
+        let mut published = Vec::with_capacity(outcomes.len());
         let mut unsent = Vec::new();
-        for said in answers {
-            let event = &self.events[said.place];
-            match &said.answer {
+        for outcome in outcomes {
+            let event = &self.events[outcome.index];
+            match &outcome.result {
                 Some(Ok(())) => published.push(event.id.as_str()),
-                Some(Err(error)) => unsent.push((event, judge(event, error, alone, &self.settings))),
+                Some(Err(error)) => unsent.push((event, classify(event, error, is_isolated, &self.settings))),
                 None => unsent.push((event, Unsent::behind(&event.id))),
             }
         }
-        let (store, token) = (&self.desk.store, &self.token);
+        let (store, token) = (&self.store.inner, &self.token);
         if !published.is_empty() {
-            self.desk.measures.published(published.len());
-            self.desk.insist(published.len(), || store.complete(token, &published)).await;
+            self.store.metrics.published(published.len());
+            self.store.retry_write(published.len(), || store.complete(token, &published)).await;
         }
         if !unsent.is_empty() {
-            let back: Vec<Unsent> = unsent.iter().map(|(_, unsent)| unsent.clone()).collect();
-            let written = self.desk.insist(back.len(), || store.put_back(token, &back)).await;
-            unsent.iter().for_each(|(event, unsent)| self.say(event, unsent, written));
+            let rows: Vec<Unsent> = unsent.iter().map(|(_, unsent)| unsent.clone()).collect();
+            let written = self.store.retry_write(rows.len(), || store.put_back(token, &rows)).await;
+            unsent.iter().for_each(|(event, unsent)| self.report(event, unsent, written));
         }
         if unsent.iter().any(|(_, unsent)| matches!(unsent.verdict, Verdict::Refused { .. })) {
             self.refusals.notify_one();
         }
         let is_due_again = |unsent: &Unsent| unsent.verdict == Verdict::Unanswered { after: Duration::ZERO };
         if unsent.iter().any(|(_, unsent)| is_due_again(unsent)) {
-            self.again.tell();
+            self.rescan.raise();
         }
     }
 
-    fn say(&self, event: &Claimed, unsent: &Unsent, written: bool) {
-        self.desk.measures.unsent(unsent.verdict);
+    fn report(&self, event: &Claimed, unsent: &Unsent, written: bool) {
+        self.store.metrics.unsent(unsent.verdict);
         let (id, destination) = (&event.id, &event.destination);
         let error = unsent.error.as_deref().unwrap_or_default();
         match unsent.verdict {
@@ -59,11 +59,11 @@ impl<S: OutboxStore> Shipment<S> {
             Verdict::Unanswered { .. } => {
                 tracing::debug!(target: LOG_TARGET, id, %destination, error, "no answer; it is sent again")
             }
-            Verdict::Refused { .. } => self.line.notices().refused(event, error),
+            Verdict::Refused { .. } => self.sender.log_throttle().log_refusal(event, error),
             Verdict::Failed => {
                 tracing::error!(target: LOG_TARGET, id, %destination, error, "an event failed and stays in the outbox");
                 if let Some(on_failed) = self.on_failed.as_ref().filter(|_| written) {
-                    tell(on_failed, event, unsent);
+                    call_on_failed(on_failed, event, unsent);
                 }
             }
         }
@@ -86,7 +86,7 @@ pub struct Failed {
 
 pub(crate) type OnFailed = Arc<dyn Fn(&Failed) + Send + Sync>;
 
-fn tell(on_failed: &OnFailed, event: &Claimed, unsent: &Unsent) {
+fn call_on_failed(on_failed: &OnFailed, event: &Claimed, unsent: &Unsent) {
     let failed = Failed {
         event_id: event.id.clone(),
         destination: event.destination.clone(),
@@ -98,16 +98,16 @@ fn tell(on_failed: &OnFailed, event: &Claimed, unsent: &Unsent) {
     }
 }
 
-/// Judges one event by its error. `alone`: nothing else was under way, or nothing that could be to blame.
-fn judge(event: &Claimed, error: &PublishError, alone: bool, settings: &Settings) -> Unsent {
+/// Judges one event by its error. `is_isolated`: nothing else was under way, or nothing that could be to blame.
+fn classify(event: &Claimed, error: &PublishError, is_isolated: bool, settings: &Settings) -> Unsent {
     let verdict = match error {
-        PublishError::Unknown { .. } if alone => {
-            let after = delay(event.claims.saturating_sub(1), settings.first_delay, LONGEST_SILENCE);
+        PublishError::Unknown { .. } if is_isolated => {
+            let after = delay(event.claims.saturating_sub(1), settings.first_delay, MAX_UNANSWERED_DELAY);
             Verdict::Unanswered { after }
         }
         PublishError::Unknown { .. } => Verdict::Unanswered { after: Duration::ZERO },
         error if error.is_retryable() && event.attempts + 1 < settings.attempts => {
-            Verdict::Refused { after: delay(event.attempts, settings.first_delay, settings.longest_delay) }
+            Verdict::Refused { after: delay(event.attempts, settings.first_delay, settings.max_delay) }
         }
         _ => Verdict::Failed,
     };
@@ -120,15 +120,15 @@ mod tests {
 
     use super::*;
 
-    fn verdict(attempts: u32, error: &PublishError, alone: bool) -> Verdict {
+    fn verdict(attempts: u32, error: &PublishError, is_isolated: bool) -> Verdict {
         let mut event = Claimed::new("1", Destination::new("orders"), Message::new("{}"));
         event.attempts = attempts;
         let settings = Settings { attempts: 3, ..Settings::default() };
-        judge(&event, error, alone, &settings).verdict
+        classify(&event, error, is_isolated, &settings).verdict
     }
 
     #[test]
-    fn a_no_costs_an_attempt_and_silence_does_not() {
+    fn a_refusal_costs_an_attempt_and_a_timeout_does_not() {
         let destination = || Destination::new("orders");
         let unroutable = PublishError::Unroutable { destination: destination() };
         assert!(matches!(verdict(1, &unroutable, false), Verdict::Refused { .. }));

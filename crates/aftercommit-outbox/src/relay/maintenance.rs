@@ -4,35 +4,35 @@ use std::time::Duration;
 
 use aftercommit_core::StoreError;
 
-use crate::relay::retrying_store::Desk;
+use crate::relay::retrying_store::RetryingStore;
 use crate::store::OutboxStore;
 
 /// Few enough that nobody notices their locks.
 const BATCH: usize = 1000;
 
-pub(crate) struct Keeper<S> {
-    pub(crate) desk: Desk<S>,
+pub(crate) struct Maintenance<S> {
+    pub(crate) store: RetryingStore<S>,
     pub(crate) every: Duration,
-    pub(crate) keep: Option<Duration>,
+    pub(crate) retention: Option<Duration>,
 }
 
-impl<S: OutboxStore> Keeper<S> {
+impl<S: OutboxStore> Maintenance<S> {
     pub(crate) async fn run(self) {
-        let stop = self.desk.stop.clone();
+        let stop = self.store.stop.clone();
         while !stop.is_cancelled() {
             // An error was noted, and the next time comes.
-            let _ = self.look().await;
+            let _ = self.run_once().await;
             let _ = stop.run_until_cancelled(tokio::time::sleep(self.every)).await;
         }
     }
 
-    async fn look(&self) -> Result<(), StoreError> {
-        let backlog = self.desk.note(self.desk.store.backlog().await)?;
-        self.desk.measures.backlog(&backlog);
-        let Some(keep) = self.keep else { return Ok(()) };
-        while !self.desk.stop.is_cancelled() {
-            let pruned = self.desk.note(self.desk.store.prune(keep, BATCH).await)?;
-            self.desk.measures.pruned(pruned);
+    async fn run_once(&self) -> Result<(), StoreError> {
+        let backlog = self.store.observe(self.store.inner.backlog().await)?;
+        self.store.metrics.backlog(&backlog);
+        let Some(retention) = self.retention else { return Ok(()) };
+        while !self.store.stop.is_cancelled() {
+            let pruned = self.store.observe(self.store.inner.prune(retention, BATCH).await)?;
+            self.store.metrics.pruned(pruned);
             if pruned < BATCH {
                 break;
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use aftercommit_core::{Broker, BrokerError, Severity, Signal, Subscription, chain};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct Routes {
+pub(crate) struct RouteCheck {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) consumers: Vec<Subscription>,
     pub(crate) signal: Signal,
@@ -18,13 +18,13 @@ pub(crate) struct Routes {
 }
 
 /// How long a look at one consumer may take.
-const WITHIN: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Routes {
+impl RouteCheck {
     pub(crate) async fn run(self) {
         while self.stop.run_until_cancelled(tokio::time::sleep(self.every)).await.is_some() {
-            if let Err(error) = self.look().await {
-                self.not_seen(chain(&error));
+            if let Err(error) = self.check().await {
+                self.report_unchecked(chain(&error));
             }
         }
     }
@@ -33,35 +33,35 @@ impl Routes {
     ///
     /// # Errors
     /// [`BrokerError`] when a consumer cannot be looked at: as it is named, or because the broker is away.
-    pub(crate) async fn look(&self) -> Result<(), BrokerError> {
-        let (mut missing, mut unseen) = (Vec::new(), Vec::new());
+    pub(crate) async fn check(&self) -> Result<(), BrokerError> {
+        let (mut missing, mut unchecked) = (Vec::new(), Vec::new());
         for consumer in &self.consumers {
             let name = &consumer.consumer;
-            match tokio::time::timeout(WITHIN, self.broker.check(consumer)).await {
+            match tokio::time::timeout(CHECK_TIMEOUT, self.broker.check(consumer)).await {
                 Ok(Ok(findings)) => {
                     for found in findings {
                         match found.severity {
                             Severity::Refuse => missing.push(format!("{name}: {found}")),
-                            Severity::Unseen => unseen.push(format!("{name}: {found}")),
+                            Severity::Unseen => unchecked.push(format!("{name}: {found}")),
                             Severity::Warn => {}
                         }
                     }
                 }
                 Ok(Err(error)) => return Err(error),
-                Err(_) => unseen.push(format!("{name}: no answer within {WITHIN:?}")),
+                Err(_) => unchecked.push(format!("{name}: no answer within {CHECK_TIMEOUT:?}")),
             }
         }
         if !missing.is_empty() {
-            self.missing(missing.join("; "));
-        } else if unseen.is_empty() {
+            self.report_missing(missing.join("; "));
+        } else if unchecked.is_empty() {
             self.signal.set_up();
         } else {
-            self.not_seen(unseen.join("; "));
+            self.report_unchecked(unchecked.join("; "));
         }
         Ok(())
     }
 
-    fn missing(&self, missing: String) {
+    fn report_missing(&self, missing: String) {
         if self.signal.reason().as_deref() != Some(&missing) {
             tracing::error!(
                 missing,
@@ -72,7 +72,7 @@ impl Routes {
     }
 
     /// What was known stays true.
-    pub(crate) fn not_seen(&self, reason: String) {
+    pub(crate) fn report_unchecked(&self, reason: String) {
         tracing::warn!(reason, "a consumer that must get the events cannot be looked at now");
         if !self.signal.is_up() {
             self.signal.set_down(reason);

@@ -26,11 +26,11 @@ impl Running {
         signals: Vec<Signal>,
         wake: Arc<Notify>,
         stop: CancellationToken,
-        shutdown: Duration,
+        shutdown_timeout: Duration,
     ) -> Self {
         let ended = CancellationToken::new();
         let guard = ended.clone().drop_guard();
-        let supervised = supervise(lanes, stop.clone(), shutdown);
+        let supervised = supervise(lanes, stop.clone(), shutdown_timeout);
         let task = tokio::spawn(async move {
             let _ended = guard;
             supervised.await
@@ -91,20 +91,20 @@ impl Drop for Running {
 async fn supervise(
     mut lanes: JoinSet<()>,
     stop: CancellationToken,
-    shutdown: Duration,
+    shutdown_timeout: Duration,
 ) -> Result<(), RelayError> {
     // Before the stop a lane ends by a panic of our own only, and the relay must not go on with fewer than it says.
-    let mut died = lanes.join_next().await.is_some_and(|ended| ended.is_err());
+    let mut panicked = lanes.join_next().await.is_some_and(|ended| ended.is_err());
     stop.cancel();
     let others = async {
         while let Some(ended) = lanes.join_next().await {
-            died |= ended.is_err();
+            panicked |= ended.is_err();
         }
     };
-    if tokio::time::timeout(shutdown, others).await.is_err() {
+    if tokio::time::timeout(shutdown_timeout, others).await.is_err() {
         // Not cut off: what has an answer yet may still be written down.
         lanes.detach_all();
-        return Err(RelayError::ShutdownTimedOut(shutdown));
+        return Err(RelayError::ShutdownTimedOut(shutdown_timeout));
     }
-    if died { Err(RelayError::LaneEnded) } else { Ok(()) }
+    if panicked { Err(RelayError::LaneEnded) } else { Ok(()) }
 }

@@ -13,14 +13,14 @@ pub(crate) struct Settings {
     pub(crate) batch: usize,
     pub(crate) in_flight: usize,
     pub(crate) lease: Duration,
-    pub(crate) deadline: Duration,
+    pub(crate) publish_timeout: Duration,
     pub(crate) attempts: u32,
     pub(crate) first_delay: Duration,
-    pub(crate) longest_delay: Duration,
+    pub(crate) max_delay: Duration,
     pub(crate) poll_every: Duration,
     pub(crate) check_every: Duration,
-    pub(crate) keep: Option<Duration>,
-    pub(crate) shutdown: Duration,
+    pub(crate) retention: Option<Duration>,
+    pub(crate) shutdown_timeout: Duration,
     pub(crate) orders: Orders,
 }
 
@@ -31,21 +31,21 @@ impl Default for Settings {
             batch: 200,
             in_flight: 200,
             lease: Duration::from_secs(60),
-            deadline: Duration::from_secs(30),
+            publish_timeout: Duration::from_secs(30),
             attempts: 20,
             first_delay: Duration::from_secs(1),
-            longest_delay: Duration::from_secs(300),
+            max_delay: Duration::from_secs(300),
             poll_every: Duration::from_millis(250),
             check_every: Duration::from_secs(15),
-            keep: Some(Duration::from_secs(7 * 24 * 3600)),
-            shutdown: Duration::from_secs(45),
+            retention: Some(Duration::from_secs(7 * 24 * 3600)),
+            shutdown_timeout: Duration::from_secs(45),
             orders: Orders::default(),
         }
     }
 }
 
 /// What is left of a lease for writing down what became of the events.
-const COMPLETION: Duration = Duration::from_secs(10);
+const RECORDING_MARGIN: Duration = Duration::from_secs(10);
 
 impl Settings {
     /// # Errors
@@ -55,19 +55,22 @@ impl Settings {
             ("lanes", self.lanes == 0),
             ("the batch", self.batch == 0),
             ("the publishes in flight", self.in_flight == 0),
-            ("the deadline for a publish", self.deadline.is_zero()),
+            ("the deadline for a publish", self.publish_timeout.is_zero()),
             ("the attempts", self.attempts == 0),
             ("the first delay", self.first_delay.is_zero()),
             ("the time between polls", self.poll_every.is_zero()),
             ("the time between checks", self.check_every.is_zero()),
-            ("the time that published events are kept", self.keep.is_some_and(|keep| keep.is_zero())),
-            ("the time for shutdown", self.shutdown.is_zero()),
+            (
+                "the time that published events are kept",
+                self.retention.is_some_and(|retention| retention.is_zero()),
+            ),
+            ("the time for shutdown", self.shutdown_timeout.is_zero()),
         ] {
             if zero {
                 return Err(ConfigError::Zero { what });
             }
         }
-        let least = self.deadline.saturating_add(COMPLETION);
+        let least = self.publish_timeout.saturating_add(RECORDING_MARGIN);
         if self.lease < least {
             return Err(ConfigError::TooSmall {
                 what: "the lease in seconds",
@@ -92,7 +95,7 @@ mod tests {
     fn a_lease_covers_publish_and_completion() {
         Settings::default().check().unwrap();
         let seconds = Duration::from_secs;
-        let settings = Settings { lease: seconds(39), deadline: seconds(30), ..Settings::default() };
+        let settings = Settings { lease: seconds(39), publish_timeout: seconds(30), ..Settings::default() };
         assert!(matches!(settings.check(), Err(ConfigError::TooSmall { found: 39, least: 40, .. })));
         Settings { lease: seconds(40), ..settings }.check().unwrap();
     }
@@ -104,7 +107,7 @@ mod tests {
             Settings { batch: 0, ..Settings::default() },
             Settings { in_flight: 0, ..Settings::default() },
             Settings { attempts: 0, ..Settings::default() },
-            Settings { keep: Some(Duration::ZERO), ..Settings::default() },
+            Settings { retention: Some(Duration::ZERO), ..Settings::default() },
             Settings { poll_every: Duration::ZERO, ..Settings::default() },
         ] {
             assert!(matches!(settings.check(), Err(ConfigError::Zero { .. })), "{settings:?}");

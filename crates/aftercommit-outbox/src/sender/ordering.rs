@@ -17,22 +17,22 @@ pub(crate) struct Run {
 pub(crate) fn runs(events: &[Claimed], orders: &Orders) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::with_capacity(events.len());
     let mut known = HashMap::new();
-    for (place, event) in events.iter().enumerate() {
+    for (index, event) in events.iter().enumerate() {
         let destination = event.destination.name.as_str();
         let order = if event.sequence.is_some() { orders.of(destination) } else { Order::None };
-        let alone = || Run { events: vec![place], one_by_one: order == Order::Strict };
+        let new_run = || Run { events: vec![index], one_by_one: order == Order::Strict };
         if order == Order::None {
-            runs.push(alone());
+            runs.push(new_run());
             continue;
         }
         let run = *known.entry((event.message.aggregate_id.as_deref(), destination)).or_insert(runs.len());
         match runs.get_mut(run) {
-            Some(run) => run.events.push(place),
-            None => runs.push(alone()),
+            Some(run) => run.events.push(index),
+            None => runs.push(new_run()),
         }
     }
     for run in &mut runs {
-        run.events.sort_by_key(|place| events[*place].sequence);
+        run.events.sort_by_key(|index| events[*index].sequence);
     }
     runs
 }

@@ -7,21 +7,21 @@ use aftercommit_core::{Destination, PublishError};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct PublishOutcome {
     /// The event's place in the claim.
-    pub(crate) place: usize,
+    pub(crate) index: usize,
     /// What the broker said; `None` if the event was not sent.
-    pub(crate) answer: Option<Result<(), PublishError>>,
+    pub(crate) result: Option<Result<(), PublishError>>,
 }
 
-impl Said {
+impl PublishOutcome {
     /// What came of one that was not sent.
-    pub(crate) const fn nothing(place: usize) -> Self {
-        Self { place, answer: None }
+    pub(crate) const fn not_sent(index: usize) -> Self {
+        Self { index, result: None }
     }
 
     pub(crate) const fn is_sent(&self) -> bool {
-        self.answer.is_some()
+        self.result.is_some()
     }
 
     /// Whether it was sent and the broker said something.
@@ -31,7 +31,7 @@ impl Said {
 
     /// The error and the destination of one that the broker may have or not.
     pub(crate) fn unknown(&self) -> Option<(&PublishError, &Destination)> {
-        match &self.answer {
+        match &self.result {
             Some(Err(error @ PublishError::Unknown { destination, .. })) => Some((error, destination)),
             _ => None,
         }
@@ -42,44 +42,44 @@ impl Said {
 #[derive(Default)]
 pub(crate) struct Progress {
     /// Whether nothing else is under way with them.
-    pub(crate) is_alone: bool,
+    pub(crate) is_isolated: bool,
     /// Whether they were refused before.
-    pub(crate) were_refused: bool,
+    pub(crate) is_retry: bool,
     /// None is sent any more once the relay stops.
     pub(crate) stop: CancellationToken,
     /// How many wait for room to be sent.
     pub(crate) queued: AtomicUsize,
-    said: Mutex<Vec<Said>>,
+    outcomes: Mutex<Vec<PublishOutcome>>,
 }
 
 impl Progress {
-    pub(crate) fn new(is_alone: bool, stop: CancellationToken) -> Self {
-        Self { is_alone, stop, ..Self::default() }
+    pub(crate) fn new(is_isolated: bool, stop: CancellationToken) -> Self {
+        Self { is_isolated, stop, ..Self::default() }
     }
 
-    pub(crate) fn say(&self, said: Said) {
-        self.said().push(said);
+    pub(crate) fn push(&self, outcome: PublishOutcome) {
+        self.outcomes().push(outcome);
     }
 
     /// What was said since it was last asked for.
-    pub(crate) fn news(&self) -> Vec<Said> {
-        std::mem::take(&mut *self.said())
+    pub(crate) fn take(&self) -> Vec<PublishOutcome> {
+        std::mem::take(&mut *self.outcomes())
     }
 
-    fn said(&self) -> MutexGuard<'_, Vec<Said>> {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
+    fn outcomes(&self) -> MutexGuard<'_, Vec<PublishOutcome>> {
+        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
-impl Said {
-    pub(crate) fn answered(place: usize) -> Self {
-        Self { place, answer: Some(Ok(())) }
+impl PublishOutcome {
+    pub(crate) fn answered(index: usize) -> Self {
+        Self { index, result: Some(Ok(())) }
     }
 
-    pub(crate) fn unanswered(place: usize) -> Self {
+    pub(crate) fn unanswered(index: usize) -> Self {
         let (destination, reason) = (Destination::new("orders"), "cut".to_owned());
         let error = PublishError::Unknown { destination, reason, source: None };
-        Self { place, answer: Some(Err(error)) }
+        Self { index, result: Some(Err(error)) }
     }
 }

@@ -7,37 +7,45 @@ use aftercommit_core::PublishError;
 use futures_util::future::join_all;
 use tokio::task::unconstrained;
 
-use crate::lane::lease::Hold;
-use crate::sender::Line;
+use crate::lane::lease::Lease;
+use crate::sender::Sender;
 use crate::sender::ordering::Run;
-use crate::sender::outcome::{Progress, Said};
+use crate::sender::outcome::{Progress, PublishOutcome};
 use crate::store::Claimed;
 
-impl Line {
+impl Sender {
     /// Sends a run of events, and says what comes of each. One is not sent when one ahead of it did not leave, or when the lease
     /// does not cover another publish.
-    pub(crate) async fn run(&self, run: &Run, events: &[Claimed], hold: &Hold, progress: &Progress) {
-        let is_over = AtomicBool::new(false);
-        // `end` is called, once, as soon as it is known that what comes behind is not to leave now.
-        let send = async |place: usize, end: &(dyn Fn() + Sync)| {
-            let (answer, is_slow) = self.send(&events[place], hold, &is_over, progress, end).await;
-            let has_left = matches!(answer, Some(Ok(())));
-            progress.say(Said { place, answer });
-            if !has_left && !is_slow {
-                end();
+    pub(crate) async fn publish_run(
+        &self,
+        run: &Run,
+        events: &[Claimed],
+        lease: &Lease,
+        progress: &Progress,
+    ) {
+        let is_aborted = AtomicBool::new(false);
+        // `release_rest` is called, once, as soon as it is known that what comes behind is not to leave now.
+        let send = async |index: usize, release_rest: &(dyn Fn() + Sync)| {
+            let (result, is_slow) =
+                self.publish(&events[index], lease, &is_aborted, progress, release_rest).await;
+            let is_published = matches!(result, Some(Ok(())));
+            progress.push(PublishOutcome { index, result });
+            if !is_published && !is_slow {
+                release_rest();
             }
-            has_left && !is_slow
+            is_published && !is_slow
         };
         if !run.one_by_one {
             // They begin in their order, which is that of room to send. A task whose budget ends among them would go on with
             // the last one.
-            unconstrained(join_all(run.events.iter().map(|place| send(*place, &|| {})))).await;
+            unconstrained(join_all(run.events.iter().map(|index| send(*index, &|| {})))).await;
             return;
         }
         let mut rest = &run.events[..];
-        while let [place, behind @ ..] = rest {
-            let end = || behind.iter().for_each(|place| progress.say(Said::nothing(*place)));
-            if !send(*place, &end).await {
+        while let [index, behind @ ..] = rest {
+            let release_rest =
+                || behind.iter().for_each(|index| progress.push(PublishOutcome::not_sent(*index)));
+            if !send(*index, &release_rest).await {
                 return;
             }
             rest = behind;
@@ -46,50 +54,50 @@ impl Line {
 
     /// Sends one event when there is room and waits for the answer, if it may go and the lease lasts. If not the run is over: a lease
     /// that is renewed later must not let the next event overtake this one. Answers too whether it was slow, in which case
-    /// `when_slow` was called.
-    pub(super) async fn send(
+    /// `on_slow` was called.
+    pub(super) async fn publish(
         &self,
         event: &Claimed,
-        hold: &Hold,
-        is_over: &AtomicBool,
+        lease: &Lease,
+        is_aborted: &AtomicBool,
         progress: &Progress,
-        when_slow: &(dyn Fn() + Sync),
+        on_slow: &(dyn Fn() + Sync),
     ) -> (Option<Result<(), PublishError>>, bool) {
         progress.queued.fetch_add(1, Ordering::Relaxed);
-        let window = if progress.were_refused { &self.window_of_refused } else { &self.window };
-        let room = window.acquire().await;
+        let window = if progress.is_retry { &self.retry_window } else { &self.window };
+        let slot = window.acquire().await;
         progress.queued.fetch_sub(1, Ordering::Relaxed);
         // It came along behind another one, or others have found out meanwhile.
-        let is_for_the_siding = !self.is_siding && self.silent.has(&event.destination);
-        let is_in_doubt = !progress.is_alone && self.doubt().alone > 0;
-        let is_late = progress.stop.is_cancelled() || !hold.covers(self.deadline);
-        if is_over.load(Ordering::Relaxed) || is_for_the_siding || is_in_doubt || is_late {
-            is_over.store(true, Ordering::Relaxed);
+        let is_stalled = !self.is_for_stalled && self.stalled.contains(&event.destination);
+        let must_isolate = !progress.is_isolated && self.isolation().remaining > 0;
+        let is_late = progress.stop.is_cancelled() || !lease.covers(self.publish_timeout);
+        if is_aborted.load(Ordering::Relaxed) || is_stalled || must_isolate || is_late {
+            is_aborted.store(true, Ordering::Relaxed);
             return (None, false);
         }
-        let publishing = tokio::time::timeout(self.deadline, self.publisher.publish(event.outgoing()));
+        let publishing = tokio::time::timeout(self.publish_timeout, self.publisher.publish(event.outgoing()));
         let mut publishing = pin!(publishing);
-        let soon = tokio::time::timeout(self.slow_after, &mut publishing).await;
-        let is_slow = soon.is_err();
-        let answer = if let Ok(answer) = soon {
-            answer
+        let early = tokio::time::timeout(self.slow_after, &mut publishing).await;
+        let is_slow = early.is_err();
+        let result = if let Ok(result) = early {
+            result
         } else {
-            let waiting = self.silent.wait_for(&event.destination);
+            let waiting = self.stalled.wait_for(&event.destination);
             // Others need not wait for it.
-            when_slow();
-            drop(room);
-            let answer = publishing.await;
-            waiting.end(matches!(answer, Ok(Ok(_))));
-            answer
+            on_slow();
+            drop(slot);
+            let result = publishing.await;
+            waiting.end(matches!(result, Ok(Ok(_))));
+            result
         };
-        let answer = match answer {
-            Ok(answer) => answer.map(drop),
+        let result = match result {
+            Ok(result) => result.map(drop),
             Err(_) => Err(PublishError::Unknown {
                 destination: event.destination.clone(),
-                reason: format!("no answer within {:?}", self.deadline),
+                reason: format!("no answer within {:?}", self.publish_timeout),
                 source: None,
             }),
         };
-        (Some(answer), is_slow)
+        (Some(result), is_slow)
     }
 }

@@ -11,54 +11,54 @@ use aftercommit_core::Destination;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::sender::outcome::Said;
+use crate::sender::outcome::PublishOutcome;
 use crate::store::{Claimed, Place};
 
 /// The CLI filters on this target.
 const LOG_TARGET: &str = "aftercommit_outbox::silent";
 
 /// The most that are remembered.
-const MOST: usize = 100;
+const MAX_STALLED: usize = 100;
 
 /// Where so many routing keys of a name are silent all of them are: each event may have one of its own.
-const KEYS: usize = 20;
+const COLLAPSE_AT_KEYS: usize = 20;
 
 /// How long one is remembered after its last silence. Its events may have left by another relay, or be discarded.
-const REMEMBERED: Duration = Duration::from_secs(300);
+const EXPIRY: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
-pub(crate) struct Silent {
-    places: Mutex<HashMap<Place, Silence>>,
+pub(crate) struct StalledDestinations {
+    places: Mutex<HashMap<Place, Stall>>,
     changed: Notify,
 }
 
-struct Silence {
+struct Stall {
     last: Instant,
     /// How many wait for an answer from there.
     waiting: usize,
     /// Whether the log has it.
-    is_told: bool,
+    is_logged: bool,
 }
 
-impl Silence {
-    fn end(&self, place: &Place) {
-        if self.is_told {
+impl Stall {
+    fn log_recovery(&self, place: &Place) {
+        if self.is_logged {
             tracing::info!(target: LOG_TARGET, destination = %place, "it answers again");
         }
     }
 }
 
-impl Silent {
+impl StalledDestinations {
     pub(crate) fn all(&self) -> Vec<Place> {
         let mut places = self.places();
-        places.retain(|_, silence| silence.waiting > 0 || silence.last.elapsed() < REMEMBERED);
+        places.retain(|_, stall| stall.waiting > 0 || stall.last.elapsed() < EXPIRY);
         places.keys().cloned().collect()
     }
 
     /// Has the log say which are new. For who has found that the broker is there.
-    pub(crate) fn tell(&self) {
-        for (place, silence) in self.places().iter_mut().filter(|(_, silence)| !silence.is_told) {
-            silence.is_told = true;
+    pub(crate) fn log_new(&self) {
+        for (place, stall) in self.places().iter_mut().filter(|(_, stall)| !stall.is_logged) {
+            stall.is_logged = true;
             tracing::info!(target: LOG_TARGET, destination = %place, "it gives no answer; its events are sent apart from all others until it does");
         }
     }
@@ -67,7 +67,7 @@ impl Silent {
         self.places().is_empty()
     }
 
-    pub(crate) fn has(&self, destination: &Destination) -> bool {
+    pub(crate) fn contains(&self, destination: &Destination) -> bool {
         self.places().keys().any(|place| place.covers(destination))
     }
 
@@ -84,67 +84,71 @@ impl Silent {
     /// Notes that one gives no answer, and that somebody waits for it until that ends.
     pub(crate) fn wait_for<'a>(&'a self, destination: &'a Destination) -> Waiting<'a> {
         let mut places = self.places();
-        if let Some((_, silence)) = places.iter_mut().find(|(place, _)| place.covers(destination)) {
-            silence.waiting += 1;
-            return Waiting { silent: self, destination };
+        if let Some((_, stall)) = places.iter_mut().find(|(place, _)| place.covers(destination)) {
+            stall.waiting += 1;
+            return Waiting { stalled: self, destination };
         }
-        let is_alike = |place: &Place| matches!(place, Place::One(one) if one.name == destination.name);
+        let has_same_name = |place: &Place| matches!(place, Place::One(one) if one.name == destination.name);
         let (mut place, mut waiting) = (Place::One(destination.clone()), 1);
         // The empty one is the default exchange, where each key is a queue of its own.
-        if !destination.name.is_empty() && places.keys().filter(|place| is_alike(place)).count() + 1 >= KEYS {
+        if !destination.name.is_empty()
+            && places.keys().filter(|place| has_same_name(place)).count() + 1 >= COLLAPSE_AT_KEYS
+        {
             place = Place::Named(destination.name.clone());
             waiting +=
-                places.extract_if(|place, _| is_alike(place)).map(|(_, one)| one.waiting).sum::<usize>();
+                places.extract_if(|place, _| has_same_name(place)).map(|(_, one)| one.waiting).sum::<usize>();
         }
-        if places.len() < MOST {
-            places.insert(place, Silence { last: Instant::now(), waiting, is_told: false });
+        if places.len() < MAX_STALLED {
+            places.insert(place, Stall { last: Instant::now(), waiting, is_logged: false });
             self.changed.notify_one();
         }
-        Waiting { silent: self, destination }
+        Waiting { stalled: self, destination }
     }
 
     /// Has all of them sent with the others again.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear(&self) {
         self.places().clear();
     }
 
     /// Takes out those that have answered each event, these and all others.
-    pub(crate) fn learn(&self, events: &[Claimed], answers: &[Said]) {
-        self.places().retain(|place, silence| {
-            let is_from_there =
-                |said: &&Said| said.is_sent() && place.covers(&events[said.place].destination);
-            let mut answers = answers.iter().filter(is_from_there).peekable();
-            let is_back = silence.waiting == 0 && answers.peek().is_some() && answers.all(Said::is_answered);
-            if is_back {
-                silence.end(place);
+    pub(crate) fn remove_recovered(&self, events: &[Claimed], outcomes: &[PublishOutcome]) {
+        self.places().retain(|place, stall| {
+            let was_sent_here = |outcome: &&PublishOutcome| {
+                outcome.is_sent() && place.covers(&events[outcome.index].destination)
+            };
+            let mut outcomes = outcomes.iter().filter(was_sent_here).peekable();
+            let has_recovered =
+                stall.waiting == 0 && outcomes.peek().is_some() && outcomes.all(PublishOutcome::is_answered);
+            if has_recovered {
+                stall.log_recovery(place);
             }
-            !is_back
+            !has_recovered
         });
     }
 
-    fn places(&self) -> MutexGuard<'_, HashMap<Place, Silence>> {
+    fn places(&self) -> MutexGuard<'_, HashMap<Place, Stall>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Somebody waits for an answer.
 pub(crate) struct Waiting<'a> {
-    silent: &'a Silent,
+    stalled: &'a StalledDestinations,
     destination: &'a Destination,
 }
 
 impl Waiting<'_> {
     pub(crate) fn end(self, is_answered: bool) {
-        self.silent.places().retain(|place, silence| {
+        self.stalled.places().retain(|place, stall| {
             // It may have been forgotten, and noted again by somebody else.
             if !place.covers(self.destination) {
                 return true;
             }
-            silence.waiting = silence.waiting.saturating_sub(1);
-            silence.last = Instant::now();
-            let was_slow = is_answered && silence.waiting == 0;
+            stall.waiting = stall.waiting.saturating_sub(1);
+            stall.last = Instant::now();
+            let was_slow = is_answered && stall.waiting == 0;
             if was_slow {
-                silence.end(place);
+                stall.log_recovery(place);
             }
             !was_slow
         });
@@ -158,42 +162,44 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn one_is_silent_until_it_answers_each_event_or_nothing_was_heard_of_it_for_long() {
-        let (silent, place) = (Silent::default(), Destination::new("orders"));
+    async fn a_stall_ends_when_every_event_is_answered_or_it_expires() {
+        let (stalled, place) = (StalledDestinations::default(), Destination::new("orders"));
         let events: Vec<_> =
             ["1", "2"].map(|id| Claimed::new(id, place.clone(), Message::new("{}"))).into_iter().collect();
-        let waiting = silent.wait_for(&place);
-        silent.learn(&events, &[Said::answered(0)]);
-        assert!(silent.has(&place), "another event has no answer");
+        let waiting = stalled.wait_for(&place);
+        stalled.remove_recovered(&events, &[PublishOutcome::answered(0)]);
+        assert!(stalled.contains(&place), "another event has no answer");
         waiting.end(false);
-        silent.learn(&events, &[Said::answered(0), Said::unanswered(1)]);
-        assert!(silent.has(&place));
-        silent.learn(&events, &[Said::answered(0), Said::nothing(1)]);
-        assert!(silent.is_empty());
-        silent.wait_for(&place).end(true);
-        assert!(silent.is_empty(), "it was slow");
-        let waiting = silent.wait_for(&place);
-        tokio::time::advance(REMEMBERED).await;
-        assert_eq!(silent.all(), [Place::One(place.clone())]);
+        stalled.remove_recovered(&events, &[PublishOutcome::answered(0), PublishOutcome::unanswered(1)]);
+        assert!(stalled.contains(&place));
+        stalled.remove_recovered(&events, &[PublishOutcome::answered(0), PublishOutcome::not_sent(1)]);
+        assert!(stalled.is_empty());
+        stalled.wait_for(&place).end(true);
+        assert!(stalled.is_empty(), "it was slow");
+        let waiting = stalled.wait_for(&place);
+        tokio::time::advance(EXPIRY).await;
+        assert_eq!(stalled.all(), [Place::One(place.clone())]);
         waiting.end(false);
-        tokio::time::advance(REMEMBERED / 2).await;
-        assert_eq!(silent.all(), [Place::One(place)]);
-        tokio::time::advance(REMEMBERED / 2).await;
-        assert!(silent.all().is_empty());
+        tokio::time::advance(EXPIRY / 2).await;
+        assert_eq!(stalled.all(), [Place::One(place)]);
+        tokio::time::advance(EXPIRY / 2).await;
+        assert!(stalled.all().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_many_routing_keys_are_silent_all_of_that_name_are() {
-        let (silent, other) = (Silent::default(), Destination::new("payments").with_routing_key("1"));
-        let keys: Vec<_> =
-            (0..KEYS).map(|key| Destination::new("orders").with_routing_key(key.to_string())).collect();
-        let mut waiting: Vec<_> = keys.iter().map(|key| silent.wait_for(key)).collect();
-        assert_eq!(silent.all(), [Place::Named("orders".to_owned())]);
-        assert!(!silent.has(&other));
+    async fn many_stalled_routing_keys_stall_the_whole_name() {
+        let (stalled, other) =
+            (StalledDestinations::default(), Destination::new("payments").with_routing_key("1"));
+        let keys: Vec<_> = (0..COLLAPSE_AT_KEYS)
+            .map(|key| Destination::new("orders").with_routing_key(key.to_string()))
+            .collect();
+        let mut waiting: Vec<_> = keys.iter().map(|key| stalled.wait_for(key)).collect();
+        assert_eq!(stalled.all(), [Place::Named("orders".to_owned())]);
+        assert!(!stalled.contains(&other));
         let last = waiting.pop().unwrap();
         waiting.into_iter().for_each(|one| one.end(true));
-        assert!(silent.has(&keys[0]), "one has no answer");
+        assert!(stalled.contains(&keys[0]), "one has no answer");
         last.end(true);
-        assert!(silent.is_empty());
+        assert!(stalled.is_empty());
     }
 }
