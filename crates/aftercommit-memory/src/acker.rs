@@ -6,11 +6,11 @@ use async_trait::async_trait;
 
 use aftercommit_core::{Acker, Delay, Redelivery, SettleError, Settled};
 
-use crate::broken::Broken;
-use crate::event::{Event, Position};
-use crate::shared::Shared;
-use crate::state::State;
-use crate::subscriber::Handle;
+use crate::server::Shared;
+use crate::server::broken::Broken;
+use crate::server::event::{Event, Position};
+use crate::server::state::State;
+use crate::server::subscriber::Handle;
 
 pub(crate) struct MemoryAcker {
     shared: Arc<Shared>,

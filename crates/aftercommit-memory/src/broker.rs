@@ -1,5 +1,7 @@
 //! The broker as a client sees it.
 
+mod control;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +11,13 @@ use aftercommit_core::{
     Broker, BrokerError, Delay, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
 };
 
-use crate::broken::Broken;
+use crate::config::Settings;
 use crate::publisher::MemoryPublisher;
-use crate::queue::Queue;
-use crate::settings::Settings;
-use crate::shared::Shared;
+use crate::server::Shared;
+use crate::server::broken::Broken;
+use crate::server::queue::Queue;
+use crate::server::state::State;
 use crate::source::MemorySource;
-use crate::state::State;
 use crate::topology::{dead_letters, tier};
 
 pub(crate) const PRODUCT: &str = "memory";

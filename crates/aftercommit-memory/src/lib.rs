@@ -13,24 +13,17 @@
 //! It is a test broker and a way to try things out: nothing survives the process.
 
 mod acker;
-mod broken;
 mod broker;
-mod clock;
-mod control;
-mod event;
+mod config;
+mod message;
 mod publisher;
-mod queue;
-mod settings;
-mod shared;
+mod server;
 mod source;
-mod state;
-mod subscriber;
 mod topology;
-mod wire;
 
-pub use broken::Broken;
 pub use broker::{MemoryBroker, connect};
-pub use clock::Clock;
-pub use event::{Event, Position};
-pub use queue::{Depth, Limit, Overflow};
-pub use settings::{Settings, Time};
+pub use config::{Settings, Time};
+pub use server::broken::Broken;
+pub use server::clock::Clock;
+pub use server::event::{Event, Position};
+pub use server::queue::{Depth, Limit, Overflow};

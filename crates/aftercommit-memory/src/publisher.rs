@@ -9,10 +9,10 @@ use async_trait::async_trait;
 
 use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 
-use crate::broken::Broken;
-use crate::event::{Event, Position};
-use crate::shared::Shared;
-use crate::state::State;
+use crate::server::Shared;
+use crate::server::broken::Broken;
+use crate::server::event::{Event, Position};
+use crate::server::state::State;
 
 /// What the broker says to one publish.
 #[derive(Clone, Debug)]
@@ -115,7 +115,8 @@ impl State {
         if queues.is_empty() {
             return Answer::NoRoute;
         }
-        if queues.iter().any(|queue| self.queues.get(queue).is_some_and(crate::queue::Queue::is_full)) {
+        if queues.iter().any(|queue| self.queues.get(queue).is_some_and(crate::server::queue::Queue::is_full))
+        {
             return Answer::Refused("the queue is full");
         }
         let position = self.keep(sent, queues);

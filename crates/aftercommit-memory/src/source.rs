@@ -11,11 +11,11 @@ use aftercommit_core::{
 };
 
 use crate::acker::MemoryAcker;
-use crate::broken::Broken;
-use crate::event::{Event, Position};
-use crate::shared::Shared;
-use crate::state::State;
-use crate::subscriber::Handle;
+use crate::server::Shared;
+use crate::server::broken::Broken;
+use crate::server::event::{Event, Position};
+use crate::server::state::State;
+use crate::server::subscriber::Handle;
 
 /// One hand-out: what the acker needs, the message, and whether it was handed out before.
 struct Handed {

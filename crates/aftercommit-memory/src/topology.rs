@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Delay, Finding, Subscription};
 
-use crate::broken::Broken;
-use crate::queue::{Overflow, Queue};
-use crate::state::{Route, State};
+use crate::server::broken::Broken;
+use crate::server::queue::{Overflow, Queue};
+use crate::server::state::{Route, State};
 
 const DEAD_LETTERS: &str = ".dead";
 

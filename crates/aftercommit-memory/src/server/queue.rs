@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::Message;
 
-use crate::event::Position;
+use crate::server::event::Position;
 
 /// How many messages a queue may hold, and what happens to the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! The broker from outside: what an operator, a network or a test does to it.
 
-use crate::broken::Broken;
 use crate::broker::MemoryBroker;
-use crate::clock::Clock;
-use crate::event::Event;
-use crate::queue::{Depth, Limit};
+use crate::server::broken::Broken;
+use crate::server::clock::Clock;
+use crate::server::event::Event;
+use crate::server::queue::{Depth, Limit};
 
 impl MemoryBroker {
     /// The broker's clock.
@@ -22,7 +22,7 @@ impl MemoryBroker {
     /// What is in a queue; `None` if there is no such queue.
     #[must_use]
     pub fn depth(&self, queue: &str) -> Option<Depth> {
-        self.shared.lock().queues.get(queue).map(crate::queue::Queue::depth)
+        self.shared.lock().queues.get(queue).map(crate::server::queue::Queue::depth)
     }
 
     /// Breaks a promise from now on.

@@ -1,12 +1,19 @@
 //! The state behind one lock, and the bell that rings when it changed.
 
+pub(crate) mod broken;
+pub(crate) mod clock;
+pub(crate) mod event;
+pub(crate) mod queue;
+pub(crate) mod state;
+pub(crate) mod subscriber;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::state::State;
+use crate::server::state::State;
 
 pub(crate) struct Shared {
     state: Mutex<State>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shared::Shared;
+use crate::server::Shared;
 
 /// The broker's clock. With [`Time::Virtual`](crate::Time::Virtual) it stands still until somebody moves it.
 #[derive(Clone, Debug)]

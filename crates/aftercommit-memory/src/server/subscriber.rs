@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::Signal;
 
-use crate::event::Position;
+use crate::server::event::Position;
 
 /// Names one delivery on the wire. Tags begin anew with each epoch, as a real broker's do with each
 /// channel: an acker that outlives its epoch has a tag that means another message, or none.

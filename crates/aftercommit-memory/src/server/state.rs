@@ -6,11 +6,11 @@ use std::time::Duration;
 use aftercommit_core::Signal;
 use tokio::time::Instant;
 
-use crate::broken::Broken;
-use crate::event::{Event, Position};
-use crate::queue::Queue;
-use crate::settings::{Settings, Time};
-use crate::subscriber::Subscriber;
+use crate::config::{Settings, Time};
+use crate::server::broken::Broken;
+use crate::server::event::{Event, Position};
+use crate::server::queue::Queue;
+use crate::server::subscriber::Subscriber;
 
 /// A route from an exchange into a queue. `#` as key matches every routing key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use aftercommit_core::{HeaderValue, Headers, Message, Origin, Outgoing};
 
-use crate::broken::Broken;
-use crate::event::Position;
-use crate::state::State;
+use crate::server::broken::Broken;
+use crate::server::event::Position;
+use crate::server::state::State;
 
 impl State {
     /// The message as a queue keeps it: all but the origin and the commands, which are not sent.
