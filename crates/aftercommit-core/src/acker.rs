@@ -1,4 +1,4 @@
-//! The right to settle one delivery.
+//! Settling a delivery: acknowledging it, or releasing it for redelivery.
 
 use std::time::Duration;
 
@@ -6,104 +6,99 @@ use async_trait::async_trait;
 
 use crate::BoxError;
 
-/// The right, held once, to settle one delivery.
+/// A single-use handle that settles one delivery.
 ///
-/// # What every implementation promises
-/// - **By value.** Settling consumes the acker: nothing can be settled twice.
-/// - **Only this one.** Settling touches this delivery and no neighbour, in whatever order
-///   deliveries are settled. No "all up to here".
-/// - **Nothing by accident.** Dropping an acker settles nothing; the broker keeps the message and
-///   hands it out again once the connection, lease or assignment ends.
-/// - **The truth.** The answer says how far it got ([`Settled`]), never more. A client library's
-///   "false", "queued" or "no receipt" is not success.
-/// - **Not ours any more.** After a reconnect, a revocation or an expired lease, both calls answer
-///   [`SettleError::Lost`] and send nothing, because the tag, offset or handle now means something
-///   else or nothing. `Lost` is no failure of the message: it will be delivered again and the inbox
-///   will know it.
+/// # Contract
+/// - **Single use.** Settling consumes the acker, so a delivery cannot be settled twice.
+/// - **Individual.** Settling affects only this delivery, in any order. It is never cumulative.
+/// - **Explicit.** Dropping an acker settles nothing. The broker redelivers the message when the connection, lease or
+///   assignment ends.
+/// - **Accurate.** [`Settled`] never overstates the progress made. A client library's "false", "queued" or "no receipt"
+///   is not success.
+/// - **Stale ackers send nothing.** After a reconnect, a revocation or an expired lease, the tag, offset or handle may
+///   refer to another message, so both methods return [`SettleError::Lost`]. This is not a failure of the message: it
+///   is redelivered and the inbox deduplicates it.
 ///
 /// # Who may call `ack`
-/// Code that holds evidence of a commit, of a duplicate or of a confirmed parking. In this
-/// workspace that is one place, `aftercommit_inbox::evidence`; a lint refuses the others.
+/// Only code that holds evidence of a commit, a duplicate or a confirmed dead letter. In aftercommit that is
+/// `aftercommit_inbox::evidence`; a lint rejects other callers.
 #[async_trait]
 pub trait Acker: Send + Sync {
-    /// Tells the broker that the message is done with.
+    /// Acknowledges the message.
     ///
     /// # Errors
-    /// [`SettleError::Lost`] when the delivery is no longer ours; [`SettleError::Backend`] when the
-    /// client failed, in which case the broker may or may not have taken it.
+    /// [`SettleError::Lost`] if the delivery is stale. [`SettleError::Backend`] if the client failed; the broker may or
+    /// may not have received the acknowledgement.
     ///
     /// # Cancel safety
-    /// A dropped future loses the answer, not the message: the broker may or may not have been
-    /// told, and a message it was not told about comes again.
+    /// If cancelled, the acknowledgement may not reach the broker, which then redelivers the message.
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError>;
 
-    /// Gives the message back to be handed out again, without a mark against it.
+    /// Releases the message for redelivery without counting against any delivery limit.
     ///
-    /// Where asking the broker to requeue would spend a delivery limit, or where there is no such
-    /// request, the message stays unsettled in the client and is handed out again from there when
-    /// it is due; if the connection ends before that, the broker redelivers it.
+    /// If requeueing would count against such a limit, or the broker cannot requeue, the client holds the message
+    /// unsettled and redelivers it when it is due. If the connection ends first, the broker redelivers it.
     ///
     /// # Errors
-    /// [`SettleError::Lost`] when the delivery is no longer ours (the broker redelivers it by
-    /// itself); [`SettleError::Unsupported`] when the delay is longer than
-    /// [`Capabilities::delay`](crate::Capabilities::delay) allows: it is never shortened silently.
-    /// Callers compare first, since the acker is spent: such a message stays unsettled until its
-    /// connection ends. [`SettleError::Backend`] when the client failed.
+    /// - [`SettleError::Lost`] if the delivery is stale. The broker redelivers it.
+    /// - [`SettleError::Unsupported`] if the delay exceeds [`Capabilities::delay`](crate::Capabilities::delay); it is
+    ///   never shortened silently. Check beforehand: the acker is consumed, so the message stays unsettled until its
+    ///   connection ends.
+    /// - [`SettleError::Backend`] if the client failed.
     ///
     /// # Cancel safety
-    /// As for [`ack`](Self::ack): at worst the message comes again at another time.
+    /// If cancelled, the message may be redelivered at a different time than requested.
     async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError>;
 
-    /// Whether it is already known that this delivery is no longer ours. `false` promises nothing;
-    /// `true` lets the core skip work whose result the broker would not hear.
+    /// Returns `true` if the delivery is known to be stale, so that the consumer can skip it. `false` guarantees
+    /// nothing.
     fn is_lost(&self) -> bool {
         false
     }
 }
 
-/// When a message that is given back shall be handed out again.
+/// When a released message is redelivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redelivery {
     /// As soon as possible.
     Now,
-    /// Not before this much time has passed.
+    /// After at least this delay.
     After(Duration),
 }
 
-/// How far a settlement got. Ordered: later is stronger.
+/// How far a settlement progressed, from weakest to strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Settled {
-    /// The client knows and will tell the broker; a crash now makes a redelivery. So does the end of a
-    /// source whose broker remembers a position only ([`Settlement::UpTo`](crate::Settlement::UpTo)),
-    /// if an earlier message is still open then.
+    /// Recorded in the client but not yet sent. A crash now causes a redelivery. With
+    /// [`Settlement::UpTo`](crate::Settlement::UpTo), so does closing the source while an earlier message is unsettled.
     Staged,
     /// Written to the socket; the protocol has no receipt.
     Sent,
-    /// The broker answered that it knows.
+    /// Confirmed by the broker.
     Confirmed,
 }
 
-/// Why a settlement did not happen.
+/// An error settling a delivery.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettleError {
-    /// The channel, partition or lease that this delivery came over is no longer ours. The broker
-    /// redelivers the message, unless a Kafka offset commit that covers it was in flight and is still applied.
-    #[error("the delivery is no longer ours: {reason}")]
+    /// The delivery is stale: its channel, partition assignment or lease has ended. The broker redelivers the message,
+    /// unless a Kafka offset commit that covers it was in flight and is still applied.
+    #[error("the delivery can no longer be settled: {reason}")]
     Lost {
-        /// What ended it.
+        /// Why the delivery became stale.
         reason: &'static str,
     },
-    /// The product cannot do what was asked.
+    /// The broker does not support the request.
     #[error("{product} cannot {request}")]
     Unsupported {
-        /// The product.
+        /// The broker's name.
         product: &'static str,
-        /// What was asked.
+        /// The unsupported operation.
         request: String,
     },
-    /// The client library failed; the broker may or may not have been told.
-    #[error("could not settle the delivery")]
+    /// The client library failed. The broker may or may not have received the request.
+    #[error("failed to settle the delivery")]
     Backend(#[source] BoxError),
 }
 
@@ -114,8 +109,8 @@ impl SettleError {
         Self::Lost { reason }
     }
 
-    /// Whether settling the same delivery again may succeed. Never: the acker is spent. The message
-    /// comes again by itself, at the latest when its connection ends.
+    /// Returns `false`, because the acker is consumed. The message is redelivered when its connection ends, at the
+    /// latest.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         false

@@ -1,4 +1,4 @@
-//! A product, connected: what hands out sources and publishers.
+//! A connection to a broker, which opens sources and publishers.
 
 use std::time::Duration;
 
@@ -10,68 +10,66 @@ use crate::publisher::{Destination, Outgoing, Publisher};
 use crate::source::Source;
 use crate::subscription::{ConfigError, Subscription};
 
-/// A connected product. Each product crate has a free `connect(config)` that answers one.
+/// A connection to a message broker. Each broker crate returns one from its `connect(config)` function.
 ///
-/// # What every implementation promises
-/// - Nothing here settles or publishes a message by itself.
-/// - [`check`](Self::check) changes nothing at the broker and may be called at any time.
-/// - A subscription is opened only over a topology that exists; it is made by
-///   [`declare`](Self::declare) or by the operator, never as a side effect.
+/// # Contract
+/// - No method settles or publishes a message.
+/// - [`check`](Self::check) is read-only and may be called at any time.
+/// - Opening a source never creates topology. Only [`declare`](Self::declare) or the operator does.
 #[async_trait]
 pub trait Broker: Send + Sync {
-    /// The product's name in logs, metrics and docs.
+    /// The broker's name, as used in logs and the `product` metric label.
     fn product(&self) -> &'static str;
 
-    /// Makes what the subscription needs and what is ours alone: source, routes, tiers, dead-letter
-    /// destination. Existing parts are kept; a part that exists with other settings is an error.
+    /// Creates the source, bindings, retry tiers and dead-letter destination of a subscription. Existing ones are kept.
     ///
     /// # Errors
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, denies access, or has one of them with different settings.
     ///
     /// # Cancel safety
-    /// A dropped future may have made a part of it; calling again completes it.
+    /// If cancelled, the topology may be incomplete; another call completes it.
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError>;
 
-    /// Looks for settings that break the promise: missing source, route or dead-letter
-    /// destination; limits that drop messages. An empty answer means that nothing was found.
+    /// Reports settings that threaten the delivery guarantee, such as a missing source, binding or dead-letter
+    /// destination, or a limit that drops messages.
     ///
     /// # Errors
-    /// [`BrokerError`] when the check itself could not be made.
+    /// [`BrokerError`] if the check could not be run.
     ///
     /// # Cancel safety
-    /// Cancel safe: changes nothing.
+    /// Cancel safe: it is read-only.
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError>;
 
     /// Opens the subscription.
     ///
     /// # Errors
-    /// [`BrokerError`] when it cannot be opened now. Later losses are mended by the source itself.
+    /// [`BrokerError`] if it cannot be opened now. Once open, the source reconnects by itself.
     ///
     /// # Cancel safety
-    /// A dropped future leaves no subscription behind.
+    /// If cancelled, no subscription stays open.
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError>;
 
     /// Opens a publisher.
     ///
     /// # Errors
-    /// [`BrokerError`] when it cannot be opened now. Later losses are mended by the publisher.
+    /// [`BrokerError`] if it cannot be opened now. Once open, the publisher reconnects by itself.
     ///
     /// # Cancel safety
-    /// A dropped future leaves nothing behind.
+    /// If cancelled, nothing stays open.
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError>;
 
-    /// What a message is sent as that this subscription's consumer is to have again, and nobody else: through a tier,
-    /// not before `after`, which is a delay of the subscription's policy; or at once, with a delay of zero, as a replay has it.
+    /// Addresses a message so that only this subscription's consumer receives it again.
     ///
-    /// `None` where there are no tiers because the source itself keeps what is given back for later
-    /// ([`Delay::Native`](crate::Delay::Native)); never for a delay of zero.
+    /// `after` is either a delay of the subscription's retry policy, which selects a retry tier, or zero for a replay.
+    /// Returns `None` if the broker has no tiers because it delays released messages itself
+    /// ([`Delay::Native`](crate::Delay::Native)), but never for a zero delay.
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing>;
 
-    /// Where messages go that this subscription's consumer gives up on.
+    /// Returns the dead-letter destination of this subscription's consumer.
     fn dead_letter(&self, subscription: &Subscription) -> Destination;
 
-    /// Opens this consumer's dead letters as a source: taking one is receiving and settling it,
-    /// looking at one is receiving it and giving it back. Nothing leaves them by itself.
+    /// Opens this consumer's dead letters as a source. A dead letter is removed only by acknowledging it; to inspect
+    /// one, receive and release it.
     ///
     /// # Errors
     /// As [`source`](Self::source).
@@ -81,53 +79,55 @@ pub trait Broker: Send + Sync {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError>;
 }
 
-/// How bad a finding is.
+/// The severity of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Works now, may lose or delay messages under conditions that the finding names.
+    /// May lose or delay messages under the conditions that the finding describes.
     Warn,
-    /// Could not be looked at, and may break the promise. Consumption starts all the same; whoever must know does not go on.
+    /// Could not be checked, and may break the guarantee. A consumer still starts; a caller that needs certainty does
+    /// not proceed.
     Unseen,
-    /// Breaks the promise. Consumption is not started; found later, readiness turns false.
+    /// Breaks the guarantee. The consumer refuses to start or, if already running, reports that it is not ready.
     Refuse,
 }
 
-/// One setting that threatens the promise.
+/// A broker setting that threatens the delivery guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// How bad.
+    /// How serious it is.
     pub severity: Severity,
-    /// Where: the queue, exchange, policy or setting.
+    /// The affected queue, exchange, policy or setting.
     pub place: String,
-    /// What it is and what it can do to messages.
+    /// The problem and its effect on messages.
     pub what: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub mend: String,
 }
 
 impl Finding {
-    /// A finding that refuses the start.
+    /// Creates a finding with [`Severity::Refuse`].
     #[must_use]
     pub fn refuse(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
         Self { severity: Severity::Refuse, place: place.into(), what: what.into(), mend: mend.into() }
     }
 
-    /// A finding that something cannot be looked at.
+    /// Creates a finding with [`Severity::Unseen`].
     #[must_use]
     pub fn unseen(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
         Self { severity: Severity::Unseen, place: place.into(), what: what.into(), mend: mend.into() }
     }
 
-    /// A finding that warns.
+    /// Creates a finding with [`Severity::Warn`].
     #[must_use]
     pub fn warn(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
         Self { severity: Severity::Warn, place: place.into(), what: what.into(), mend: mend.into() }
     }
 
-    /// Refuses an [inbox retention](Subscription::inbox_retention) that downtime alone can defeat: the broker forgets an idle
-    /// consumer's position after `position_expiry`, and then redelivers the acknowledged messages that it has `kept`
-    /// ([`Duration::MAX`]: for ever).
+    /// Refuses an [inbox retention](Subscription::inbox_retention) that downtime alone can defeat.
+    ///
+    /// The broker drops an idle consumer's position after `position_expiry`, and then redelivers the acknowledged
+    /// messages that it has `kept` ([`Duration::MAX`]: for ever).
     #[must_use]
     pub fn replay_after_downtime(
         place: &str,
@@ -161,37 +161,37 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// Why a broker could not do what was asked.
+/// An error from a [`Broker`] operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BrokerError {
-    /// A setting that cannot work.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The broker cannot be reached now.
+    /// The broker is unavailable.
     #[error("{product} at {address} cannot be reached: {reason}")]
     Unreachable {
-        /// The product.
+        /// The broker's name.
         product: &'static str,
         /// Host and port, without credentials.
         address: String,
-        /// What happened.
+        /// The cause.
         reason: String,
         /// The client's error.
         #[source]
         source: Option<BoxError>,
     },
-    /// The broker does not let us: wrong credentials, no permission.
+    /// Authentication or authorisation failed.
     #[error("{product} at {address} refused access: {reason}")]
     Denied {
-        /// The product.
+        /// The broker's name.
         product: &'static str,
         /// Host and port, without credentials.
         address: String,
-        /// What was refused, without credentials.
+        /// What was denied, without credentials.
         reason: String,
     },
-    /// Something is missing or exists with other settings.
+    /// A queue, exchange or topic is missing or has different settings.
     #[error("{place}: {reason}")]
     Topology {
         /// The queue, exchange or topic.
@@ -202,12 +202,12 @@ pub enum BrokerError {
         #[source]
         source: Option<BoxError>,
     },
-    /// The client failed otherwise.
+    /// Any other client error.
     #[error("{product} failed to {action}")]
     Backend {
-        /// The product.
+        /// The broker's name.
         product: &'static str,
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
         /// The client's error.
         #[source]
@@ -216,7 +216,7 @@ pub enum BrokerError {
 }
 
 impl BrokerError {
-    /// Whether the same call may succeed later without anybody changing a setting.
+    /// Returns `true` if the call may succeed later without a configuration change.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Backend { .. })

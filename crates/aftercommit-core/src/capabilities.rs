@@ -1,32 +1,31 @@
-//! What a product can promise. Stated, so that the core decides by it and never by a product's name.
+//! The guarantees that a broker provides. The consumer branches on these, never on a broker's name.
 
 use std::time::Duration;
 
 use crate::acker::Settled;
 
-/// What a product promises to a consumer. The suites check each field against behaviour.
+/// The guarantees that a source provides. The conformance suites verify each field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
-    /// The product's name in logs, metrics and docs.
+    /// The broker's name, as used in logs and the `product` metric label.
     pub product: &'static str,
-    /// The strongest answer that [`Acker::ack`](crate::Acker::ack) can give.
+    /// The strongest result that [`Acker::ack`](crate::Acker::ack) can return.
     pub settled: Settled,
-    /// How the broker remembers what is settled.
+    /// How the broker tracks settled messages.
     pub settlement: Settlement,
-    /// What order the source keeps.
+    /// The delivery order.
     pub order: Order,
-    /// How much [`Redelivered`](crate::Redelivered) says.
+    /// How precise [`Redelivered`](crate::Redelivered) is.
     pub hint: Hint,
-    /// How a message that is given back for later waits.
+    /// Where a message waits when it is released with a delay.
     pub delay: Delay,
-    /// How many deliveries can be unsettled at once: the subscription's prefetch, or the product's
-    /// own default where that says nothing.
+    /// The maximum number of unsettled deliveries: the subscription's prefetch, or else the broker crate's default.
     pub prefetch: usize,
 }
 
 impl Capabilities {
-    /// The weakest promises a product can make; a product states what it has beyond them.
+    /// Creates the weakest capabilities. A broker crate then sets the fields that it can improve on.
     #[must_use]
     pub const fn new(product: &'static str, prefetch: usize) -> Self {
         Self {
@@ -41,53 +40,52 @@ impl Capabilities {
     }
 }
 
-/// How much a source says of whether a message was handed out before.
+/// How precisely a source reports redeliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Hint {
-    /// Nothing: always `Unknown`.
+    /// Always `Unknown`.
     Never,
-    /// `No` of messages that nobody can have had before; of others `Unknown`, or `Yes` where the client itself had them.
+    /// `No` for a message that cannot have been delivered before, `Yes` if this client delivered it before, otherwise
+    /// `Unknown`.
     FirstTime,
-    /// `No` or `Yes`, of each.
+    /// Always `No` or `Yes`.
     Always,
 }
 
-/// How the broker remembers what is settled.
+/// How the broker tracks settled messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Settlement {
-    /// Each message by itself, in whatever order.
+    /// Individually, in any order.
     Each,
-    /// One position per part of the source: a message counts as settled once all before it in the same
-    /// part are. Until then its settlement is [`Settled::Staged`], and if the source ends it comes again.
+    /// By one position per partition. A settlement stays [`Settled::Staged`] until all earlier messages of its
+    /// partition are settled; if the source ends before then, the message is redelivered.
     UpTo,
 }
 
-/// The order in which a source hands messages out while nothing is given back.
+/// The order in which a source delivers messages, as long as none is released for redelivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Order {
-    /// No order is promised.
+    /// No order is guaranteed.
     None,
-    /// Messages of one key come in the order they were published.
+    /// Messages with the same key arrive in publish order.
     PerKey,
-    /// All messages of the source come in the order they were published, as long as one process
-    /// consumes it.
+    /// All messages arrive in publish order, provided that one process consumes the source.
     PerSource,
 }
 
-/// How a message that was given back for later waits.
+/// Where a message waits when it is released with a delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Delay {
-    /// Unsettled in the client: it takes a place of the prefetch and is redelivered early when the
-    /// connection ends.
+    /// In the client, unsettled. It occupies a prefetch slot and is redelivered early if the connection ends.
     Held {
         /// The longest delay that the broker tolerates for an unsettled delivery.
         longest: Duration,
     },
-    /// The broker keeps it until it is due.
+    /// At the broker, until it is due.
     Native {
         /// The longest delay.
         longest: Duration,
@@ -95,7 +93,7 @@ pub enum Delay {
 }
 
 impl Delay {
-    /// The longest delay a message can be given back for.
+    /// Returns the longest delay with which a message can be released.
     #[must_use]
     pub const fn longest(self) -> Duration {
         match self {

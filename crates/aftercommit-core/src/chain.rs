@@ -1,15 +1,16 @@
-//! Errors in one line.
+//! Formats an error and its sources on one line.
 
 use std::error::Error;
 
-/// An error and every source below it in one line, without a part that the text ends with already: an error that only
-/// wraps another one often has its text. May be long.
+/// Formats an error and all its sources on one line, which may be long.
+///
+/// A source is skipped if the text already ends with it, because wrappers often repeat their source's message.
 #[must_use]
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     with_sources(error.to_string(), error.source())
 }
 
-/// The same for a text of one's own above an error.
+/// Like [`chain`], but starts from the given text.
 pub(crate) fn with_sources(mut text: String, mut next: Option<&(dyn Error + 'static)>) -> String {
     while let Some(error) = next {
         let part = error.to_string();

@@ -1,4 +1,4 @@
-//! What a message that failed carries beside itself, to a tier or to the dead letters.
+//! The diagnostic headers that a failed message carries to a retry tier or the dead-letter destination.
 
 use std::fmt::Write as _;
 
@@ -12,18 +12,18 @@ use crate::message::{Message, Origin};
 use crate::origin;
 use crate::publisher::{Destination, Outgoing};
 
-/// Every header of ours starts with this. Removed from a message before a new set is written, so
-/// that a message does not grow with each hop.
+/// The prefix of aftercommit's headers. Existing ones are removed before new ones are written, so a message does not
+/// grow with each hop.
 pub const HEADER_PREFIX: &str = "aftercommit-";
 
-/// The most bytes of the error text in a dead letter.
+/// The maximum length of a dead letter's error text, in bytes.
 pub const MAX_ERROR: usize = 1024;
-/// The most bytes of any other single diagnostic.
+/// The maximum length of any other diagnostic header, in bytes.
 pub const MAX_FIELD: usize = 512;
 
-/// Names of the headers that a dead letter carries, and a message on its way through a tier.
+/// Names of the diagnostic headers on dead letters and on messages in a retry tier.
 pub mod header {
-    /// The consumer that gave up.
+    /// The consumer that failed to handle the message.
     pub const CONSUMER: &str = "aftercommit-consumer";
     /// The id that deduplication used, if there was one.
     pub const MESSAGE_ID: &str = "aftercommit-message-id";
@@ -35,19 +35,20 @@ pub mod header {
     pub const DESTINATION: &str = "aftercommit-original-destination";
     /// The routing key it was published with.
     pub const ROUTING_KEY: &str = "aftercommit-original-routing-key";
-    /// Its place in the source.
+    /// Its position in the source.
     pub const POSITION: &str = "aftercommit-original-position";
-    /// The failure's class: `transient` (attempts used up), `poison`, `invariant`, `crash`.
+    /// The failure class: `transient` (attempts exhausted), `poison`, `invariant` or `crash`.
     pub const CLASS: &str = "aftercommit-failure-class";
-    /// The last error, short.
+    /// The last error, truncated.
     pub const ERROR: &str = "aftercommit-last-error";
     /// How many attempts failed.
     pub const ATTEMPTS: &str = "aftercommit-attempts";
-    /// When it failed first (RFC 3339, database clock).
+    /// The time of the first failure (RFC 3339, database clock).
     pub const FIRST_FAILED_AT: &str = "aftercommit-first-failed-at";
-    /// When it failed last.
+    /// The time of the last failure.
     pub const LAST_FAILED_AT: &str = "aftercommit-last-failed-at";
-    /// Fields that command a broker and are therefore not sent again, as readable text.
+    /// [`Message::commands`](crate::Message::commands) as text. They are not resent, because the broker would act on
+    /// them.
     pub const COMMANDS: &str = "aftercommit-broker-commands";
 }
 
@@ -55,13 +56,13 @@ pub mod header {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Diagnostics {
-    /// Who gave up.
+    /// The consumer that failed to handle the message.
     pub consumer: ConsumerName,
-    /// The id that deduplication used. `None` when the lack of one is the reason.
+    /// The id used for deduplication. `None` if the message failed for lack of one.
     pub message_id: Option<String>,
-    /// Why.
+    /// The class of the failure.
     pub class: FailureClass,
-    /// The last error. Cut to [`MAX_ERROR`] bytes, control characters made visible.
+    /// The last error. It is written with control characters escaped and truncated to [`MAX_ERROR`] bytes.
     pub error: String,
     /// How many attempts failed.
     pub attempts: u32,
@@ -69,24 +70,24 @@ pub struct Diagnostics {
     pub first_failed_at: Option<OffsetDateTime>,
     /// When the last attempt failed.
     pub last_failed_at: Option<OffsetDateTime>,
-    /// How much of it is written. The message matters more than what we say of it.
+    /// Which headers are written. Fewer are written if the message would otherwise be too large.
     pub detail: Detail,
 }
 
-/// How much a dead letter says beside the message itself.
+/// Which diagnostic headers a dead letter carries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
-    /// Everything.
+    /// All of them.
     #[default]
     Full,
-    /// Consumer, message id, class, attempts and the first failure's time, which a replay asks for: where more does not fit.
+    /// Only consumer, message id, class, attempts and the time of the first failure, which a replay needs.
     Short,
-    /// Nothing: where not even that fits.
+    /// None, for when even the short set does not fit.
     Bare,
 }
 
 impl Detail {
-    /// The next smaller one.
+    /// Returns the next smaller level.
     #[must_use]
     pub const fn less(self) -> Self {
         match self {
@@ -97,7 +98,7 @@ impl Detail {
 }
 
 impl Diagnostics {
-    /// Diagnostics of a message that failed once.
+    /// Creates diagnostics for a message that failed once.
     #[must_use]
     pub fn new(consumer: ConsumerName, class: FailureClass, error: impl Into<String>) -> Self {
         Self {
@@ -112,17 +113,18 @@ impl Diagnostics {
         }
     }
 
-    /// The message as it goes to the dead letters: body, key, native properties and foreign headers
-    /// byte-exact, one current set of diagnostics.
+    /// Builds the dead letter for a message.
+    ///
+    /// Body, key, native properties and other headers are copied exactly. Earlier diagnostics are replaced.
     #[must_use]
     pub fn park(&self, message: &Message, to: Destination) -> Outgoing {
-        let mut letter = message.clone();
-        letter.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
-        self.write(message, &mut letter.headers);
-        Outgoing::new(to, letter)
+        let mut dead_letter = message.clone();
+        dead_letter.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
+        self.write(message, &mut dead_letter.headers);
+        Outgoing::new(to, dead_letter)
     }
 
-    /// The same for a message that is to come back.
+    /// Like [`park`](Self::park), for a message that will be retried.
     #[must_use]
     pub fn mark(&self, message: &Message) -> Message {
         self.park(message, Destination::default()).message
@@ -173,10 +175,10 @@ fn set_time(headers: &mut Headers, name: &str, at: Option<OffsetDateTime>) {
     }
 }
 
-/// Text that no broker or database refuses: control characters as escapes, at most `most` bytes,
-/// cut between characters with `…` at the end.
+/// Sanitises text for any broker or database: escapes control characters and truncates to `max` bytes, at a character
+/// boundary and ending with `…`.
 #[must_use]
-pub fn readable(text: &str, most: usize) -> String {
+pub fn readable(text: &str, max: usize) -> String {
     const MARK: &str = "…";
     let mut out = String::new();
     let mut safe = 0;
@@ -186,12 +188,12 @@ pub fn readable(text: &str, most: usize) -> String {
         } else {
             out.push(c);
         }
-        if out.len() > most {
+        if out.len() > max {
             out.truncate(safe);
             out.push_str(MARK);
             return out;
         }
-        if out.len() + MARK.len() <= most {
+        if out.len() + MARK.len() <= max {
             safe = out.len();
         }
     }
@@ -207,7 +209,7 @@ fn as_text(headers: &Headers) -> String {
         text.push_str(name);
         text.push('=');
         value_text(value, &mut text);
-        // The reader is shown a bounded text anyway: do not print a megabyte to throw it away.
+        // The result is truncated anyway, so stop early.
         if text.len() > 2 * MAX_FIELD {
             break;
         }
@@ -250,40 +252,38 @@ mod tests {
         Diagnostics::new(ConsumerName::new("billing").unwrap(), FailureClass::Poison, error)
     }
 
-    /// H25.
     #[test]
-    fn a_letter_keeps_the_message_and_has_one_set_of_diagnostics() {
+    fn a_dead_letter_keeps_the_message_and_has_one_set_of_diagnostics() {
         let mut message = Message::new(&b"\x00\xff"[..]).with_id("evt-1").with_key("k");
         message.headers.append("foreign", HeaderValue::U16(7));
         message.headers.append("aftercommit-last-error", "from an earlier hop");
         message.headers.append("aftercommit-forged", "x");
         message.commands.append("x-death", "orders");
-        let letter = diagnostics("broken\0json").park(&message, Destination::new("dead"));
-        let headers = &letter.message.headers;
-        assert_eq!(letter.message.body, message.body);
-        assert_eq!(letter.message.key, message.key);
+        let dead_letter = diagnostics("broken\0json").park(&message, Destination::new("dead"));
+        let headers = &dead_letter.message.headers;
+        assert_eq!(dead_letter.message.body, message.body);
+        assert_eq!(dead_letter.message.key, message.key);
         assert_eq!(headers.get("foreign"), Some(&HeaderValue::U16(7)));
         assert_eq!(headers.get("aftercommit-forged"), None);
         assert_eq!(headers.get(header::ERROR).and_then(HeaderValue::as_str), Some("broken\\u{0}json"));
         assert_eq!(headers.get(header::COMMANDS).and_then(HeaderValue::as_str), Some("x-death=orders"));
         assert_eq!(headers.iter().filter(|(name, _)| *name == header::ERROR).count(), 1);
 
-        let mut back = letter.message.clone();
+        let mut back = dead_letter.message.clone();
         back.origin.destination = "tier".to_owned();
         let again = diagnostics("second").park(&back, Destination::new("dead"));
         assert_eq!(again.message.headers.get(header::DESTINATION), headers.get(header::DESTINATION));
         assert_eq!(again.message.headers.len(), headers.len(), "no growth by hops");
     }
 
-    /// H25.
     #[test]
-    fn less_detail_is_smaller_in_the_end_the_message_alone() {
+    fn each_detail_level_writes_fewer_headers() {
         let message = Message::new("x").with_id("evt-1").with_type("order.created");
         let mut diagnostics = diagnostics("broken");
         let mut sizes = Vec::new();
         for _ in 0..3 {
-            let letter = diagnostics.park(&message, Destination::new("dead")).message;
-            sizes.push(letter.headers.len());
+            let dead_letter = diagnostics.park(&message, Destination::new("dead")).message;
+            sizes.push(dead_letter.headers.len());
             diagnostics.detail = diagnostics.detail.less();
         }
         assert!(sizes[0] > sizes[1] && sizes[1] > 0 && sizes[2] == 0, "{sizes:?}");
@@ -291,11 +291,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn readable_is_bounded_and_has_no_controls(text in ".{0,400}|[\\x00-\\x1f]{0,100}", most in 8usize..200) {
-            let out = readable(&text, most);
-            prop_assert!(out.len() <= most);
+        fn readable_is_bounded_and_has_no_controls(text in ".{0,400}|[\\x00-\\x1f]{0,100}", max in 8usize..200) {
+            let out = readable(&text, max);
+            prop_assert!(out.len() <= max);
             prop_assert!(!out.chars().any(char::is_control));
-            if !text.chars().any(char::is_control) && text.len() <= most {
+            if !text.chars().any(char::is_control) && text.len() <= max {
                 prop_assert_eq!(out, text);
             }
         }

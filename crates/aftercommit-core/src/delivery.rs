@@ -1,4 +1,4 @@
-//! One message handed out by a source.
+//! Messages received from a source.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,8 +7,8 @@ use crate::acker::{Acker, Redelivery, SettleError, Settled};
 use crate::message::Message;
 use crate::origin;
 
-/// Names one delivery inside this process, so that evidence for one cannot settle another. A
-/// redelivery of the same message is another delivery.
+/// Identifies one delivery within this process, so that evidence for one delivery cannot settle another. A redelivery
+/// has a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DeliveryId(u64);
 
@@ -19,53 +19,52 @@ impl DeliveryId {
     }
 }
 
-/// Whether this message was handed out before, as far as broker and client know. A message that was
-/// given back comes again with `Yes`, also where the client held it. A hint for bookkeeping: whether
-/// a message is a duplicate is decided by the inbox alone.
+/// Whether a message was delivered before, as far as the broker and client know.
+///
+/// A released message is redelivered with `Yes`, even if the client held it. This is only a hint: the inbox alone
+/// decides whether a message is a duplicate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Redelivered {
-    /// Never handed out before.
+    /// This is the first delivery.
     No,
-    /// Handed out before.
+    /// It was delivered before.
     Yes,
-    /// The product does not say.
+    /// The broker does not report it.
     #[default]
     Unknown,
 }
 
-/// One message handed out, with the right to settle it.
-///
-/// Dropping a delivery settles nothing.
-#[must_use = "a dropped delivery is not settled and comes again only when its connection ends"]
+/// A received message and the [`Acker`] that settles it. Dropping a delivery does not settle it.
+#[must_use = "a dropped delivery is not settled, and is redelivered only when its connection ends"]
 pub struct Delivery {
     /// The message.
     pub message: Arc<Message>,
-    /// The broker's hint.
+    /// Whether the message was delivered before.
     pub redelivered: Redelivered,
     id: DeliveryId,
     acker: Box<dyn Acker>,
 }
 
 impl Delivery {
-    /// Binds a message to the right to settle it, and restores the origin that a copy [carries](origin::carry).
+    /// Creates a delivery, restoring the origin that a republished copy [carries](origin::carry).
     pub fn new(mut message: Arc<Message>, redelivered: Redelivered, acker: Box<dyn Acker>) -> Self {
         origin::restore(&mut message);
         Self { message, redelivered, id: DeliveryId::next(), acker }
     }
 
-    /// This delivery's name.
+    /// Returns the id of this delivery.
     #[must_use]
     pub const fn id(&self) -> DeliveryId {
         self.id
     }
 
-    /// See [`Acker::is_lost`].
+    /// Returns `true` if the delivery is known to be stale. See [`Acker::is_lost`].
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.acker.is_lost()
     }
 
-    /// See [`Acker::give_back`].
+    /// Releases the message for redelivery. See [`Acker::give_back`].
     ///
     /// # Errors
     /// As [`Acker::give_back`].
@@ -76,13 +75,13 @@ impl Delivery {
         self.acker.give_back(when).await
     }
 
-    /// The acker alone, for code that has the right to settle and for decorators.
+    /// Returns the acker, for decorators and for code that may acknowledge.
     #[must_use]
     pub fn into_acker(self) -> Box<dyn Acker> {
         self.acker
     }
 
-    /// The same delivery with its acker wrapped: name, message and hint stay.
+    /// Wraps the acker, keeping the id, message and redelivery hint.
     pub fn map_acker(mut self, wrap: impl FnOnce(Box<dyn Acker>) -> Box<dyn Acker>) -> Self {
         self.acker = wrap(self.acker);
         self
@@ -105,19 +104,19 @@ impl std::fmt::Debug for Delivery {
 pub struct Batch(Vec<Delivery>);
 
 impl Batch {
-    /// `None` if there are no deliveries.
+    /// Creates a batch, or returns `None` if `deliveries` is empty.
     #[must_use]
     pub fn new(deliveries: Vec<Delivery>) -> Option<Self> {
         (!deliveries.is_empty()).then_some(Self(deliveries))
     }
 
-    /// The deliveries.
+    /// Returns the deliveries.
     #[must_use]
     pub fn into_vec(self) -> Vec<Delivery> {
         self.0
     }
 
-    /// How many there are: at least one.
+    /// Returns the number of deliveries, which is at least 1.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "a batch is never empty")]
     pub fn len(&self) -> usize {

@@ -1,7 +1,7 @@
-//! Envelope fields that travel as headers, where a product has no place of its own for them.
+//! Maps envelope fields to and from headers, for brokers that have no native property for them.
 //!
-//! Reading is one function per field, so that a publisher can tell whether the headers already say what a field says:
-//! [`write()`] adds nothing that [`read`] would find anyway. A header that says it in another type keeps its type.
+//! [`write()`] adds nothing that [`read`] would already find, so a header that has the right value in another type
+//! keeps that type.
 
 use bytes::Bytes;
 use time::OffsetDateTime;
@@ -22,7 +22,7 @@ pub mod header {
     pub const AGGREGATE_ID: &str = "aggregateId";
     /// [`Message::trace_id`](crate::Message::trace_id).
     pub const TRACE_ID: &str = "traceId";
-    /// The W3C trace context: the trace id is taken from it where [`TRACE_ID`] is missing. Never written.
+    /// The W3C trace context, which supplies the trace id if [`TRACE_ID`] is missing. Never written.
     pub const TRACEPARENT: &str = "traceparent";
     /// [`Message::correlation_id`](crate::Message::correlation_id).
     pub const CORRELATION_ID: &str = "correlationId";
@@ -30,8 +30,8 @@ pub mod header {
     pub const OCCURRED_AT: &str = "occurredAt";
     /// [`Message::key`](crate::Message::key).
     pub const KEY: &str = "key";
-    /// The event's place among those of its aggregate, from 1 on, where its producer counts them. No field of the envelope:
-    /// consumers that care read it from the headers.
+    /// The event's sequence number within its aggregate, from 1, if the producer sets one. It has no
+    /// [`Message`](crate::Message) field; read it from the headers.
     pub const SEQUENCE: &str = "aggregateSequence";
 }
 
@@ -43,8 +43,9 @@ pub fn read(message: &mut Message) {
     message.occurred_at = occurred_at(&message.headers);
 }
 
-/// Writes schema version, aggregate id and trace id, as far as `headers` do not say them. The time is apart
-/// ([`write_time`]), since products may have a place of their own for it.
+/// Writes schema version, aggregate id and trace id, unless `headers` already has those values.
+///
+/// The time is written separately by [`write_time`], because some brokers have a native property for it.
 pub fn write(message: &Message, headers: &mut Headers) {
     write_text(headers, header::SCHEMA_VERSION, message.schema_version.as_deref());
     write_text(headers, header::AGGREGATE_ID, message.aggregate_id.as_deref());
@@ -53,14 +54,14 @@ pub fn write(message: &Message, headers: &mut Headers) {
     }
 }
 
-/// A header as text. Whole numbers are in plain decimal, whatever width they travelled in.
+/// Reads a header as text. Integers of any width are formatted in decimal.
 #[must_use]
 pub fn text(headers: &Headers, name: &str) -> Option<String> {
     let value = headers.get(name)?;
     value.as_str().map(str::to_owned).or_else(|| value.as_i64().map(|number| number.to_string()))
 }
 
-/// Writes a text, unless the header says it already or there is none.
+/// Writes a text header, unless `field` is `None` or the header already has that value.
 pub fn write_text(headers: &mut Headers, name: &str, field: Option<&str>) {
     if let Some(value) = field
         && text(headers, name).as_deref() != Some(value)
@@ -69,13 +70,13 @@ pub fn write_text(headers: &mut Headers, name: &str, field: Option<&str>) {
     }
 }
 
-/// A header as bytes; neither absent nor null.
+/// Reads a header as bytes. Returns `None` if it is absent or null.
 #[must_use]
 pub fn bytes(headers: &Headers, name: &str) -> Option<Bytes> {
     headers.get(name).and_then(HeaderValue::as_bytes)
 }
 
-/// Writes bytes as a text, unless the header says them already or there are none.
+/// Writes bytes as a text header, unless `field` is `None` or the header already has that value.
 pub fn write_bytes(headers: &mut Headers, name: &str, field: Option<&Bytes>) {
     if let Some(value) = field
         && bytes(headers, name).as_ref() != Some(value)
@@ -84,7 +85,7 @@ pub fn write_bytes(headers: &mut Headers, name: &str, field: Option<&Bytes>) {
     }
 }
 
-/// The trace id, from its own header or else from a W3C `traceparent`.
+/// Reads the trace id from its own header, or else from a W3C `traceparent`.
 #[must_use]
 pub fn trace_id(headers: &Headers) -> Option<String> {
     text(headers, header::TRACE_ID).or_else(|| {
@@ -95,14 +96,14 @@ pub fn trace_id(headers: &Headers) -> Option<String> {
     })
 }
 
-/// When it happened.
+/// Reads the time at which the event occurred.
 #[must_use]
 pub fn occurred_at(headers: &Headers) -> Option<OffsetDateTime> {
     headers.get(header::OCCURRED_AT).and_then(time)
 }
 
-/// Writes the time as RFC 3339, unless the header says it already. A time outside the years 0 to 9999 has no such form
-/// and is left out.
+/// Writes the time as RFC 3339, unless the header already has that value. A time outside the years 0 to 9999 cannot be
+/// represented and is omitted.
 pub fn write_time(headers: &mut Headers, at: OffsetDateTime) {
     if occurred_at(headers) != Some(at)
         && let Ok(at) = at.format(&Rfc3339)
@@ -111,7 +112,7 @@ pub fn write_time(headers: &mut Headers, at: OffsetDateTime) {
     }
 }
 
-/// A value as a time: RFC 3339 text, or a timestamp.
+/// Parses RFC 3339 text or a timestamp.
 #[must_use]
 pub fn time(value: &HeaderValue) -> Option<OffsetDateTime> {
     match value {
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_headers_say_is_not_written_again() {
+    fn values_already_in_headers_are_not_rewritten() {
         let mut message = Message::new("");
         message.headers.append(header::SCHEMA_VERSION, HeaderValue::U8(2));
         message
@@ -153,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn a_null_says_nothing() {
+    fn a_null_header_reads_as_absent() {
         let mut headers = Headers::new();
         headers.append(header::MESSAGE_ID, HeaderValue::Null);
         headers.append(header::EVENT_TYPE, HeaderValue::Null);
         assert_eq!((bytes(&headers, header::MESSAGE_ID), text(&headers, header::EVENT_TYPE)), (None, None));
         let before = headers.clone();
         write_bytes(&mut headers, header::MESSAGE_ID, None);
-        assert_eq!(headers, before, "and stays as it is");
+        assert_eq!(headers, before, "a null header is kept");
     }
 }

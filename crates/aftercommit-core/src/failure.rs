@@ -1,4 +1,4 @@
-//! What a handler says when it did not succeed, and what follows from it.
+//! Handler failures and their classification.
 
 use std::error::Error;
 use std::fmt;
@@ -6,28 +6,27 @@ use std::fmt;
 use crate::BoxError;
 use crate::chain::with_sources;
 
-/// Why a message was not handled. It decides what happens to the message.
+/// The kind of a handler failure, which determines what happens to the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FailureClass {
-    /// It may succeed later: a downstream answered 503, a lock was taken. Costs an attempt; tried
-    /// again with growing delay until the attempts are used up.
+    /// May succeed later, such as after a 503 from another service. Costs an attempt; retried with backoff until the
+    /// attempts are exhausted.
     Transient,
-    /// The message itself is broken: bad JSON, a missing field, an unknown type or version. Dead
-    /// letter at once.
+    /// The message is malformed: bad JSON, a missing field, an unknown type or version. Dead-lettered immediately.
     Poison,
-    /// The message is fine and the world is not: an order that must exist does not. Dead letter at
-    /// once.
+    /// The message is valid but conflicts with stored state, such as an order that does not exist. Dead-lettered
+    /// immediately.
     Invariant,
-    /// The process ended while the message was handled, again and again. No handler says so: starts without an end are
-    /// counted. Dead letter when there were too many.
+    /// The process repeatedly died while handling the message. Not returned by handlers: unfinished starts are counted,
+    /// and the message is dead-lettered after too many.
     Crash,
-    /// Our own database or broker is away. Costs no attempt; consumption pauses until it is back.
+    /// The consumer's own database or broker is unavailable. Costs no attempt; consumption pauses until it recovers.
     Infrastructure,
 }
 
 impl FailureClass {
-    /// The class in logs, metrics and dead letters.
+    /// Returns the name used in logs, metrics and dead letters.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -39,7 +38,7 @@ impl FailureClass {
         }
     }
 
-    /// Whether another attempt makes sense.
+    /// Returns `true` if this class is retried by default.
     #[must_use]
     pub const fn is_retryable(self) -> bool {
         matches!(self, Self::Transient | Self::Infrastructure)
@@ -52,11 +51,11 @@ impl fmt::Display for FailureClass {
     }
 }
 
-/// A handler's failure.
+/// The error returned by a handler.
 ///
-/// Any error converts with `?`, as [`FailureClass::Transient`] that was not *stated*: the store
-/// then looks into it, and a deadlock, a serialization failure or a lost connection is treated as
-/// what it is. What a handler states itself is taken as it is.
+/// Any error converts with `?` into a [`FailureClass::Transient`] that is not [stated](Self::is_stated). The store
+/// inspects such errors and treats a deadlock, serialization failure or lost connection accordingly. A class that the
+/// handler states explicitly is never reclassified.
 pub struct Failure {
     class: FailureClass,
     stated: bool,
@@ -65,32 +64,32 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// See [`FailureClass::Transient`].
+    /// Creates a [`FailureClass::Transient`] failure.
     #[must_use]
     pub fn transient(reason: impl Into<String>) -> Self {
         Self::stated(FailureClass::Transient, reason)
     }
 
-    /// See [`FailureClass::Poison`].
+    /// Creates a [`FailureClass::Poison`] failure.
     #[must_use]
     pub fn poison(reason: impl Into<String>) -> Self {
         Self::stated(FailureClass::Poison, reason)
     }
 
-    /// See [`FailureClass::Invariant`].
+    /// Creates a [`FailureClass::Invariant`] failure.
     #[must_use]
     pub fn invariant(reason: impl Into<String>) -> Self {
         Self::stated(FailureClass::Invariant, reason)
     }
 
-    /// See [`FailureClass::Infrastructure`].
+    /// Creates a [`FailureClass::Infrastructure`] failure.
     #[must_use]
     pub fn infrastructure(reason: impl Into<String>) -> Self {
         Self::stated(FailureClass::Infrastructure, reason)
     }
 
-    /// A failure with a reason of your own whose class is left to the error behind it, as with `?`:
-    /// a deadlock below stays a deadlock. Also the way in for `anyhow::Error` and other boxed errors.
+    /// Adds context to an error without stating a class, so a deadlock is still treated as one, as with `?`. Also
+    /// accepts `anyhow::Error` and other boxed errors.
     #[must_use]
     pub fn caused_by(reason: impl Into<String>, source: impl Into<BoxError>) -> Self {
         Self {
@@ -105,38 +104,38 @@ impl Failure {
         Self { class, stated: true, reason: reason.into(), source: None }
     }
 
-    /// Adds the error behind it.
+    /// Sets the underlying error.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<BoxError>) -> Self {
         self.source = Some(source.into());
         self
     }
 
-    /// The class.
+    /// Returns the class.
     #[must_use]
     pub const fn class(&self) -> FailureClass {
         self.class
     }
 
-    /// Whether the handler chose the class, rather than a conversion with `?`.
+    /// Returns `true` if the handler chose the class, and `false` after a conversion with `?`.
     #[must_use]
     pub const fn is_stated(&self) -> bool {
         self.stated
     }
 
-    /// The reason alone, without the chain of sources.
+    /// Returns the reason, without its sources.
     #[must_use]
     pub fn reason(&self) -> &str {
         &self.reason
     }
 
-    /// The error behind it.
+    /// Returns the underlying error.
     #[must_use]
     pub fn source(&self) -> Option<&(dyn Error + Send + Sync + 'static)> {
         self.source.as_deref()
     }
 
-    /// The reason and every source below it in one line. May be long; diagnostics bound it.
+    /// Formats the reason and all its sources on one line, which may be long.
     #[must_use]
     pub fn chain(&self) -> String {
         with_sources(self.reason.clone(), self.source.as_deref().map(|error| error as _))
@@ -154,7 +153,7 @@ impl<E: Error + Send + Sync + 'static> From<E> for Failure {
     }
 }
 
-// `Failure` is no `Error` itself: the conversion above would overlap with `From<T> for T`.
+// `Failure` cannot implement `Error`: the conversion above would overlap with `From<T> for T`.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.class, self.reason)

@@ -1,36 +1,34 @@
-//! Errors of the databases that stores are in, by what follows from them.
+//! Database errors, classified by how to recover from them.
 
 use crate::BoxError;
 
-/// What an error of a store's database means for the consumer core and the relay. Each of them has to decide about each of
-/// these, so a new one is a new version.
+/// The class of a database error. Exhaustive, because the consumer and the relay must handle every variant; adding one
+/// is a breaking change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// Deadlock, serialization failure, busy: the transaction is run again at once, from the start,
-    /// without an attempt.
+    /// Deadlock, serialization failure or busy database. The transaction is rerun immediately and costs no attempt.
     Conflict,
-    /// No connection, server starting or stopping, pool empty: consumption pauses, no attempt.
+    /// No connection, server starting or stopping, or pool exhausted. Consumption pauses; costs no attempt.
     Unavailable,
-    /// No room on the disk: consumption pauses, no attempt, for as long as it says so. Nothing of the transaction is there,
-    /// or it is found when it is claimed again.
+    /// The disk is full. Consumption pauses while it lasts; costs no attempt. If the transaction did commit, the next
+    /// claim detects it.
     Full,
-    /// The transaction is not alive, or not the one that made the claims, or does not hold exactly
-    /// what was claimed: a handler broke it. An attempt.
+    /// A handler broke the transaction: it is aborted, is not the one that made the claims, or does not hold exactly
+    /// those claims. Costs an attempt.
     Aborted,
-    /// The database answered no: a constraint checked at COMMIT, a statement that is wrong. An
-    /// attempt.
+    /// The database rejected a statement, or a constraint failed at COMMIT. Costs an attempt.
     Refused,
-    /// COMMIT was sent and not answered. Claimed again on a new connection before anything is
-    /// decided.
+    /// COMMIT was sent but no response arrived. The messages are claimed again on a new connection to learn the
+    /// outcome.
     Unknown,
-    /// A setting lets a COMMIT vanish. Start is refused.
+    /// A database setting could lose a committed transaction. Startup fails.
     Unsafe,
-    /// Our tables are missing or of another version. Start is refused.
+    /// The aftercommit tables are missing or have another version. Startup fails.
     Schema,
 }
 
 impl Fault {
-    /// The fault in logs and metrics.
+    /// Returns the name used in logs and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -46,7 +44,7 @@ impl Fault {
     }
 }
 
-/// An error of the store, classified.
+/// A database error and its [`Fault`] class.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct StoreError {
@@ -57,7 +55,7 @@ pub struct StoreError {
 }
 
 impl StoreError {
-    /// An error with what was being done, or what is wrong and how to mend it.
+    /// Creates an error. `what` names the failed operation, or the problem and its fix.
     #[must_use]
     pub fn new(fault: Fault, what: impl Into<String>) -> Self {
         Self { fault, what: what.into(), source: None }
@@ -70,13 +68,13 @@ impl StoreError {
         self
     }
 
-    /// What it means.
+    /// Returns the class of this error.
     #[must_use]
     pub const fn fault(&self) -> Fault {
         self.fault
     }
 
-    /// Whether the same call may succeed later without anybody changing anything.
+    /// Returns `true` if the call may succeed later without intervention.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         matches!(self.fault, Fault::Conflict | Fault::Unavailable | Fault::Unknown)

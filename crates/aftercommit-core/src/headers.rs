@@ -1,4 +1,4 @@
-//! Header names and values, with their types kept.
+//! Typed message headers.
 
 pub mod json;
 mod text;
@@ -7,15 +7,14 @@ use bytes::Bytes;
 
 pub use text::TooDeep;
 
-/// One header value.
+/// A header value.
 ///
-/// The variants are the union of what the products' wire formats can say, so that a header that
-/// came in as an unsigned 16-bit number goes out as one. A product that lacks a variant sends the
-/// nearest one it has and says so on its page; it never drops a header silently.
+/// The variants are the union of the brokers' wire types, so a header received as `u16` is republished as `u16`. A
+/// broker that lacks a type sends the closest one and documents the mapping; it never drops a header silently.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum HeaderValue {
-    /// Present, without a value. Not the same as an empty text.
+    /// A header without a value, as distinct from an empty string.
     Null,
     /// A boolean.
     Bool(bool),
@@ -39,16 +38,16 @@ pub enum HeaderValue {
     F64(f64),
     /// A decimal: `value / 10^scale`.
     Decimal {
-        /// How many digits stand behind the point.
+        /// The number of digits after the decimal point.
         scale: u8,
-        /// All digits as one number.
+        /// The unscaled value.
         value: u32,
     },
-    /// A text as the wire carried it: usually UTF-8, but nobody checked.
+    /// Text as received. Usually UTF-8, but not validated.
     Text(Bytes),
-    /// A text that the wire format limits to 255 bytes.
+    /// Text that the wire format limits to 255 bytes.
     ShortText(String),
-    /// Bytes that do not claim to be text.
+    /// Binary data.
     Bytes(Bytes),
     /// Seconds since the Unix epoch.
     Timestamp(u64),
@@ -59,13 +58,13 @@ pub enum HeaderValue {
 }
 
 impl HeaderValue {
-    /// A text value.
+    /// Creates a text value.
     #[must_use]
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text(Bytes::from(text.into()))
     }
 
-    /// The value as text, if it is a text (or bytes) of valid UTF-8.
+    /// Returns text or bytes as a string, if they are valid UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         match self {
@@ -75,7 +74,7 @@ impl HeaderValue {
         }
     }
 
-    /// The value as bytes, if it is a text or bytes.
+    /// Returns the bytes of a text or binary value.
     #[must_use]
     pub fn as_bytes(&self) -> Option<Bytes> {
         match self {
@@ -85,8 +84,7 @@ impl HeaderValue {
         }
     }
 
-    /// The value as a whole number, whatever width it travelled in. Floats, texts and all other
-    /// forms are `None`: a number is never guessed.
+    /// Returns an integer of any width. Floats, text and other types are not converted.
     #[must_use]
     pub fn as_i64(&self) -> Option<i64> {
         match *self {
@@ -120,41 +118,41 @@ impl From<i64> for HeaderValue {
     }
 }
 
-/// Headers in the order of the wire. A name may occur more than once where the product allows it;
-/// [`Headers::get`] answers with the last one, as those products' own clients do.
+/// Headers in wire order. A name may repeat if the broker allows it; [`Headers::get`] then returns the last value, as
+/// those brokers' own clients do.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Headers(Vec<(String, HeaderValue)>);
 
 impl Headers {
-    /// No headers.
+    /// Creates an empty set of headers.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// The last value under `name`, byte-exact in case.
+    /// Returns the last value of `name`. Names are case-sensitive.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&HeaderValue> {
-        self.0.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value)
+        self.0.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value)
     }
 
-    /// Adds a value and keeps what is there under the same name.
+    /// Adds a value, keeping any existing values of that name.
     pub fn append(&mut self, name: impl Into<String>, value: impl Into<HeaderValue>) {
         self.0.push((name.into(), value.into()));
     }
 
-    /// Sets a value and removes what was there under the same name.
+    /// Sets a value, replacing any existing values of that name.
     pub fn set(&mut self, name: impl Into<String>, value: impl Into<HeaderValue>) {
         let name = name.into();
-        self.0.retain(|(known, _)| *known != name);
+        self.0.retain(|(key, _)| *key != name);
         self.0.push((name, value.into()));
     }
 
     /// Removes every value under `name` and returns the last one.
     pub fn remove(&mut self, name: &str) -> Option<HeaderValue> {
         let mut last = None;
-        self.0.retain_mut(|(known, value)| {
-            let found = known == name;
+        self.0.retain_mut(|(key, value)| {
+            let found = key == name;
             if found {
                 last = Some(std::mem::replace(value, HeaderValue::Null));
             }
@@ -163,23 +161,23 @@ impl Headers {
         last
     }
 
-    /// Keeps the headers for which `keep` answers `true`.
+    /// Keeps only the headers for which `keep` returns `true`.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &HeaderValue) -> bool) {
         self.0.retain(|(name, value)| keep(name, value));
     }
 
-    /// Names and values in order.
+    /// Iterates over the names and values in order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &HeaderValue)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    /// How many values there are.
+    /// Returns the number of values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if there are no headers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

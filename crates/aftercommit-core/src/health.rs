@@ -1,9 +1,8 @@
-//! Whether a part works right now, as a value that can be read at any time.
+//! Health status of components.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A part's own word on whether it works. Clones share one state; reading never waits for
-/// anything but another reader or writer of the same few bytes.
+/// The health status of one component. Clones share the status, and reading it never waits for I/O.
 #[derive(Clone, Debug)]
 pub struct Signal {
     part: &'static str,
@@ -11,35 +10,35 @@ pub struct Signal {
 }
 
 impl Signal {
-    /// A part that is not up yet, and why.
+    /// Creates a signal that is down for the given reason.
     #[must_use]
     pub fn new(part: &'static str, reason: impl Into<String>) -> Self {
         Self { part, down: Arc::new(Mutex::new(Some(reason.into()))) }
     }
 
-    /// Which part speaks.
+    /// Returns the name of the component.
     #[must_use]
     pub const fn part(&self) -> &'static str {
         self.part
     }
 
-    /// It works.
+    /// Marks the component as healthy.
     pub fn set_up(&self) {
         self.write(None);
     }
 
-    /// It does not work, and why. The reason must not contain secrets.
+    /// Marks the component as unhealthy. The reason must not contain secrets.
     pub fn set_down(&self, reason: impl Into<String>) {
         self.write(Some(reason.into()));
     }
 
-    /// Whether it works.
+    /// Returns `true` if the component is healthy.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.reason().is_none()
     }
 
-    /// Why it does not work; `None` if it does.
+    /// Returns why the component is unhealthy, or `None` if it is healthy.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
         self.down.lock().unwrap_or_else(PoisonError::into_inner).clone()

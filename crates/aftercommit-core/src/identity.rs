@@ -1,4 +1,4 @@
-//! Who handled what: the pair (consumer name, message id), and where the id comes from.
+//! The deduplication key, (consumer name, message id), and where the id comes from.
 
 mod policy;
 
@@ -9,23 +9,25 @@ pub use policy::{Field, IdPolicy, IdSource, MissingId, Resolved};
 
 use crate::subscription::ConfigError;
 
-/// The most bytes a consumer name may have.
+/// The maximum length of a consumer name, in bytes.
 pub const MAX_CONSUMER_NAME: usize = 128;
-/// The most bytes a message id may have.
+/// The maximum length of a message id, in bytes.
 pub const MAX_MESSAGE_ID: usize = 255;
 
-/// Whose handling is remembered. Two consumers each handle an event once; two instances of one
-/// consumer share the name. Compared byte by byte: `Billing` and `billing` are two consumers.
+/// The name under which a consumer's messages are deduplicated.
+///
+/// Two consumers each handle an event once; instances of one consumer share a name. Names are compared byte by byte, so
+/// `Billing` and `billing` are different consumers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConsumerName(String);
 
 impl ConsumerName {
-    /// Checks a name: 1 to 128 bytes, no control characters.
+    /// Validates a name: 1 to 128 bytes, no control characters.
     ///
     /// # Errors
     /// [`ConfigError`] naming the rule that is broken.
     pub fn new(name: impl Into<String>) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the consumer's name";
+        const WHAT: &str = "the consumer name";
         let name = name.into();
         if name.trim().is_empty() {
             return Err(ConfigError::Empty { what: WHAT });
@@ -39,23 +41,25 @@ impl ConsumerName {
         Ok(Self(name))
     }
 
-    /// The name.
+    /// Returns the name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The name for products whose names have only the letters a-z, A-Z, 0-9, `.`, `_` and `-`: another byte is `_` and two
-    /// hexadecimal digits, and so is a `_` that would be read as one of those. Two names never become one.
+    /// Escapes the name for brokers that allow only a-z, A-Z, 0-9, `.`, `_` and `-`.
+    ///
+    /// Any other byte becomes `_` and two hexadecimal digits, as does a `_` that would look like an escape. Distinct
+    /// names stay distinct.
     #[must_use]
     pub fn in_letters(&self) -> String {
         let bytes = self.0.as_bytes();
         let is_hex = |at: usize| bytes.get(at).is_some_and(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let mut out = String::with_capacity(bytes.len());
         for (at, byte) in bytes.iter().copied().enumerate() {
             let reads_as_escape = byte == b'_' && is_hex(at + 1) && is_hex(at + 2);
-            if is_letter(byte) && !reads_as_escape {
+            if is_allowed(byte) && !reads_as_escape {
                 out.push(char::from(byte));
             } else {
                 // Writing to a String does not fail.
@@ -72,13 +76,13 @@ impl std::fmt::Display for ConsumerName {
     }
 }
 
-/// The id by which a message is known: 1 to 255 bytes of UTF-8 without U+0000, not only white
-/// space. Compared byte by byte, never cut, never trimmed.
+/// A validated message id: 1 to 255 bytes of UTF-8, without U+0000 and not only whitespace. Compared byte by byte;
+/// never truncated or trimmed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MessageId(Arc<str>);
 
 impl MessageId {
-    /// Checks an id.
+    /// Validates an id.
     ///
     /// # Errors
     /// [`IdError`] naming the rule that is broken.
@@ -100,7 +104,7 @@ impl MessageId {
         Ok(Self(id.into()))
     }
 
-    /// The id.
+    /// Returns the id.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -113,29 +117,29 @@ impl std::fmt::Display for MessageId {
     }
 }
 
-/// Why a message has no usable id. Its texts are the reasons that dead letters carry.
+/// Why a message has no usable id. The error text is recorded in the dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
     /// Absent, empty or only white space.
     #[error("no message id")]
     Missing,
-    /// Longer than an id may be.
-    #[error("message id too long: {found} bytes, the most is {most}")]
+    /// The id exceeds [`MAX_MESSAGE_ID`].
+    #[error("message id too long: {found} bytes, the maximum is {most}")]
     TooLong {
-        /// Bytes found.
+        /// The actual length in bytes.
         found: usize,
         /// The limit.
         most: usize,
     },
-    /// It contains U+0000, which databases refuse in text.
+    /// The id contains U+0000, which databases reject in text.
     #[error("message id contains NUL")]
     Nul,
-    /// It is not UTF-8, or in JSON neither a string nor a whole number.
+    /// The id is not UTF-8, or is a JSON value other than a string or an integer.
     #[error("message id is not text")]
     NotText,
-    /// The body that should contain it is not JSON.
-    #[error("the body is not JSON, and the message id is a field of it")]
+    /// The id is configured as a field of the body, but the body is not JSON.
+    #[error("cannot read the message id: the body is not JSON")]
     NotJson,
 }
 
@@ -153,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_in_letters_is_readable() {
+    fn escaped_names_are_readable() {
         for (name, written) in [
             ("a b", "a_20b"),
             ("a_20b", "a_5f20b"),

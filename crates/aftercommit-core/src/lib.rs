@@ -1,25 +1,21 @@
-//! The contracts of aftercommit.
+//! The traits and types shared by aftercommit's inbox, outbox and broker crates.
 //!
-//! One promise stands behind every trait here: **the business write and the record that a message
-//! was handled commit in one database transaction, and only then is the broker told.** A product
-//! crate implements [`Broker`], [`Source`], [`Acker`] and [`Publisher`]; the consumer core drives
-//! them; the conformance suites hold every implementation to what is written on the traits.
+//! They support one guarantee: **a handler's writes and the inbox record of its message commit in one database
+//! transaction, and only then is the message acknowledged.** A broker crate implements [`Broker`], [`Source`],
+//! [`Acker`] and [`Publisher`]; the consumer and the relay drive them; the conformance suites verify the contract
+//! documented on each trait.
 //!
-//! This crate knows no broker client, no database and no async runtime.
+//! This crate depends on no broker client, database or async runtime.
 //!
-//! | module | what it says |
+//! | Module | Contents |
 //! |---|---|
-//! | [`message`], [`headers`] | the envelope: what travels, with its types kept |
-//! | [`envelope`] | the envelope's fields as headers, for products without a place of their own |
-//! | [`identity`] | who handled what: consumer name, message id, and where the id comes from |
-//! | [`delivery`], [`acker`] | one message handed out, and the one right to settle it |
-//! | [`source`], [`publisher`], [`broker`] | what a product must do, and what it must never do |
-//! | [`failure`], [`retry`], [`dead_letter`] | what happens when handling does not succeed |
-//! | [`origin`] | where a retried or replayed message was first published |
-//! | [`backoff`] | pauses between tries |
-//! | [`capabilities`], [`health`] | what a product can promise, and whether it works right now |
-//! | [`settings`] | bounds of settings, and the parts of URLs |
-//! | [`waiting`] | what a source has in hand and nobody holds |
+//! | [`broker`], [`source`], [`acker`], [`publisher`] | the traits that a broker crate implements |
+//! | [`subscription`], [`delivery`] | what a consumer reads and receives |
+//! | [`message`], [`headers`], [`envelope`] | the message, its typed headers, and the mapping of fields to headers |
+//! | [`identity`] | consumer names and message ids |
+//! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
+//! | [`capabilities`], [`health`] | a broker's guarantees and health status |
+//! | [`backoff`], [`settings`], [`waiting`] | helpers for broker crates: backoff, URL parsing, delivery buffering |
 
 pub mod acker;
 pub mod backoff;
@@ -63,5 +59,5 @@ pub use source::{Backlog, Source, SourceError};
 pub use subscription::{Binding, ConfigError, Subscription};
 pub use waiting::Waiting;
 
-/// An error of a client library, kept as a source and never part of a signature.
+/// A client library's error, boxed so that its type stays out of the public API.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

@@ -1,4 +1,4 @@
-//! The envelope: what a message carries, whichever product brought it.
+//! The broker-independent message type.
 
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
@@ -10,64 +10,66 @@ use crate::failure::Failure;
 use crate::headers::Headers;
 use crate::identity::MessageId;
 
-/// Where a message was found, in the product's own words. For diagnostics and replay; nothing is
-/// decided by it.
+/// Where a message came from, in the broker's own terms. Used only for diagnostics and replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// Where it was published to: exchange, topic or queue table.
     pub destination: String,
-    /// The routing key it was published with, where the product has one.
+    /// The routing key it was published with, if the broker has routing keys.
     pub routing_key: Option<String>,
-    /// What identifies it inside its source, where the product has that: `partition/offset`, an
-    /// entry id, a row id. Never an id for deduplication.
+    /// Its position in the source, if any: `partition/offset`, an entry id or a row id. Never used for deduplication.
     pub position: Option<String>,
 }
 
-/// A message as a consumer sees it.
+impl Origin {
+    /// Creates an origin without a routing key or position.
+    #[must_use]
+    pub fn new(destination: impl Into<String>) -> Self {
+        Self { destination: destination.into(), ..Self::default() }
+    }
+}
+
+/// A broker-independent message.
 ///
-/// Every product maps its native properties to these fields and its page says how. Fields are
-/// `None` when the message does not carry them; nothing is invented. Body, key and foreign headers
-/// are byte-exact.
+/// Each broker crate documents how it maps native properties to these fields. A field is `None` if the message does
+/// not carry it. Body, key and application headers are preserved byte for byte.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Message {
-    /// The id in the product's native place, unchecked and byte-exact. What deduplication uses is
-    /// decided by the subscription's [`IdPolicy`](crate::IdPolicy).
+    /// The broker's native id, unvalidated. The [`IdPolicy`](crate::IdPolicy) selects the id used for deduplication.
     pub id: Option<Bytes>,
     /// What kind of event this is, such as `order.created`.
     pub event_type: Option<String>,
-    /// The version of the body's schema. Whole numbers are in plain decimal: `1`, whatever width
-    /// they travelled in.
+    /// The version of the body's schema. Integers of any width are formatted in decimal.
     pub schema_version: Option<String>,
-    /// The entity that the event speaks of.
+    /// The entity that the event is about.
     pub aggregate_id: Option<String>,
     /// The trace this message belongs to.
     pub trace_id: Option<String>,
     /// The conversation this message belongs to.
     pub correlation_id: Option<String>,
-    /// When it happened, as the producer says.
+    /// When the event occurred, according to the producer.
     pub occurred_at: Option<OffsetDateTime>,
     /// The ordering key. Messages of one key never overtake each other inside a process.
     pub key: Option<Bytes>,
-    /// What the producer set as headers, types kept. Envelope fields that travel as headers are
-    /// in their fields *and* here, so that a copy of the message is a copy.
+    /// The producer's headers. Envelope fields that arrived as headers also remain here, so republishing is lossless.
     pub headers: Headers,
-    /// Native properties without a field of their own (`content_type`, `priority` …), under the
-    /// product's names. A publisher of the same product restores them, others ignore them.
+    /// Other native properties, such as `content_type` or `priority`, under the broker's names. A publisher for the
+    /// same kind of broker restores them; others ignore them.
     pub native: Headers,
-    /// Fields by which somebody commanded a broker (`x-death`, `CC`, `expiration` …): taken out of
-    /// the headers when the message came in, shown in diagnostics, never sent again.
+    /// Fields that a broker acts on, such as `x-death`, `CC` or `expiration`. They are removed from the headers on
+    /// receipt, shown in diagnostics and never republished.
     pub commands: Headers,
-    /// The body. `None` is absent (a tombstone), which is not the same as empty.
+    /// The body. `None` is a tombstone, as distinct from an empty body.
     pub body: Option<Bytes>,
-    /// Where it was found.
+    /// Where the message came from.
     pub origin: Origin,
     decoded: Decoded,
     stand_in: OnceLock<MessageId>,
 }
 
 impl Message {
-    /// A message with this body and nothing else.
+    /// Creates a message with only a body.
     #[must_use]
     pub fn new(body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), ..Self::default() }
@@ -94,19 +96,18 @@ impl Message {
         self
     }
 
-    /// The id made up for a message without one, made at the first call: as long as this message is
-    /// in memory, given back and handed out again, it keeps the same.
+    /// Returns the generated id of a message that has none, calling `make` the first time. The id is stable while the
+    /// message stays in memory, including across redeliveries from the client.
     pub fn stand_in_id(&self, make: impl FnOnce() -> MessageId) -> &MessageId {
         self.stand_in.get_or_init(make)
     }
 
-    /// The body decoded once, however often this is called: the consumer core decodes before it
-    /// claims, and the handler finds the same value again without paying for it.
+    /// Decodes the body and caches the value, so the handler reuses what the consumer decoded before claiming.
     ///
-    /// A second call with another `T` decodes afresh.
+    /// Only the first type is cached; a call with another `T` decodes again.
     ///
     /// # Errors
-    /// What `decode` answers; a failure is not remembered.
+    /// Returns the error of `decode`, which is not cached.
     pub fn decode_once<T, F>(&self, decode: F) -> Result<Arc<T>, Failure>
     where
         T: Send + Sync + 'static,
@@ -118,13 +119,13 @@ impl Message {
             return Ok(value);
         }
         let value = Arc::new(decode(self)?);
-        // Another type may hold the place already; then this one is decoded each time.
+        // If another type is already cached, this one is decoded on every call.
         let _ = self.decoded.0.set(Arc::clone(&value) as Arc<dyn Any + Send + Sync>);
         Ok(value)
     }
 }
 
-/// The decoded body. A copy of a message starts without one: its body may be changed.
+/// The cached decoded body. A clone starts empty, because its body may be changed.
 #[derive(Default)]
 struct Decoded(OnceLock<Arc<dyn Any + Send + Sync>>);
 

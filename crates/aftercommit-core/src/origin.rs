@@ -1,5 +1,4 @@
-//! The origin of a message that is published again. A copy arrives from another destination, so its first origin travels in
-//! headers.
+//! Preserves the origin of a republished message in headers, because the copy arrives from another destination.
 
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ pub mod header {
 
 const CARRIED: [&str; 3] = [header::DESTINATION, header::ROUTING_KEY, header::POSITION];
 
-/// The origin in the [diagnostics](crate::Diagnostics) of a retry or a dead letter. A producer can forge it.
+/// Reads the origin from the [diagnostics](crate::Diagnostics) of a retry or dead letter. A producer can forge it.
 #[must_use]
 pub fn recorded(headers: &Headers) -> Option<Origin> {
     read(headers, [DESTINATION, ROUTING_KEY, POSITION])

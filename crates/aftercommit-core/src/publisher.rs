@@ -1,54 +1,53 @@
-//! The way out: publishing with a positive answer.
+//! Publishing with broker confirmation.
 
 use async_trait::async_trait;
 
 use crate::BoxError;
 use crate::message::Message;
 
-/// Publishes messages and waits for the broker's answer.
+/// Publishes messages and waits for the broker to confirm them.
 ///
-/// # What every implementation promises
-/// - **Ok is a positive answer.** The broker has taken the message durably and at least one
-///   destination of its own was found for it. A written frame, a queued record, an expired wait are
-///   not Ok. It proves *some* destination, not the right one: topology is checked apart.
-/// - **The right answer.** With many publishes in flight each gets its own answer. Returned
-///   messages are matched by a nonce header of ours, since ids may repeat or be absent.
-/// - **Bounded.** A publish ends by the publisher's deadline, then with
-///   [`PublishError::Unknown`].
-/// - **No hidden retry.** One call leaves at most one copy, as far as the product can tell: a client
-///   that resends by itself does so only where the broker recognises the copy.
-/// - **One bad publish harms no other.** Where the broker closes a channel over one message, the
-///   others in flight answer `Unknown`, and the publisher serves the next call.
+/// # Contract
+/// - **`Ok` means confirmed.** The broker stored the message durably and routed it to at least one destination. A
+///   written frame, a queued record or a timeout is not `Ok`. Whether it reached the *right* queue is a matter for
+///   [`Broker::check`](crate::Broker::check).
+/// - **Results are matched to calls.** Each concurrent publish gets its own result. Returned messages are matched by a
+///   nonce header, because ids may repeat or be absent.
+/// - **Bounded.** A publish that exceeds the publisher's timeout returns [`PublishError::Unknown`].
+/// - **No hidden retry.** One call stores at most one copy, as far as the broker can tell. A client may resend only if
+///   the broker deduplicates the copy.
+/// - **Failures are isolated.** If the broker closes a channel because of one message, the other publishes in flight
+///   return `Unknown`, and the publisher remains usable.
 #[async_trait]
 pub trait Publisher: Send + Sync {
-    /// Sends one message and waits for the answer. May be called concurrently.
+    /// Publishes one message and waits for its confirmation. May be called concurrently.
     ///
     /// # Errors
-    /// See [`PublishError`]. Only `Unknown` leaves it open whether the message exists.
+    /// [`PublishError`]. The message may have been stored only if the error is `Unknown`.
     ///
     /// # Cancel safety
-    /// A dropped future loses the answer: the message may or may not have been sent.
+    /// If cancelled, the message may or may not have been published.
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError>;
 }
 
-/// Where a message goes, in the product's own two parts.
+/// Where a message is published.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Destination {
     /// Exchange, topic or queue table. On RabbitMQ the empty name is the default exchange, which
     /// routes to the queue that the routing key names.
     pub name: String,
-    /// The routing key, where the product has one.
+    /// The routing key, if the broker has routing keys.
     pub routing_key: String,
 }
 
 impl Destination {
-    /// A destination without a routing key.
+    /// Creates a destination without a routing key.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), routing_key: String::new() }
     }
 
-    /// The same with a routing key.
+    /// Sets the routing key.
     #[must_use]
     pub fn with_routing_key(mut self, routing_key: impl Into<String>) -> Self {
         self.routing_key = routing_key.into();
@@ -66,76 +65,75 @@ impl std::fmt::Display for Destination {
     }
 }
 
-/// A message on its way out.
+/// A message to publish and its destination.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Outgoing {
-    /// Where to.
+    /// The destination.
     pub destination: Destination,
-    /// What. [`Message::origin`] and [`Message::commands`] are not sent.
+    /// The message. [`Message::origin`] and [`Message::commands`] are not sent.
     pub message: Message,
 }
 
 impl Outgoing {
-    /// A message for a destination.
+    /// Addresses a message to a destination.
     #[must_use]
     pub const fn new(destination: Destination, message: Message) -> Self {
         Self { destination, message }
     }
 }
 
-/// The broker's positive answer.
+/// The broker's confirmation of a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Receipt {
-    /// Where it went.
+    /// Where the message was published.
     pub destination: Destination,
-    /// What identifies it there, where the product says so (`partition/offset`, an entry id).
+    /// Its position there, if the broker reports one: `partition/offset` or an entry id.
     pub position: Option<String>,
 }
 
 impl Receipt {
-    /// A receipt for a destination.
+    /// Creates a receipt.
     #[must_use]
     pub const fn new(destination: Destination, position: Option<String>) -> Self {
         Self { destination, position }
     }
 }
 
-/// Why there is no positive answer.
+/// Why a publish was not confirmed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
-    /// The broker said no: negative confirm, missing exchange or topic, no permission, bad key.
+    /// The broker refused the message: negative confirm, missing exchange or topic, no permission or invalid key.
     #[error("the broker refused the message for {destination}: {reason}")]
     Refused {
-        /// Where it was to go.
+        /// The intended destination.
         destination: Destination,
-        /// The broker's reason, or what a check of ours found before sending.
+        /// The broker's reason, or the client-side check that failed.
         reason: String,
-        /// Whether the same message may be taken later without anybody changing it: a full queue,
-        /// a missing exchange. `false`: never in this form.
+        /// Whether the same message may be accepted later, as with a full queue or a missing exchange.
         later: bool,
     },
-    /// The broker took it and found no queue for it. It is kept nowhere.
+    /// No queue is bound to the destination, so the message was not stored.
     #[error("no queue is bound for {destination}")]
     Unroutable {
-        /// Where it was to go.
+        /// The intended destination.
         destination: Destination,
     },
-    /// Larger than the broker or the destination allows. It was not kept and never will be.
+    /// The message exceeds a size limit and was not stored. Retrying will not help.
     #[error("the message for {destination} is too large: {reason}")]
     TooLarge {
-        /// Where it was to go.
+        /// The intended destination.
         destination: Destination,
         /// Size and limit.
         reason: String,
     },
-    /// The connection ended or the deadline passed before the answer: it may exist, or not. Send
-    /// it again under the same id.
-    #[error("no answer from the broker for {destination}: {reason}")]
+    /// The connection ended or the publish timed out, so the message may or may not be stored. Resend it with the same
+    /// id.
+    #[error("no confirmation from the broker for {destination}: {reason}")]
     Unknown {
-        /// Where it was to go.
+        /// The intended destination.
         destination: Destination,
         /// What ended the wait.
         reason: String,
@@ -146,8 +144,7 @@ pub enum PublishError {
 }
 
 impl PublishError {
-    /// Whether the same message may get a positive answer later: everything but
-    /// [`TooLarge`](Self::TooLarge) and a final refusal.
+    /// Returns `true` unless the message is [too large](Self::TooLarge) or was refused permanently.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {

@@ -1,54 +1,56 @@
-//! How often and how late a failing message is tried again, and where it waits meanwhile.
+//! The retry policy for failed messages.
 
 use std::time::Duration;
 
 use crate::failure::FailureClass;
 use crate::subscription::ConfigError;
 
-/// What follows after a failure.
+/// What happens after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Another attempt, not before this much time.
+    /// Retry after at least this delay.
     After(Duration),
-    /// The attempts are used up.
+    /// The attempts are exhausted.
     Exhausted,
 }
 
-/// The delays between the attempts of one message, per (consumer, message id). Failures are
-/// counted in the database, so a restart, another instance or a forged header changes nothing.
+/// The delays between the attempts of a message.
 ///
-/// A message with a short delay waits in the client, with a place of the prefetch. One with a longer delay waits in a
-/// **tier**: a place at the broker that belongs to this consumer alone and leads back to it. Tiers are declared and checked with
-/// the subscription.
+/// Failures are counted in the database per (consumer, message id), so restarts, other instances and forged headers do
+/// not affect the count.
+///
+/// For a short delay the message is held in the client and occupies a prefetch slot. For a longer one it waits in a
+/// **retry tier**: a queue or topic that belongs to this consumer and leads back to it. Tiers are declared and checked
+/// with the subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
     delays: Vec<Duration>,
-    of_classes: Vec<(FailureClass, Vec<Duration>)>,
-    held: Duration,
+    class_delays: Vec<(FailureClass, Vec<Duration>)>,
+    max_held: Duration,
     starts: u32,
     blocks_keys: bool,
 }
 
-/// Up to this, a delay is waited out in the client unless somebody says otherwise.
-const HELD: Duration = Duration::from_secs(5);
+/// The default for [`RetryPolicy::with_held`].
+const DEFAULT_MAX_HELD: Duration = Duration::from_secs(5);
 
-/// How often a message may be begun and not ended, beyond the first time, unless somebody says otherwise.
-const STARTS: u32 = 3;
+/// The default for [`RetryPolicy::with_starts`].
+const DEFAULT_MAX_STARTS: u32 = 3;
 
 impl RetryPolicy {
-    /// These delays, one after each failure; the failure after the last one ends it. No delay at
-    /// all means that the first failure ends it.
+    /// Creates a policy with one delay per retry. The failure after the last delay is final, so an empty list disables
+    /// retries.
     ///
     /// # Errors
-    /// [`ConfigError`] when a delay is zero: that would be a hot loop.
+    /// [`ConfigError`] if a delay is zero, which would be a busy loop.
     pub fn new(delays: impl Into<Vec<Duration>>) -> Result<Self, ConfigError> {
         Ok(Self { delays: checked(delays)?, ..Self::default() })
     }
 
-    /// Delays for failures of one class. Without them, transient failures have those of [`new`](Self::new), and all others
-    /// end it at once.
+    /// Sets the delays for one failure class.
     ///
-    /// The count is one for all classes: a message that failed twice for another reason goes on with the third delay.
+    /// By default, transient failures use the delays of [`new`](Self::new) and other classes are not retried. All
+    /// classes share one count: after two failures of another class, the third delay applies.
     ///
     /// # Errors
     /// [`ConfigError`] when a delay is zero.
@@ -58,41 +60,44 @@ impl RetryPolicy {
         delays: impl Into<Vec<Duration>>,
     ) -> Result<Self, ConfigError> {
         let delays = checked(delays)?;
-        self.of_classes.retain(|(known, _)| *known != class);
-        self.of_classes.push((class, delays));
+        self.class_delays.retain(|(known, _)| *known != class);
+        self.class_delays.push((class, delays));
         Ok(self)
     }
 
-    /// Up to which delay a message waits in the client (default 5 s). There it is quick and needs no copy, and takes a place of
-    /// the prefetch. With 0 all wait in tiers.
+    /// Sets the longest delay for which a message is held in the client. Default: 5 s.
+    ///
+    /// Holding is fast and needs no copy, but occupies a prefetch slot. With zero, every retry uses a tier.
     #[must_use]
     pub const fn with_held(mut self, longest: Duration) -> Self {
-        self.held = longest;
+        self.max_held = longest;
         self
     }
 
-    /// How often a message may be begun without an end, by processes that died meanwhile, before it is given up (default 3). The
-    /// first time is not counted, since nothing is known against it then.
+    /// Sets how often the process may die while handling a message before the message is dead-lettered. Default: 3. The
+    /// first delivery is not counted, because the message is not yet suspect.
     ///
     /// # Errors
-    /// [`ConfigError::Zero`].
+    /// [`ConfigError::Zero`] if `starts` is 0.
     pub fn with_starts(mut self, starts: u32) -> Result<Self, ConfigError> {
         if starts == 0 {
-            return Err(ConfigError::Zero { what: "the starts of a message" });
+            return Err(ConfigError::Zero { what: "the maximum number of starts per message" });
         }
         self.starts = starts;
         Ok(self)
     }
 
-    /// Where order matters more than progress: while a message waits for its next attempt, later ones of its key wait behind
-    /// it, all of them in the client. They end when it is applied or given up, so the delays and the prefetch bound what waits.
+    /// Preserves key order across retries, at the cost of throughput.
+    ///
+    /// While a message waits for a retry, it and all later messages with its key are held in the client until it is
+    /// applied or dead-lettered. The delays and the prefetch bound what is held.
     #[must_use]
     pub const fn blocking_keys(mut self) -> Self {
         self.blocks_keys = true;
         self
     }
 
-    /// What follows after the `failures`th failure (from 1), which is of this class.
+    /// Returns what follows failure number `failures` (from 1), which has the given class.
     #[must_use]
     pub fn next(&self, class: FailureClass, failures: u32) -> Next {
         let index = usize::try_from(failures.max(1) - 1).unwrap_or(usize::MAX);
@@ -100,14 +105,14 @@ impl RetryPolicy {
     }
 
     fn delays_of(&self, class: FailureClass) -> &[Duration] {
-        match self.of_classes.iter().find(|(known, _)| *known == class) {
+        match self.class_delays.iter().find(|(known, _)| *known == class) {
             Some((_, delays)) => delays,
             None if class.is_retryable() => &self.delays,
             None => &[],
         }
     }
 
-    /// The delays that are waited out in tiers: each once, the shortest first.
+    /// Returns the distinct delays that use a retry tier, shortest first.
     #[must_use]
     pub fn tiers(&self) -> Vec<Duration> {
         let mut tiers: Vec<_> = self.all().filter(|delay| self.is_tier(*delay)).collect();
@@ -116,44 +121,43 @@ impl RetryPolicy {
         tiers
     }
 
-    /// Whether a message waits this long in a tier, not in the client.
+    /// Returns `true` if this delay uses a retry tier instead of being held in the client.
     #[must_use]
     pub fn is_tier(&self, delay: Duration) -> bool {
-        !self.blocks_keys && delay > self.held
+        !self.blocks_keys && delay > self.max_held
     }
 
-    /// See [`blocking_keys`](Self::blocking_keys).
+    /// Returns `true` if [`blocking_keys`](Self::blocking_keys) is set.
     #[must_use]
     pub const fn blocks_keys(&self) -> bool {
         self.blocks_keys
     }
 
-    /// See [`with_starts`](Self::with_starts).
+    /// Returns the limit set by [`with_starts`](Self::with_starts).
     #[must_use]
     pub const fn starts(&self) -> u32 {
         self.starts
     }
 
-    /// The longest delay that is waited out in the client; zero if none is.
+    /// Returns the longest delay that is held in the client, or zero if there is none.
     #[must_use]
     pub fn longest_held(&self) -> Duration {
         self.all().filter(|delay| !self.is_tier(*delay)).max().unwrap_or_default()
     }
 
-    /// The longest time between the first and the last attempt. What remembers a message must
-    /// remember it longer.
+    /// Returns the longest time between the first and last attempt. Records of a message must be kept for longer.
     #[must_use]
     pub fn longest(&self) -> Duration {
         let sum = |delays: &[Duration]| {
             delays.iter().fold(Duration::ZERO, |sum: Duration, delay| sum.saturating_add(*delay))
         };
-        let of_classes = self.of_classes.iter().map(|(_, delays)| sum(delays));
-        of_classes.fold(sum(&self.delays), Duration::max)
+        let class_delays = self.class_delays.iter().map(|(_, delays)| sum(delays));
+        class_delays.fold(sum(&self.delays), Duration::max)
     }
 
     fn all(&self) -> impl Iterator<Item = Duration> {
-        let of_classes = self.of_classes.iter().flat_map(|(_, delays)| delays);
-        self.delays.iter().chain(of_classes).copied()
+        let class_delays = self.class_delays.iter().flat_map(|(_, delays)| delays);
+        self.delays.iter().chain(class_delays).copied()
     }
 }
 
@@ -166,13 +170,13 @@ fn checked(delays: impl Into<Vec<Duration>>) -> Result<Vec<Duration>, ConfigErro
 }
 
 impl Default for RetryPolicy {
-    /// 30 seconds, 5 minutes, 30 minutes: the fourth failure ends it.
+    /// Retries after 30 seconds, 5 minutes and 30 minutes. The fourth failure is final.
     fn default() -> Self {
         Self {
             delays: [30, 300, 1800].map(Duration::from_secs).to_vec(),
-            of_classes: Vec::new(),
-            held: HELD,
-            starts: STARTS,
+            class_delays: Vec::new(),
+            max_held: DEFAULT_MAX_HELD,
+            starts: DEFAULT_MAX_STARTS,
             blocks_keys: false,
         }
     }

@@ -1,19 +1,19 @@
-//! Passwords in configurations.
+//! Keeps passwords out of logs.
 
 use std::fmt;
 
-/// A text that `Debug` does not show, and that has no `Display`. It is not wiped from memory.
+/// A string that `Debug` redacts and that has no `Display`. It is not wiped from memory.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps a text from being shown.
+    /// Wraps a secret.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for the client that needs it.
+    /// Returns the secret in plain text.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

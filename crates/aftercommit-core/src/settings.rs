@@ -1,5 +1,5 @@
-//! Bounds of settings, and the parts of URLs that products have in common. No error here repeats what it was given: it may
-//! contain a password.
+//! Range checks and URL parsing shared by the broker crates. Errors never echo the input text, which may contain a
+//! password.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use percent_encoding::percent_decode_str;
 
 use crate::subscription::ConfigError;
 
-/// A duration whose milliseconds are inside the bounds.
+/// Checks that a duration is between `least` and `most` milliseconds, inclusive.
 ///
 /// # Errors
-/// [`ConfigError`] for 0 and for what is outside.
+/// [`ConfigError`] if it is zero or out of range.
 pub fn between(
     duration: Duration,
     what: &'static str,
@@ -29,10 +29,10 @@ pub fn between(
     Ok(duration)
 }
 
-/// A number from 1 on.
+/// Checks that a number is between 1 and `most`, inclusive.
 ///
 /// # Errors
-/// [`ConfigError`] for 0 and above `most`.
+/// [`ConfigError`] if it is zero or too large.
 pub const fn most(found: usize, what: &'static str, most: usize) -> Result<usize, ConfigError> {
     match found {
         0 => Err(ConfigError::Zero { what }),
@@ -41,18 +41,18 @@ pub const fn most(found: usize, what: &'static str, most: usize) -> Result<usize
     }
 }
 
-/// A query value that is a number.
+/// Parses a query value as a number.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`].
+/// [`ConfigError::Invalid`] if it is not an integer that fits `N`.
 pub fn number<N: FromStr>(what: &'static str, value: &str) -> Result<N, ConfigError> {
     value.parse().map_err(|_| {
-        let reason = "it is not a whole number, or too large".to_owned();
+        let reason = "expected a whole number within range".to_owned();
         ConfigError::Invalid { what, reason }
     })
 }
 
-/// A query value that is a number of milliseconds.
+/// Parses a query value as milliseconds.
 ///
 /// # Errors
 /// As [`number`].
@@ -60,35 +60,35 @@ pub fn millis(what: &'static str, value: &str) -> Result<Duration, ConfigError> 
     Ok(Duration::from_millis(number(what, value)?))
 }
 
-/// A part of a URL, decoded.
+/// Percent-decodes part of a URL.
 ///
 /// # Errors
-/// Why it cannot be: a `%` that begins no code (most likely a password that was not encoded), no UTF-8, or a NUL.
+/// Fails on a `%` that starts no escape (usually an unencoded password), invalid UTF-8 or a NUL.
 pub fn decoded(text: &str) -> Result<String, &'static str> {
     let bytes = text.as_bytes();
-    let is_code =
+    let is_escape =
         |at: usize| bytes.get(at + 1..at + 3).is_some_and(|code| code.iter().all(u8::is_ascii_hexdigit));
-    if bytes.iter().enumerate().any(|(at, byte)| *byte == b'%' && !is_code(at)) {
-        return Err("there is a % without two hexadecimal digits");
+    if bytes.iter().enumerate().any(|(at, byte)| *byte == b'%' && !is_escape(at)) {
+        return Err("a % is not followed by two hexadecimal digits; write a literal % as %25");
     }
     let text = percent_decode_str(text).decode_utf8().map_err(|_| "a percent-encoded part is not UTF-8")?;
     if text.contains('\0') {
-        return Err("a percent-encoded part has a NUL");
+        return Err("a percent-encoded part contains NUL");
     }
     Ok(text.into_owned())
 }
 
-/// Hosts separated by commas as `host:port`, with the port in each.
+/// Parses comma-separated hosts into `host:port` strings, with `port` as the default.
 ///
 /// # Errors
-/// Why it cannot be.
+/// Fails on an invalid host name or port.
 pub fn hosts(text: &str, port: u16) -> Result<Vec<String>, &'static str> {
     text.split(',').map(|text| host(text, port)).collect()
 }
 
 fn host(text: &str, default: u16) -> Result<String, &'static str> {
     let (host, port) = match text.rsplit_once(':') {
-        // The last colon of an address in brackets is inside them.
+        // A bracketed IPv6 address without a port.
         Some((_, port)) if port.ends_with(']') => (text, None),
         Some((host, port)) => (host, Some(port)),
         None => (text, None),
@@ -99,14 +99,14 @@ fn host(text: &str, default: u16) -> Result<String, &'static str> {
         Some(_) => return Err("a port is not a number from 1 to 65535"),
     };
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let known = match bare {
+    let is_valid = match bare {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => !host.is_empty() && host.bytes().all(is_of_a_name),
+        None => !host.is_empty() && host.bytes().all(is_host_byte),
     };
-    if known { Ok(format!("{host}:{port}")) } else { Err("a host is empty, or no host's name") }
+    if is_valid { Ok(format!("{host}:{port}")) } else { Err("a host name is empty or invalid") }
 }
 
-const fn is_of_a_name(byte: u8) -> bool {
+const fn is_host_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')
 }
 
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_encoded_is_found() {
+    fn invalid_escapes_are_rejected() {
         assert_eq!(decoded("a%2Fb%25").as_deref(), Ok("a/b%"));
         for bad in ["%", "%2", "%zz", "%ff", "%00"] {
             assert!(decoded(bad).is_err(), "{bad}");

@@ -1,4 +1,4 @@
-//! Where deliveries come from.
+//! Receiving messages from a broker.
 
 use async_trait::async_trait;
 
@@ -7,51 +7,50 @@ use crate::capabilities::Capabilities;
 use crate::delivery::Batch;
 use crate::health::Signal;
 
-/// One subscription's stream of deliveries.
+/// The stream of deliveries of one subscription.
 ///
-/// # What every implementation promises
-/// - **At least once.** A message that was not settled is handed out again: after it was given
-///   back, after a reconnect, or to the next process.
-/// - **Bounded.** Never more than [`Capabilities::prefetch`] deliveries are out unsettled, held
-///   ones included. When the bound is reached, [`recv`](Self::recv) waits; the client buffers no
-///   more than the bound.
-/// - **Goes on by itself.** A lost connection, a closed channel, a cancelled consumer, a queue that
-///   is deleted and made again: the source subscribes anew with backoff and `recv` keeps waiting.
-///   Deliveries from before answer [`Lost`](crate::SettleError::Lost).
-/// - **Says how it is.** [`health`](Self::health) is down whenever the source is not subscribed, and
-///   after it was closed.
-/// - **Body and headers as sent.** Whatever bytes a producer could publish, `recv` hands out; what
-///   cannot be mapped to the envelope stays in the headers and breaks nothing.
+/// # Contract
+/// - **At least once.** An unacknowledged message is redelivered after a release or a reconnect, or to the next
+///   process.
+/// - **Bounded.** At most [`Capabilities::prefetch`] deliveries are unsettled, including those held for a delay. At
+///   that limit [`recv`](Self::recv) waits, and the client buffers no more than the limit.
+/// - **Reconnects.** After a lost connection, a closed channel, a cancelled consumer or a recreated queue, the source
+///   resubscribes with backoff while `recv` keeps waiting. Settling an earlier delivery returns
+///   [`Lost`](crate::SettleError::Lost).
+/// - **Reports health.** [`health`](Self::health) is down whenever the source is not subscribed, and after it is
+///   closed.
+/// - **Preserves messages.** `recv` returns whatever bytes a producer could publish. A value that does not map to an
+///   envelope field stays in the headers and causes no error.
 #[async_trait]
 pub trait Source: Send {
-    /// What this source promises.
+    /// Returns the guarantees of this source.
     fn capabilities(&self) -> Capabilities;
 
-    /// Whether the source is subscribed at this moment.
+    /// Returns a signal that is up while the source is subscribed.
     fn health(&self) -> Signal;
 
-    /// Waits for deliveries: at least one, at most `max` (which must not be 0; it counts as 1).
-    /// Does not wait to fill a batch.
+    /// Waits for at least one delivery and returns up to `max`, without waiting to fill the batch. A `max` of 0 counts
+    /// as 1.
     ///
     /// # Errors
-    /// [`SourceError::Closed`] when this source will never deliver again;
-    /// [`SourceError::Backend`] when it gave up for a reason that waiting cannot mend.
+    /// [`SourceError::Closed`] if this source will never deliver again. [`SourceError::Backend`] if it failed in a way
+    /// that reconnecting cannot fix.
     ///
     /// # Cancel safety
-    /// Cancel safe: a dropped future has taken no delivery.
+    /// Cancel safe: no delivery is lost.
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError>;
 
-    /// Asks the broker whether [`recv`](Self::recv) has returned every message that was stored when
-    /// this source was opened. Sources of [dead letters](crate::Broker::dead_letters) implement it,
-    /// so that a slow or throttled broker is not mistaken for an empty one. The default answer is
-    /// [`Backlog::Unknown`].
+    /// Asks the broker whether [`recv`](Self::recv) has returned every message that was stored when the source was
+    /// opened.
     ///
-    /// Messages in transit or buffered in the client count as remaining; deliveries that `recv` has
-    /// returned do not, settled or not. Messages stored later, and those that another reader holds,
-    /// may count either way. It is called when `recv` has been idle, not once per message.
+    /// Sources of [dead letters](crate::Broker::dead_letters) implement this so that a slow or throttled broker is not
+    /// mistaken for an empty one. It is called when `recv` has been idle, and returns [`Backlog::Unknown`] by default.
+    ///
+    /// Messages in transit or buffered in the client count as remaining; deliveries that `recv` has returned do not,
+    /// settled or not. Messages stored later, and those that another reader holds, may count either way.
     ///
     /// # Errors
-    /// [`SourceError::Backend`] when the broker cannot be asked.
+    /// [`SourceError::Backend`] if the broker cannot be queried.
     ///
     /// # Cancel safety
     /// Cancel safe: it takes no delivery.
@@ -59,19 +58,18 @@ pub trait Source: Send {
         Ok(Backlog::Unknown)
     }
 
-    /// Ends the subscription. What was staged is flushed first; what is unsettled goes back to the
-    /// broker. Ackers that are still out answer `Lost` afterwards.
+    /// Flushes staged settlements and closes the subscription. Unsettled messages return to the broker, and their
+    /// ackers return `Lost`.
     ///
     /// # Errors
-    /// [`SourceError::Backend`] when what was staged could not be flushed: those messages come
-    /// again.
+    /// [`SourceError::Backend`] if the flush failed. The affected messages are redelivered.
     ///
     /// # Cancel safety
-    /// A dropped future ends the subscription without the flush.
+    /// If cancelled, the subscription is closed without the flush.
     async fn close(self: Box<Self>) -> Result<(), SourceError>;
 }
 
-/// The answer of [`Source::backlog`].
+/// The result of [`Source::backlog`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Backlog {
@@ -87,10 +85,10 @@ pub enum Backlog {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SourceError {
-    /// It was closed from our side.
+    /// The source was closed locally.
     #[error("the source is closed")]
     Closed,
-    /// The client failed in a way that the source cannot mend by reconnecting.
+    /// The client failed in a way that reconnecting cannot fix.
     #[error("the source failed: {what}")]
     Backend {
         /// What failed.

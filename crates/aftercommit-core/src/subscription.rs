@@ -1,59 +1,59 @@
-//! What a consumer reads, and how much of it at once.
+//! A consumer's subscription, and configuration errors.
 
 use std::time::Duration;
 
 use crate::identity::ConsumerName;
 use crate::retry::RetryPolicy;
 
-/// A setting that cannot work, found before anything is opened.
+/// An invalid setting, detected before anything is opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// Zero where it would mean "no limit" or a loop without pause.
-    #[error("{what} must not be 0: it would mean no limit at all")]
+    /// The value is zero, which would disable a limit or cause a busy loop.
+    #[error("{what} must not be 0")]
     Zero {
-        /// Which setting.
+        /// The setting.
         what: &'static str,
     },
-    /// Empty where a name is needed.
+    /// A required name is empty.
     #[error("{what} must not be empty")]
     Empty {
-        /// Which setting.
+        /// The setting.
         what: &'static str,
     },
-    /// Longer or larger than allowed.
-    #[error("{what} is {found}, the most is {most}")]
+    /// The value exceeds its limit.
+    #[error("{what} is {found}, but the maximum is {most}")]
     TooLarge {
-        /// Which setting.
+        /// The setting.
         what: &'static str,
-        /// What was given.
+        /// The given value.
         found: usize,
         /// The limit.
         most: usize,
     },
-    /// Smaller than another setting needs.
+    /// The value is smaller than another setting requires.
     #[error("{what} is {found}, but {because} needs at least {least}")]
     TooSmall {
-        /// Which setting.
+        /// The setting.
         what: &'static str,
-        /// What was given.
+        /// The given value.
         found: usize,
-        /// What is needed.
+        /// The minimum.
         least: usize,
-        /// Why.
+        /// What requires the minimum.
         because: &'static str,
     },
-    /// Not understood.
+    /// The value is malformed.
     #[error("{what} is not valid: {reason}")]
     Invalid {
-        /// Which setting.
+        /// The setting.
         what: &'static str,
-        /// Why; never with a secret in it.
+        /// What is wrong. Never contains a secret.
         reason: String,
     },
 }
 
-/// A route that must lead into the source, where the product has routes.
+/// A binding from an exchange to the source, for brokers that route messages.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Binding {
     /// The exchange that messages are published to.
@@ -62,20 +62,27 @@ pub struct Binding {
     pub key: String,
 }
 
+impl Binding {
+    /// Creates a binding from an exchange, with a routing key or pattern.
+    #[must_use]
+    pub fn new(from: impl Into<String>, key: impl Into<String>) -> Self {
+        Self { from: from.into(), key: key.into() }
+    }
+}
+
 /// One consumer's subscription to one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Subscription {
-    /// Whose it is.
+    /// The consumer's name.
     pub consumer: ConsumerName,
     /// The queue, topic or table that is read.
     pub source: String,
-    /// How many deliveries may be unsettled at once. `None`: the consumer core derives it from its
-    /// lanes and batches.
+    /// The maximum number of unsettled deliveries. If `None`, the consumer derives it from its lanes and batch size.
     pub prefetch: Option<u16>,
-    /// The routes that must lead into the source. Declared or checked with it.
+    /// The bindings that must lead to the source. They are declared and checked with it.
     pub bindings: Vec<Binding>,
-    /// How often and how late a failing message is tried again. Its tiers are declared and checked with the source.
+    /// The retry policy. Its tiers are declared and checked with the source.
     pub retry: RetryPolicy,
     /// After how long the consumer deletes its inbox records. The consumer sets it, and [`Broker::check`](crate::Broker::check)
     /// compares it with how long the broker keeps acknowledged messages.
@@ -83,15 +90,14 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// A consumer's subscription to a source.
+    /// Creates a subscription with the default retry policy.
     ///
     /// # Errors
-    /// [`ConfigError`] when the consumer's name breaks the rules of [`ConsumerName`] or the source
-    /// has no name.
+    /// [`ConfigError`] if `consumer` is not a valid [`ConsumerName`] or `source` is empty.
     pub fn new(consumer: impl Into<String>, source: impl Into<String>) -> Result<Self, ConfigError> {
         let source = source.into();
         if source.is_empty() {
-            return Err(ConfigError::Empty { what: "the source's name" });
+            return Err(ConfigError::Empty { what: "the source name" });
         }
         let consumer = ConsumerName::new(consumer)?;
         Ok(Self {
@@ -104,11 +110,10 @@ impl Subscription {
         })
     }
 
-    /// Sets how many deliveries may be unsettled at once.
+    /// Sets the maximum number of unsettled deliveries.
     ///
     /// # Errors
-    /// [`ConfigError::Zero`] for 0, which brokers read as "no limit": the whole queue would be
-    /// pulled into memory.
+    /// [`ConfigError::Zero`] for 0, which brokers treat as unlimited and would load the whole queue into memory.
     pub fn with_prefetch(mut self, prefetch: u16) -> Result<Self, ConfigError> {
         if prefetch == 0 {
             return Err(ConfigError::Zero { what: "prefetch" });
@@ -117,18 +122,17 @@ impl Subscription {
         Ok(self)
     }
 
-    /// Sets how often and how late a failing message is tried again. Default: after 30 s, 5 min and 30 min; the fourth failure
-    /// ends it.
+    /// Sets the retry policy. Default: retries after 30 s, 5 min and 30 min.
     #[must_use]
     pub fn with_retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = policy;
         self
     }
 
-    /// Adds a route that must lead into the source.
+    /// Adds a binding that must lead to the source.
     #[must_use]
     pub fn with_binding(mut self, from: impl Into<String>, key: impl Into<String>) -> Self {
-        self.bindings.push(Binding { from: from.into(), key: key.into() });
+        self.bindings.push(Binding::new(from, key));
         self
     }
 }

@@ -1,50 +1,50 @@
-//! Deliveries that nobody holds, for sources that keep what is given back.
+//! A delivery buffer for sources that hold released messages in the client.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// What waits to be handed out: items that are ready, in their order, and items that were given back, each until it is
-/// due. The clock is the caller's.
+/// A queue of items that are ready, in order, and of items that are held until they are due. `I` is the caller's
+/// instant type.
 #[derive(Debug)]
 pub struct Waiting<T, I> {
     ready: VecDeque<T>,
-    /// By due time; the number keeps those of one instant apart and in order.
+    /// Keyed by due time; the counter keeps items with the same time distinct and in order.
     held: BTreeMap<(I, u64), T>,
-    numbers: u64,
+    counter: u64,
 }
 
 impl<T, I> Default for Waiting<T, I> {
     fn default() -> Self {
-        Self { ready: VecDeque::new(), held: BTreeMap::new(), numbers: 0 }
+        Self { ready: VecDeque::new(), held: BTreeMap::new(), counter: 0 }
     }
 }
 
 impl<T, I: Copy + Ord> Waiting<T, I> {
-    /// Lays down an item that may be handed out at once.
+    /// Appends an item that is ready now.
     pub fn put(&mut self, item: T) {
         self.ready.push_back(item);
     }
 
-    /// Lays down an item that is to be handed out again, not before it is due.
+    /// Holds an item until `due`.
     pub fn hold(&mut self, item: T, due: I) {
-        self.held.insert((due, self.numbers), item);
-        self.numbers += 1;
+        self.held.insert((due, self.counter), item);
+        self.counter += 1;
     }
 
-    /// How many ready items there are.
+    /// Returns the number of ready items.
     #[must_use]
     pub fn ready(&self) -> usize {
         self.ready.len()
     }
 
-    /// Up to `max` items, those due again first.
+    /// Removes up to `max` items, starting with held items that are due.
     ///
     /// # Errors
-    /// When the next item is due, if there is one, where nothing can be taken now.
+    /// If nothing is available now, returns the time at which the next held item is due, if any.
     pub fn take(&mut self, max: usize, now: I) -> Result<Vec<T>, Option<I>> {
         self.take_fresh(max, max, now)
     }
 
-    /// As [`take`](Self::take), with at most `fresh` of the ready ones: those held have their place already.
+    /// Like [`take`](Self::take), but removes at most `fresh` ready items. Held items already occupy a prefetch slot.
     ///
     /// # Errors
     /// As [`take`](Self::take).
@@ -59,7 +59,7 @@ impl<T, I: Copy + Ord> Waiting<T, I> {
         if items.is_empty() { Err(self.held.keys().next().map(|key| key.0)) } else { Ok(items) }
     }
 
-    /// Drops the items that this says no to.
+    /// Keeps only the items for which `keep` returns `true`.
     pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
         self.ready.retain(&keep);
         self.held.retain(|_, item| keep(item));
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_again_comes_first_and_in_the_order_of_its_time() {
+    fn due_items_come_first_in_due_order() {
         let mut waiting = Waiting::default();
         waiting.put("a");
         waiting.hold("later", 20);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn items_that_are_held_need_no_place_of_the_fresh_ones() {
+    fn held_items_do_not_count_as_fresh() {
         let mut waiting = Waiting::default();
         waiting.put("a");
         waiting.put("b");
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_kept_is_gone() {
+    fn retain_filters_ready_and_held_items() {
         let mut waiting = Waiting::default();
         waiting.put(1);
         waiting.put(2);

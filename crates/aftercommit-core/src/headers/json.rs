@@ -1,23 +1,23 @@
-//! Headers as JSON, for tables: `[[name, type, value], …]`, which a person can read and which loses nothing; and plain
-//! objects that others wrote.
+//! Stores headers as JSON in a readable, lossless format, `[[name, type, value], …]`, and reads plain objects written
+//! by other programs.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{HeaderValue, Headers};
 
-/// Nesting beyond which nothing is taken: the JSON would be too deep to be read again.
-const DEEPEST: usize = 32;
+/// Deeper nesting would produce JSON that cannot be parsed again.
+const MAX_DEPTH: usize = 32;
 
 /// Lists and tables are nested more than 32 deep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("headers are nested more than 32 deep")]
 pub struct TooDeep;
 
-/// Headers with all their types; `None` for no headers.
+/// Encodes headers with their types. Returns `None` if there are no headers.
 ///
 /// # Errors
-/// [`TooDeep`].
+/// [`TooDeep`] if lists and tables are nested too deeply.
 pub fn encode(headers: &Headers) -> Result<Option<String>, TooDeep> {
     if headers.is_empty() {
         return Ok(None);
@@ -25,14 +25,14 @@ pub fn encode(headers: &Headers) -> Result<Option<String>, TooDeep> {
     table(headers, 0).map(|value| Some(value.to_string()))
 }
 
-/// Headers as [`encode`] wrote them; `None` for everything else.
+/// Decodes the output of [`encode`]. Returns `None` for any other input.
 #[must_use]
 pub fn decode(text: &str) -> Option<Headers> {
     read_table(&serde_json::from_str(text).ok()?)
 }
 
-/// Headers as anybody writes them, `{"name": "value", …}`; `None` for what is no object. Whole numbers have 64 bits, others
-/// are floats.
+/// Decodes a plain object, `{"name": "value", …}`, or returns `None` for any other input. Integers become `I64` and
+/// other numbers `F64`.
 #[must_use]
 pub fn decode_object(text: &str) -> Option<Headers> {
     match serde_json::from_str(text).ok()? {
@@ -61,7 +61,7 @@ fn plain(value: Value) -> HeaderValue {
 }
 
 fn table(headers: &Headers, depth: usize) -> Result<Value, TooDeep> {
-    if depth > DEEPEST {
+    if depth > MAX_DEPTH {
         return Err(TooDeep);
     }
     let entry = |(name, value): (&str, &HeaderValue)| {
@@ -82,7 +82,7 @@ fn write(value: &HeaderValue, depth: usize) -> Result<(&'static str, Value), Too
         HeaderValue::I32(value) => ("i32", json!(value)),
         HeaderValue::U32(value) => ("u32", json!(value)),
         HeaderValue::I64(value) => ("i64", json!(value)),
-        // As text: JSON has no infinity, and its readers round. What is not a number is told by its bits.
+        // Floats are written as text, because JSON has no infinity and parsers round. A NaN is written as its bits.
         HeaderValue::F32(value) if value.is_nan() => ("f32-bits", json!(value.to_bits())),
         HeaderValue::F32(value) => ("f32", json!(format!("{value:?}"))),
         HeaderValue::F64(value) if value.is_nan() => ("f64-bits", json!(value.to_bits())),
@@ -101,7 +101,7 @@ fn write(value: &HeaderValue, depth: usize) -> Result<(&'static str, Value), Too
 }
 
 fn list(values: &[HeaderValue], depth: usize) -> Result<Value, TooDeep> {
-    if depth > DEEPEST {
+    if depth > MAX_DEPTH {
         return Err(TooDeep);
     }
     let entry = |value| write(value, depth).map(|(kind, value)| json!([kind, value]));

@@ -1,12 +1,12 @@
-//! Values as readable text, for products whose headers have no types.
+//! Formats header values as text, for brokers with untyped headers.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::HeaderValue;
 
-/// Lists and tables inside each other: as many as other products take in.
-const DEEPEST: usize = 64;
+/// Matches the nesting that brokers with typed headers accept.
+const MAX_DEPTH: usize = 64;
 
 /// Lists and tables are nested more than 64 deep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,18 +14,20 @@ const DEEPEST: usize = 64;
 pub struct TooDeep;
 
 impl HeaderValue {
-    /// The value as readable text: texts and bytes as they are, a boolean as `true` or `false`, numbers in decimal (floats
-    /// in the shortest form that parses back, a decimal as `19.99`), a timestamp as seconds. Lists and tables are JSON, in
-    /// the order of the table; so are a null and bytes that are not UTF-8: `null`, `{"base64":"…"}`. Inside JSON, decimals
-    /// are strings: readers would make a float of them.
+    /// Formats the value as readable text.
+    ///
+    /// Text and UTF-8 bytes are unchanged. Booleans are `true` or `false`, numbers are decimal (floats in the shortest
+    /// form that parses back, a decimal as `19.99`) and timestamps are seconds. Lists, tables (in order), null and
+    /// other bytes (`{"base64":"…"}`) are JSON, in which decimals are strings so that parsers do not read them as
+    /// floats.
     ///
     /// # Errors
-    /// [`TooDeep`].
+    /// [`TooDeep`] if lists and tables are nested too deeply.
     pub fn to_text(&self) -> Result<String, TooDeep> {
         if let Some(text) = self.as_str() {
             return Ok(text.to_owned());
         }
-        if let Some(text) = plain(self) {
+        if let Some(text) = scalar(self) {
             return Ok(text);
         }
         let mut out = String::new();
@@ -34,8 +36,8 @@ impl HeaderValue {
     }
 }
 
-/// Plain values that are no texts.
-fn plain(value: &HeaderValue) -> Option<String> {
+/// Formats a scalar other than text, bytes or null.
+fn scalar(value: &HeaderValue) -> Option<String> {
     Some(match value {
         HeaderValue::Bool(v) => v.to_string(),
         HeaderValue::F32(v) => format!("{v:?}"),
@@ -57,7 +59,7 @@ fn decimal(scale: u8, value: u32) -> String {
 }
 
 fn write(value: &HeaderValue, out: &mut String, depth: usize) -> Result<(), TooDeep> {
-    if depth > DEEPEST {
+    if depth > MAX_DEPTH {
         return Err(TooDeep);
     }
     match value {
@@ -87,8 +89,8 @@ fn write(value: &HeaderValue, out: &mut String, depth: usize) -> Result<(), TooD
 fn write_one(value: &HeaderValue, out: &mut String) {
     if let Some(text) = value.as_str() {
         string(text, out);
-    } else if let Some(text) = plain(value) {
-        if is_number(value) { out.push_str(&text) } else { string(&text, out) }
+    } else if let Some(text) = scalar(value) {
+        if is_unquoted(value) { out.push_str(&text) } else { string(&text, out) }
     } else if let Some(bytes) = value.as_bytes() {
         out.push_str("{\"base64\":");
         string(&STANDARD.encode(bytes), out);
@@ -98,8 +100,8 @@ fn write_one(value: &HeaderValue, out: &mut String) {
     }
 }
 
-/// What JSON writes without quotation marks.
-const fn is_number(value: &HeaderValue) -> bool {
+/// Whether JSON writes this scalar without quotation marks.
+const fn is_unquoted(value: &HeaderValue) -> bool {
     match value {
         HeaderValue::F32(v) => v.is_finite(),
         HeaderValue::F64(v) => v.is_finite(),
@@ -115,7 +117,7 @@ fn comma(at: usize, out: &mut String) {
 }
 
 fn string(text: &str, out: &mut String) {
-    // A JSON value of a text is that text with quotation marks and escapes; it has no way to fail.
+    // Unlike `serde_json::to_string`, this cannot fail.
     out.push_str(&serde_json::Value::from(text).to_string());
 }
 
@@ -164,11 +166,11 @@ mod tests {
     }
 
     #[test]
-    fn depth_has_an_end() {
+    fn nesting_is_limited() {
         let mut nested = HeaderValue::Null;
         for depth in 1..=200 {
             nested = HeaderValue::List(vec![nested]);
-            assert_eq!(nested.to_text().is_ok(), depth < DEEPEST, "{depth}");
+            assert_eq!(nested.to_text().is_ok(), depth < MAX_DEPTH, "{depth}");
         }
     }
 

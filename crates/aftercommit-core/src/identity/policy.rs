@@ -6,23 +6,22 @@ use super::{IdError, MessageId};
 use crate::headers::HeaderValue;
 use crate::message::Message;
 
-/// Where the id comes from and what happens to a message without one.
+/// Where the message id comes from, and what happens to a message without one.
 ///
-/// There is no silent fallback from one place to another: a fallback would give one message two
-/// ids.
+/// There is no fallback from one source to another, because that could give one message two ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdPolicy {
-    /// Where to look.
+    /// Where the id is read from.
     pub source: IdSource,
-    /// What to do when it is not there.
+    /// What happens if it is missing.
     pub missing: MissingId,
 }
 
-/// The one place where the id is.
+/// Where the message id is read from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IdSource {
-    /// The product's native place (AMQP `message_id`, a header or property elsewhere).
+    /// The broker's native id: AMQP `message_id`, or a header or property on other brokers.
     #[default]
     Native,
     /// CloudEvents: `source` and `id` together, from the binary mode's headers (`cloudEvents:`,
@@ -51,35 +50,40 @@ pub enum Field {
 /// What happens to a message without an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissingId {
-    /// It becomes a dead letter with that reason.
+    /// It is dead-lettered.
     #[default]
     DeadLetter,
-    /// It is handled under an id made up for this delivery. **Deduplication is off for it**: its
-    /// redelivery has another id and is handled again.
+    /// It is handled under a generated id. **It is not deduplicated**: a redelivery gets another id and is handled
+    /// again.
     MakeUp,
 }
 
-/// What a policy found.
+/// The result of [`IdPolicy::resolve`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolved {
     /// The message's own id.
     Own(MessageId),
-    /// There is none and the policy says to make one up.
+    /// The message has no id, and the caller must generate one.
     MakeUp,
 }
 
 impl IdPolicy {
-    /// A policy that takes one field of the JSON body, as a JSON Pointer.
+    /// Creates a policy that reads the id from `source` and dead-letters messages without one.
+    #[must_use]
+    pub const fn new(source: IdSource) -> Self {
+        Self { source, missing: MissingId::DeadLetter }
+    }
+
+    /// Creates a policy that reads the id from the JSON body, at a JSON Pointer.
     #[must_use]
     pub fn json(pointer: impl Into<String>) -> Self {
-        Self { source: IdSource::Fields(vec![Field::Json(pointer.into())]), ..Self::default() }
+        Self::new(IdSource::Fields(vec![Field::Json(pointer.into())]))
     }
 
     /// Finds the id of a message.
     ///
     /// # Errors
-    /// [`IdError`]. An id that is there and breaks a rule is an error under every policy; only
-    /// absence is forgiven by [`MissingId::MakeUp`].
+    /// [`IdError`] if the id is invalid, or if it is missing and the policy is not [`MissingId::MakeUp`].
     pub fn resolve(&self, message: &Message) -> Result<Resolved, IdError> {
         match (self.find(message), self.missing) {
             (Err(IdError::Missing), MissingId::MakeUp) => Ok(Resolved::MakeUp),
@@ -109,8 +113,7 @@ fn joined(fields: &[Field], message: &Message) -> Result<MessageId, IdError> {
     join(&parts)
 }
 
-/// Several parts as one text from which the parts can be told again: `:` between them, `\` before
-/// a `:` or `\` inside one. Without the escape `a:b` + `c` and `a` + `b:c` would be one id.
+/// Joins the parts with `:`, escaping `:` and `\` with `\`. Otherwise `a:b` + `c` and `a` + `b:c` would be the same id.
 fn join(parts: &[String]) -> Result<MessageId, IdError> {
     match parts {
         [] => Err(IdError::Missing),
@@ -160,7 +163,7 @@ fn json_text(value: Option<&Value>) -> Result<Option<String>, IdError> {
     match value {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.clone())),
-        // A float as an id would depend on who printed it.
+        // Floats are rejected because their text depends on the formatter.
         Some(Value::Number(number)) if number.is_i64() || number.is_u64() => Ok(Some(number.to_string())),
         Some(_) => Err(IdError::NotText),
     }

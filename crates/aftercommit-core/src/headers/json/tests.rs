@@ -35,9 +35,9 @@ fn any_value() -> impl Strategy<Value = HeaderValue> {
 }
 
 proptest! {
-    /// Compared as they are printed, bits of floats besides: a NaN is equal to nothing.
+    /// Compares the debug output and the encoded form, because NaN is not equal to itself.
     #[test]
-    fn whatever_goes_in_comes_out(entries in prop::collection::vec((".*", any_value()), 0..6)) {
+    fn headers_round_trip(entries in prop::collection::vec((".*", any_value()), 0..6)) {
         let headers: Headers = entries.into_iter().collect();
         let text = encode(&headers).unwrap();
         let back = text.as_deref().map_or_else(Headers::new, |text| decode(text).unwrap());
@@ -55,15 +55,15 @@ fn nested(levels: usize) -> Headers {
 }
 
 #[test]
-fn what_is_taken_can_be_read_again_however_deep() {
-    let deepest = nested(DEEPEST);
+fn the_maximum_depth_round_trips() {
+    let deepest = nested(MAX_DEPTH);
     let text = encode(&deepest).unwrap().unwrap();
     assert_eq!(decode(&text), Some(deepest));
-    assert_eq!(encode(&nested(DEEPEST + 1)), Err(TooDeep));
+    assert_eq!(encode(&nested(MAX_DEPTH + 1)), Err(TooDeep));
 }
 
 #[test]
-fn what_others_wrote_is_not_guessed() {
+fn malformed_input_is_rejected() {
     for text in
         ["", "{}", "[1]", r#"[["a","u8",256]]"#, r#"[["a","bytes-hex","abc"]]"#, r#"[["a","what",1]]"#]
     {

@@ -21,7 +21,7 @@ fn native_takes_the_native_place_and_nothing_else() {
 }
 
 #[test]
-fn only_absence_is_made_up_for() {
+fn only_a_missing_id_is_generated() {
     let policy = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
     assert_eq!(own(&policy, &Message::new("")), Ok("made up".into()));
     let long = Message::new("").with_id("x".repeat(256));
