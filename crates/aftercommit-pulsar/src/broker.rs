@@ -10,16 +10,16 @@ use pulsar::TokioExecutor;
 use crate::client;
 use crate::config::{Config, SubscriptionType};
 use crate::error::PRODUCT;
-use crate::message::again;
-use crate::publisher::{PulsarPublisher, Readers};
-use crate::source::{PulsarSource, Reading};
+use crate::message::with_retry_delay;
+use crate::publisher::{PulsarPublisher, RequiredSubscriptions};
+use crate::source::{PulsarSource, TopicSpec};
 use crate::topology::{self, Names};
 
 /// Pulsar, reached with one configuration.
 #[derive(Clone, Debug)]
 pub struct Pulsar {
     config: Arc<Config>,
-    readers: Arc<Readers>,
+    required: Arc<RequiredSubscriptions>,
 }
 
 /// Connects to Pulsar once, to see that hosts, token and certificates are right, those of the REST API, too.
@@ -48,10 +48,10 @@ impl Pulsar {
         config.current_token()?;
         let connected = client::open(&config, TokioExecutor, client::NEVER).await.map(drop);
         // The client library does not say why a broker refuses a connection; the REST API does.
-        match (connected, topology::knows_us(&config).await) {
+        match (connected, topology::authenticate(&config).await) {
             (_, Err(denied @ BrokerError::Denied { .. })) => Err(denied),
             (Err(error), _) | (Ok(()), Err(error)) => Err(error),
-            (Ok(()), Ok(())) => Ok(Self { config: Arc::new(config), readers: Arc::default() }),
+            (Ok(()), Ok(())) => Ok(Self { config: Arc::new(config), required: Arc::default() }),
         }
     }
 }
@@ -72,32 +72,32 @@ impl Broker for Pulsar {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { source, retry, .. } = topology::names(&self.config, subscription)?;
-        let topic = Reading { place: source, kind: self.config.subscription_type };
+        let topic = TopicSpec { place: source, kind: self.config.subscription_type };
         // Whatever the other is: Failover and Exclusive do not keep back what is not due.
-        let retry = Reading { place: retry, kind: SubscriptionType::Shared };
+        let retry = TopicSpec { place: retry, kind: SubscriptionType::Shared };
         let config = Arc::clone(&self.config);
         Ok(Box::new(PulsarSource::open(config, topic, Some(retry), subscription.prefetch).await?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        Ok(Box::new(PulsarPublisher::open(Arc::clone(&self.config), Arc::clone(&self.readers)).await?))
+        Ok(Box::new(PulsarPublisher::open(Arc::clone(&self.config), Arc::clone(&self.required)).await?))
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        let to = self.readers.expect(&self.config, subscription, topology::retry(subscription));
-        Some(Outgoing::new(to, again(message, after)))
+        let to = self.required.register(&self.config, subscription, topology::retry(subscription));
+        Some(Outgoing::new(to, with_retry_delay(message, after)))
     }
 
     fn dead_letter(&self, subscription: &Subscription) -> Destination {
-        self.readers.expect(&self.config, subscription, topology::dead_letter(subscription))
+        self.required.register(&self.config, subscription, topology::dead_letter(subscription))
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { dead, .. } = topology::names(&self.config, subscription)?;
         // Whoever looks or takes: nothing of the order matters here.
-        let letters = Reading { place: dead, kind: SubscriptionType::Shared };
+        let dead_letters = TopicSpec { place: dead, kind: SubscriptionType::Shared };
         Ok(Box::new(
-            PulsarSource::open(Arc::clone(&self.config), letters, None, subscription.prefetch).await?,
+            PulsarSource::open(Arc::clone(&self.config), dead_letters, None, subscription.prefetch).await?,
         ))
     }
 }

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::error::{self, PRODUCT};
 use token::Token;
 
-pub(crate) use reconnect_guard::Leash;
+pub(crate) use reconnect_guard::ReconnectGuard;
 
 /// For clients whose connections are asked by us whether they are there: longer than any of them lives.
 pub(crate) const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -74,15 +74,15 @@ async fn open_at<E: Executor>(
     // The library bounds its parts, and not the finding of an address.
     let within = config.connect_timeout + config.request_timeout;
     let opened = tokio::time::timeout(within, builder.build()).await;
-    let failed = |error| error::touching(&config.address(), "the cluster", "connect", error);
+    let failed = |error| error::operation_failed(&config.address(), "the cluster", "connect", error);
     match opened {
         Ok(opened) => opened.map_err(failed),
-        Err(elapsed) => Err(late(config, Box::new(elapsed))),
+        Err(elapsed) => Err(timed_out(config, Box::new(elapsed))),
     }
 }
 
 /// Nothing answered in time.
-pub(crate) fn late(config: &Config, source: aftercommit_core::BoxError) -> BrokerError {
+pub(crate) fn timed_out(config: &Config, source: aftercommit_core::BoxError) -> BrokerError {
     let reason = "no answer in time".to_owned();
     BrokerError::Unreachable { product: PRODUCT, address: config.address(), reason, source: Some(source) }
 }

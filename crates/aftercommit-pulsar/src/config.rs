@@ -1,12 +1,12 @@
 //! How to reach a cluster and how to behave towards it.
 
-mod choice;
 mod consuming;
-mod contradiction;
+mod options;
 mod publishing;
 mod token;
 mod topics;
 mod url;
+mod validate;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use aftercommit_core::settings::between;
 use aftercommit_core::{ConfigError, Secret};
 
-pub use choice::{Compression, SubscriptionType};
+pub use options::{Compression, SubscriptionType};
 
 /// Settings of a connection to Pulsar. Secrets are shown by neither `Debug` nor any error.
 #[derive(Clone, Debug)]
@@ -141,7 +141,7 @@ impl Config {
 
     /// Fails where settings contradict each other. Each of them was looked at when it was set.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        contradiction::access(self)
+        validate::consistency(self)
     }
 
     /// Where the client asks first, one after the other: URLs of one host each.
@@ -157,7 +157,7 @@ impl Config {
 
     /// The base of the REST API, without a `/` at its end.
     pub(crate) fn admin_base(&self) -> String {
-        self.admin.clone().unwrap_or_else(|| url::admin_of(self.hosts.first(), self.tls))
+        self.admin.clone().unwrap_or_else(|| url::default_admin(self.hosts.first(), self.tls))
     }
 }
 

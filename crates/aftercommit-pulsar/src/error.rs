@@ -25,11 +25,11 @@ pub(crate) enum Kind {
 }
 
 pub(crate) fn kind(error: &Error) -> Kind {
-    match found(error) {
-        Found::Server(code, _) => code.map_or(Kind::Other, kind_of),
-        Found::Connection(ConnectionError::Authentication(AuthenticationError::Custom(_)))
-        | Found::Authentication(AuthenticationError::Custom(_)) => Kind::Denied,
-        Found::Connection(
+    match cause(error) {
+        Cause::Server(code, _) => code.map_or(Kind::Other, kind_of),
+        Cause::Connection(ConnectionError::Authentication(AuthenticationError::Custom(_)))
+        | Cause::Authentication(AuthenticationError::Custom(_)) => Kind::Denied,
+        Cause::Connection(
             ConnectionError::Io(_)
             | ConnectionError::Disconnected
             | ConnectionError::Tls(_)
@@ -40,14 +40,14 @@ pub(crate) fn kind(error: &Error) -> Kind {
             | ConnectionError::Shutdown
             | ConnectionError::Authentication(AuthenticationError::Retriable(_)),
         )
-        | Found::Authentication(AuthenticationError::Retriable(_))
-        | Found::Discovery(
+        | Cause::Authentication(AuthenticationError::Retriable(_))
+        | Cause::Discovery(
             ServiceDiscoveryError::DnsLookupError
             | ServiceDiscoveryError::Canceled
             | ServiceDiscoveryError::Shutdown,
         ) => Kind::Unreachable,
-        Found::Discovery(ServiceDiscoveryError::NotFound) => Kind::Topology,
-        Found::Connection(_) | Found::Discovery(_) | Found::Other => Kind::Other,
+        Cause::Discovery(ServiceDiscoveryError::NotFound) => Kind::Topology,
+        Cause::Connection(_) | Cause::Discovery(_) | Cause::Other => Kind::Other,
     }
 }
 
@@ -76,40 +76,40 @@ pub(crate) const fn kind_of(code: Code) -> Kind {
 
 /// The broker's code, if it answered one.
 pub(crate) fn code(error: &Error) -> Option<Code> {
-    match found(error) {
-        Found::Server(code, _) => code,
+    match cause(error) {
+        Cause::Server(code, _) => code,
         _ => None,
     }
 }
 
 /// The connection's own trouble, wherever it showed.
 pub(crate) fn connection(error: &Error) -> Option<&ConnectionError> {
-    match found(error) {
-        Found::Connection(error) => Some(error),
+    match cause(error) {
+        Cause::Connection(error) => Some(error),
         _ => None,
     }
 }
 
 /// What happened, for a person: the broker's own words where there are some.
 pub(crate) fn reason(error: &Error) -> String {
-    let text = match found(error) {
-        Found::Server(Some(code), Some(words)) if !words.is_empty() => {
-            format!("{} ({code:?})", first_line(words))
+    let text = match cause(error) {
+        Cause::Server(Some(code), Some(message)) if !message.is_empty() => {
+            format!("{} ({code:?})", first_line(message))
         }
-        Found::Server(Some(code), _) => format!("{code:?}"),
-        Found::Connection(ConnectionError::Disconnected) => "the connection ended".to_owned(),
-        Found::Connection(ConnectionError::NotFound) => "its address is not found".to_owned(),
-        Found::Connection(ConnectionError::Io(error)) => io_reason(error),
-        Found::Connection(error) => error.to_string(),
+        Cause::Server(Some(code), _) => format!("{code:?}"),
+        Cause::Connection(ConnectionError::Disconnected) => "the connection ended".to_owned(),
+        Cause::Connection(ConnectionError::NotFound) => "its address is not found".to_owned(),
+        Cause::Connection(ConnectionError::Io(error)) => io_reason(error),
+        Cause::Connection(error) => error.to_string(),
         _ => error.to_string(),
     };
     readable(first_line(&text), MAX_FIELD)
 }
 
 /// What the REST API says, without the stack trace behind it: a headline stands before some messages.
-pub(crate) fn brief(text: &str) -> String {
-    let said: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect();
-    readable(&said.join(" "), MAX_FIELD)
+pub(crate) fn without_stack_trace(text: &str) -> String {
+    let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect();
+    readable(&lines.join(" "), MAX_FIELD)
 }
 
 /// Without the stack traces that brokers send.
@@ -125,7 +125,12 @@ fn io_reason(error: &io::Error) -> String {
 }
 
 /// Why something could not be done.
-pub(crate) fn touching(address: &str, place: &str, action: &'static str, error: Error) -> BrokerError {
+pub(crate) fn operation_failed(
+    address: &str,
+    place: &str,
+    action: &'static str,
+    error: Error,
+) -> BrokerError {
     let reason = reason(&error);
     let address = || address.to_owned();
     match kind(&error) {
@@ -142,7 +147,7 @@ pub(crate) fn touching(address: &str, place: &str, action: &'static str, error: 
 }
 
 /// An error's innermost part that says something.
-enum Found<'a> {
+enum Cause<'a> {
     Server(Option<Code>, Option<&'a str>),
     Connection(&'a ConnectionError),
     Discovery(&'a ServiceDiscoveryError),
@@ -150,23 +155,23 @@ enum Found<'a> {
     Other,
 }
 
-fn found(error: &Error) -> Found<'_> {
+fn cause(error: &Error) -> Cause<'_> {
     match error {
         Error::Connection(error)
         | Error::Consumer(ConsumerError::Connection(error))
         | Error::Producer(ProducerError::Connection(error))
         | Error::ServiceDiscovery(ServiceDiscoveryError::Connection(error)) => match error {
-            ConnectionError::PulsarError(code, words) => Found::Server(*code, words.as_deref()),
-            error => Found::Connection(error),
+            ConnectionError::PulsarError(code, message) => Cause::Server(*code, message.as_deref()),
+            error => Cause::Connection(error),
         },
-        Error::ServiceDiscovery(ServiceDiscoveryError::Query(code, words)) => {
-            Found::Server(*code, words.as_deref())
+        Error::ServiceDiscovery(ServiceDiscoveryError::Query(code, message)) => {
+            Cause::Server(*code, message.as_deref())
         }
-        Error::Producer(ProducerError::Fenced) => Found::Server(Some(Code::ProducerFenced), None),
-        Error::Producer(ProducerError::Batch(error)) => found(error),
-        Error::ServiceDiscovery(error) => Found::Discovery(error),
-        Error::Authentication(error) => Found::Authentication(error),
-        _ => Found::Other,
+        Error::Producer(ProducerError::Fenced) => Cause::Server(Some(Code::ProducerFenced), None),
+        Error::Producer(ProducerError::Batch(error)) => cause(error),
+        Error::ServiceDiscovery(error) => Cause::Discovery(error),
+        Error::Authentication(error) => Cause::Authentication(error),
+        _ => Cause::Other,
     }
 }
 

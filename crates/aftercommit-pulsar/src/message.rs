@@ -10,7 +10,7 @@ mod retry;
 pub(crate) use incoming::{incoming, position, unreadable};
 pub(crate) use outgoing::{Prepared, prepare};
 pub(crate) use provenance::Provenance;
-pub(crate) use retry::{again, latest};
+pub(crate) use retry::{with_max_jitter, with_retry_delay};
 
 /// Names of the properties that are ours between publisher and source. They are not shown to handlers.
 mod own {

@@ -21,54 +21,57 @@ use crate::message::{Prepared, Provenance, prepare};
 use crate::topology::Topic;
 use lane::Lane;
 use outcome::Failure;
-use partition::Chooser;
+use partition::Partitioner;
 use routes::Routes;
-pub(crate) use subscribers::Readers;
+pub(crate) use subscribers::RequiredSubscriptions;
 
 /// What brokers and bookies add to a message. A bookie that takes frames of 5 MiB, its own default, refuses an entry that the
 /// broker let in, and the broker tries it again for ever: the topic takes nothing any more.
-const ADDED: usize = 1024;
+const BROKER_OVERHEAD: usize = 1024;
 
 /// A lane for each topic and partition, made when it is first needed and ended when it is idle.
 pub(crate) struct PulsarPublisher {
     config: Arc<Config>,
     routes: Routes,
-    readers: Arc<Readers>,
-    chooser: Chooser,
+    required: Arc<RequiredSubscriptions>,
+    partitioner: Partitioner,
     lanes: Mutex<HashMap<Topic, Lane>>,
 }
 
 impl PulsarPublisher {
-    pub(crate) async fn open(config: Arc<Config>, readers: Arc<Readers>) -> Result<Self, BrokerError> {
+    pub(crate) async fn open(
+        config: Arc<Config>,
+        required: Arc<RequiredSubscriptions>,
+    ) -> Result<Self, BrokerError> {
         drop(client::open(&config, pulsar::TokioExecutor, client::NEVER).await?);
         let routes = Routes::new(Arc::clone(&config));
-        Ok(Self { config, routes, readers, chooser: Chooser::default(), lanes: Mutex::default() })
+        Ok(Self { config, routes, required, partitioner: Partitioner::default(), lanes: Mutex::default() })
     }
 
     /// Where a topic is one consumer's alone, it has the message when this is Ok.
-    async fn send_to_readers(
+    async fn send_verified(
         &self,
         to: &Destination,
         prepared: Prepared,
         deadline: Instant,
     ) -> Result<Option<String>, Failure> {
-        let Some(reader) = self.readers.of(to) else { return self.send(prepared, deadline).await };
-        reader.before(&self.config, deadline).await?;
+        let Some(subscription) = self.required.get(to) else { return self.send(prepared, deadline).await };
+        subscription.verify_before_publish(&self.config, deadline).await?;
         let position = self.send(prepared, deadline).await?;
-        reader.is_there(&self.config, deadline).await?;
+        subscription.verify(&self.config, deadline).await?;
         Ok(position)
     }
 
     async fn send(&self, prepared: Prepared, deadline: Instant) -> Result<Option<String>, Failure> {
         let target = self.routes.target(&prepared.topic, deadline).await?;
-        let (found, most) = (prepared.len(), target.largest.unwrap_or(usize::MAX));
-        if found > most {
-            let reason = format!("key, properties and body have {found} bytes, the topic takes {most}");
+        let (found, max) = (prepared.len(), target.max_message_size.unwrap_or(usize::MAX));
+        if found > max {
+            let reason = format!("key, properties and body have {found} bytes, the topic takes {max}");
             return Err(Failure::TooLarge(reason));
         }
         let Prepared { topic, partition, message } = prepared;
         let number = match partition {
-            None => self.chooser.choose(message.partition_key.as_deref(), target.partitions),
+            None => self.partitioner.choose(message.partition_key.as_deref(), target.partitions),
             // A topic without partitions is its own only one.
             Some(0) if target.partitions == 0 => None,
             Some(number) if number < target.partitions => Some(number),
@@ -78,17 +81,17 @@ impl PulsarPublisher {
                 ));
             }
         };
-        let whole = topic;
-        let topic = number.map_or_else(|| whole.clone(), |number| whole.partition(number));
+        let parent = topic;
+        let topic = number.map_or_else(|| parent.clone(), |number| parent.partition(number));
         let mut message = message;
         loop {
             message = match self.lane(&topic).send(message, deadline).await {
-                Ok(answer) => {
-                    if matches!(answer, Err(Failure::Rejected(_))) {
+                Ok(response) => {
+                    if matches!(response, Err(Failure::Rejected(_))) {
                         // Its limits may be others than we know.
-                        self.routes.forget(&whole);
+                        self.routes.invalidate(&parent);
                     }
-                    return answer.map(|id| outcome::position(id, number));
+                    return response.map(|id| outcome::position(id, number));
                 }
                 // The lane has ended meanwhile, as it was idle.
                 Err(unsent) => unsent,
@@ -119,14 +122,14 @@ impl PulsarPublisher {
             Err(unsendable) => return Err(refused(destination, unsendable.to_string())),
         };
         provenance.write(&message.message.native, &mut prepared.message.properties);
-        let (found, most) = (prepared.len(), self.config.max_message_size.saturating_sub(ADDED));
-        if found > most {
-            let reason = format!("key, properties and body have {found} bytes, the most is {most}");
+        let (found, max) = (prepared.len(), self.config.max_message_size.saturating_sub(BROKER_OVERHEAD));
+        if found > max {
+            let reason = format!("key, properties and body have {found} bytes, the most is {max}");
             return Err(PublishError::TooLarge { destination, reason });
         }
-        match self.send_to_readers(&destination, prepared, deadline).await {
+        match self.send_verified(&destination, prepared, deadline).await {
             Ok(position) => Ok(Receipt::new(destination, position)),
-            Err(failure) => Err(failure.of(destination)),
+            Err(failure) => Err(failure.into_error(destination)),
         }
     }
 }
@@ -136,7 +139,7 @@ impl Publisher for PulsarPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         let deadline = Instant::now() + self.config.publish_deadline;
         // Only retry and dead-letter topics have a known reader.
-        if self.readers.of(&message.destination).is_none() {
+        if self.required.get(&message.destination).is_none() {
             return self.publish_with(&message, Provenance::None, deadline).await;
         }
         match self.publish_with(&message, Provenance::Full, deadline).await {

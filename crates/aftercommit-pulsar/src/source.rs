@@ -25,32 +25,32 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{Config, SubscriptionType};
 use crate::error::PRODUCT;
-use crate::topology::{self, Place};
-use health::Condition;
-use partitions::Crew;
-use session::Subscribed;
+use crate::topology::{self, Location};
+use health::SourceHealth;
+use partitions::PartitionSupervisors;
+use session::SubscriptionSpec;
 
-pub(crate) use buffer::{Item, Shelf};
+pub(crate) use buffer::{DeliveryBuffer, Item};
 
 /// How many deliveries are out unsettled if nobody says.
 const PREFETCH: u16 = 200;
 
 /// What a source reads, and as what.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
-    pub(crate) place: Place,
+pub(crate) struct TopicSpec {
+    pub(crate) place: Location,
     pub(crate) kind: SubscriptionType,
 }
 
 /// The deliveries of a topic to one member of its subscription, and of a topic that is read beside it.
 pub(crate) struct PulsarSource {
-    shelf: Arc<Shelf>,
+    buffer: Arc<DeliveryBuffer>,
     signal: Signal,
     kind: SubscriptionType,
     /// The topic, if no other is read beside it.
-    only: Option<Place>,
+    sole_topic: Option<Location>,
     config: Arc<Config>,
-    crew: JoinHandle<Result<(), String>>,
+    supervisors: JoinHandle<Result<(), String>>,
     stop: DropGuard,
 }
 
@@ -58,41 +58,47 @@ impl PulsarSource {
     /// Subscribes, and answers with an error if that is not possible now.
     pub(crate) async fn open(
         config: Arc<Config>,
-        topic: Reading,
-        beside: Option<Reading>,
+        topic: TopicSpec,
+        secondary: Option<TopicSpec>,
         prefetch: Option<u16>,
     ) -> Result<Self, BrokerError> {
         let prefetch = usize::from(prefetch.unwrap_or(PREFETCH));
-        let shelf = Arc::new(Shelf::new(prefetch, config.longest_hold));
+        let buffer = Arc::new(DeliveryBuffer::new(prefetch, config.longest_hold));
         let signal = Signal::new("source", "subscribing");
-        let condition = Arc::new(Condition::new(signal.clone()));
+        let health = Arc::new(SourceHealth::new(signal.clone()));
         let stop = CancellationToken::new();
         // Its own, since brokers share out keys and partitions by these names.
         let consumer = format!("{}-{:016x}", config.name, rand::random::<u64>());
-        let subscribed = |reading: Reading| Subscribed {
+        let subscribed = |topic_spec: TopicSpec| SubscriptionSpec {
             config: Arc::clone(&config),
-            source: reading.place.name.into(),
-            topic: reading.place.topic,
-            subscription: reading.place.subscription,
-            kind: reading.kind,
+            source: topic_spec.place.name.into(),
+            topic: topic_spec.place.topic,
+            subscription: topic_spec.place.subscription,
+            kind: topic_spec.kind,
             consumer: consumer.clone(),
             permits: 1,
         };
         let kind = topic.kind;
-        let only = beside.is_none().then(|| topic.place.clone());
-        let (wanted, beside) = (subscribed(topic), beside.map(subscribed));
-        let crew =
-            Crew::open(wanted, beside, Arc::clone(&shelf), Arc::clone(&condition), stop.clone()).await?;
-        condition.refresh();
-        let crew = tokio::spawn(crew.run());
-        Ok(Self { shelf, signal, kind, only, config, crew, stop: stop.drop_guard() })
+        let sole_topic = secondary.is_none().then(|| topic.place.clone());
+        let (spec, secondary) = (subscribed(topic), secondary.map(subscribed));
+        let supervisors = PartitionSupervisors::open(
+            spec,
+            secondary,
+            Arc::clone(&buffer),
+            Arc::clone(&health),
+            stop.clone(),
+        )
+        .await?;
+        health.refresh();
+        let supervisors = tokio::spawn(supervisors.run());
+        Ok(Self { buffer, signal, kind, sole_topic, config, supervisors, stop: stop.drop_guard() })
     }
 }
 
 #[async_trait]
 impl Source for PulsarSource {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::new(PRODUCT, self.shelf.prefetch());
+        let mut capabilities = Capabilities::new(PRODUCT, self.buffer.prefetch());
         capabilities.settled = Settled::Confirmed;
         capabilities.hint = Hint::FirstTime;
         capabilities.order = match self.kind {
@@ -101,7 +107,7 @@ impl Source for PulsarSource {
                 Order::PerKey
             }
         };
-        capabilities.delay = Delay::Held { longest: self.shelf.longest() };
+        capabilities.delay = Delay::Held { longest: self.buffer.longest() };
         capabilities
     }
 
@@ -110,27 +116,29 @@ impl Source for PulsarSource {
     }
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
-        let deliveries = self.shelf.take(max.max(1)).await;
+        let deliveries = self.buffer.take(max.max(1)).await;
         // The shelf answers with at least one.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }
 
     async fn backlog(&mut self) -> Result<Backlog, SourceError> {
-        let Some(Place { topic, subscription, .. }) = &self.only else { return Ok(Backlog::Unknown) };
+        let Some(Location { topic, subscription, .. }) = &self.sole_topic else {
+            return Ok(Backlog::Unknown);
+        };
         // A count, not the last message id: a Shared subscription delivers out of order, and the last entry may be acknowledged.
         let entries = topology::backlog(&self.config, topic, subscription).await.map_err(|error| {
             let what = format!("failed to read the backlog of {}", topic.place());
             SourceError::Backend { what, source: Some(Box::new(error)) }
         })?;
-        Ok(if self.shelf.has_returned(entries) { Backlog::Drained } else { Backlog::Remaining })
+        Ok(if self.buffer.has_returned(entries) { Backlog::Drained } else { Backlog::Remaining })
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
-        let Self { config, mut crew, stop, signal, shelf, .. } = *self;
+        let Self { config, mut supervisors, stop, signal, buffer, .. } = *self;
         drop(stop);
         let within = config.close_within;
         let failed = |what: String| SourceError::Backend { what, source: None };
-        match timeout(within, &mut crew).await {
+        match timeout(within, &mut supervisors).await {
             Ok(Ok(ended)) => {
                 ended.map_err(|reason| failed(format!("what is settled could not be told: {reason}")))
             }
@@ -138,8 +146,8 @@ impl Source for PulsarSource {
                 Err(SourceError::Backend { what: "its supervisor".to_owned(), source: Some(Box::new(error)) })
             }
             Err(_) => {
-                crew.abort();
-                shelf.end_all();
+                supervisors.abort();
+                buffer.end_all();
                 signal.set_down("closed");
                 Err(failed(format!("it did not end within {within:?}")))
             }

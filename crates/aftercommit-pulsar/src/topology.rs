@@ -15,37 +15,37 @@ use crate::config::Config;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
-pub(crate) use inspect::{Target, exists, is_read, knows_us, partitions, reached, target};
+pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
 pub(crate) use stored::{backlog, cursor, payload};
 pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 
 /// Where this consumer's dead letters go.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
-    Destination::new(beside(subscription, "dead"))
+    Destination::new(consumer_topic(subscription, "dead"))
 }
 
 /// Where messages go that only this consumer is to have again.
 pub(crate) fn retry(subscription: &Subscription) -> Destination {
-    Destination::new(beside(subscription, "retry"))
+    Destination::new(consumer_topic(subscription, "retry"))
 }
 
 /// A topic that is one consumer's alone, in the form in which the source is named: consumers of one topic fail on different
 /// messages.
-fn beside(subscription: &Subscription, what: &str) -> String {
+fn consumer_topic(subscription: &Subscription, what: &str) -> String {
     format!("{}.{}.{what}", subscription.source, subscription.consumer.in_letters())
 }
 
 /// What a subscription needs at the broker.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
-    pub(crate) source: Place,
-    pub(crate) retry: Place,
-    pub(crate) dead: Place,
+    pub(crate) source: Location,
+    pub(crate) retry: Location,
+    pub(crate) dead: Location,
 }
 
 /// A topic, and the subscription that keeps this consumer's place in it.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     /// As it is named where messages come from and go to.
     pub(crate) name: String,
     pub(crate) topic: Topic,
@@ -68,7 +68,7 @@ pub(crate) fn names(config: &Config, subscription: &Subscription) -> Result<Name
     let place = |name: String, subscription: &str, what| {
         let invalid = || ConfigError::Invalid { what, reason: NOT_A_TOPIC.to_owned() };
         let topic = Topic::parse(&name, config).ok_or_else(invalid)?;
-        Ok::<_, ConfigError>(Place { name, topic, subscription: subscription.to_owned() })
+        Ok::<_, ConfigError>(Location { name, topic, subscription: subscription.to_owned() })
     };
     Ok(Names {
         source: place(subscription.source.clone(), &named, "the topic's name")?,

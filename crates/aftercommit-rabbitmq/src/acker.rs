@@ -6,49 +6,49 @@ use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
 use crate::error::{PRODUCT, has_ended};
-use crate::source::{Item, Shelf};
+use crate::source::{DeliveryBuffer, Item};
 
 const LOST: &str = "its channel or connection has ended";
 
 /// The right to settle one delivery.
 pub(crate) struct RabbitAcker {
     item: Item,
-    shelf: Arc<Shelf>,
+    buffer: Arc<DeliveryBuffer>,
 }
 
 impl RabbitAcker {
-    pub(crate) const fn new(item: Item, shelf: Arc<Shelf>) -> Self {
-        Self { item, shelf }
+    pub(crate) const fn new(item: Item, buffer: Arc<DeliveryBuffer>) -> Self {
+        Self { item, buffer }
     }
 }
 
 #[async_trait]
 impl Acker for RabbitAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        let line = self.item.line();
-        if line.is_ended() {
+        let generation = self.item.generation();
+        if generation.is_ended() {
             return Err(SettleError::lost(LOST));
         }
-        match line.ack(self.item.tag()).await {
+        match generation.ack(self.item.tag()).await {
             Ok(()) => Ok(Settled::Sent),
             // The frame was not written whole: the broker has heard nothing. lapin says so before it marks the channel.
-            Err(error) if line.is_ended() || has_ended(&error) => Err(SettleError::lost(LOST)),
+            Err(error) if generation.is_ended() || has_ended(&error) => Err(SettleError::lost(LOST)),
             Err(error) => Err(SettleError::Backend(Box::new(error))),
         }
     }
 
     async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
-        let longest = self.shelf.longest();
+        let longest = self.buffer.longest();
         match when {
             Redelivery::After(delay) if delay > longest => Err(SettleError::Unsupported {
                 product: PRODUCT,
                 request: format!("hold a delivery for {delay:?}, the longest is {longest:?}"),
             }),
-            _ => self.shelf.give_back(self.item, when).map_err(|()| SettleError::lost(LOST)),
+            _ => self.buffer.give_back(self.item, when).map_err(|()| SettleError::lost(LOST)),
         }
     }
 
     fn is_lost(&self) -> bool {
-        self.item.line().is_ended()
+        self.item.generation().is_ended()
     }
 }

@@ -6,7 +6,7 @@ use aftercommit_core::{
 };
 use async_trait::async_trait;
 
-use crate::client::Link;
+use crate::client::Client;
 use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::publisher::RabbitPublisher;
@@ -41,7 +41,7 @@ impl RabbitMq {
     /// # Cancel safety
     /// As [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        Link::open(&config, "first connection").await?.close(None).await;
+        Client::open(&config, "first connection").await?.close(None).await;
         Ok(Self { config: Arc::new(config) })
     }
 }

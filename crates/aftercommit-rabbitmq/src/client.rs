@@ -14,44 +14,44 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{Config, Sasl};
 use crate::error::{self, PRODUCT};
-use wire::Seen;
+use wire::Captured;
 
 /// How long a farewell may take before the socket is cut.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection that ends at the latest when this is dropped: lapin alone would keep its thread and
 /// socket for as long as the peer keeps quiet.
-pub(crate) struct Link {
+pub(crate) struct Client {
     connection: Connection,
-    seen: Arc<Seen>,
-    cut: CancellationToken,
-    _cut_on_drop: DropGuard,
+    captured: Arc<Captured>,
+    abort: CancellationToken,
+    _abort_on_drop: DropGuard,
 }
 
-impl Link {
+impl Client {
     /// Opens a connection, named after what it is for.
     pub(crate) async fn open(config: &Config, purpose: &str) -> Result<Self, BrokerError> {
         let tls = tls(config).await?.map(Arc::new);
-        let cut = CancellationToken::new();
-        let (end, guard) = (cut.clone(), cut.clone().drop_guard());
-        let seen = Arc::new(Seen::default());
+        let abort = CancellationToken::new();
+        let (end, guard) = (abort.clone(), abort.clone().drop_guard());
+        let captured = Arc::new(Captured::default());
         let host = config.host.clone();
         let port = config.port;
         let properties = ConnectionProperties::default()
             .with_connection_name(format!("{} ({purpose})", config.name).into())
             .with_client_property("product".into(), "aftercommit".into())
             .with_client_property("version".into(), env!("CARGO_PKG_VERSION").into());
-        let notes = Arc::clone(&seen);
+        let sink = Arc::clone(&captured);
         let connector = async move |_: AMQPUri, _| {
-            let opening = wire::open((&host, port), tls.as_deref(), cut.clone(), Arc::clone(&notes));
-            let cut_short = || Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted));
-            Ok(AsyncTcpStream::Plain(cut.run_until_cancelled(opening).await.unwrap_or_else(cut_short)?))
+            let opening = wire::open((&host, port), tls.as_deref(), abort.clone(), Arc::clone(&sink));
+            let aborted = || Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted));
+            Ok(AsyncTcpStream::Plain(abort.run_until_cancelled(opening).await.unwrap_or_else(aborted)?))
         };
         let opening = Connection::connector(uri(config), wire::runtime(), connector, properties);
         match timeout(config.connect_timeout, opening).await {
-            Ok(Ok(connection)) => Ok(Self { connection, seen, cut: end, _cut_on_drop: guard }),
-            Ok(Err(error)) => Err(error::connecting(config.address(), error)),
-            Err(_) => Err(unanswered(config)),
+            Ok(Ok(connection)) => Ok(Self { connection, captured, abort: end, _abort_on_drop: guard }),
+            Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
+            Err(_) => Err(timed_out(config)),
         }
     }
 
@@ -60,8 +60,8 @@ impl Link {
         let opening = timeout(config.connect_timeout, self.connection.create_channel()).await;
         match opening {
             Ok(Ok(channel)) => Ok(channel),
-            Ok(Err(error)) => Err(error::connecting(config.address(), error)),
-            Err(_) => Err(unanswered(config)),
+            Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
+            Err(_) => Err(timed_out(config)),
         }
     }
 
@@ -69,8 +69,8 @@ impl Link {
         &self.connection
     }
 
-    pub(crate) const fn seen(&self) -> &Arc<Seen> {
-        &self.seen
+    pub(crate) const fn captured(&self) -> &Arc<Captured> {
+        &self.captured
     }
 
     /// Does one thing on a channel of its own, since a failure ends the channel.
@@ -81,7 +81,7 @@ impl Link {
     ) -> Result<Result<T, lapin::Error>, BrokerError> {
         let channel = self.channel(config).await?;
         let Ok(acted) = timeout(config.connect_timeout, act(&channel)).await else {
-            return Err(unanswered(config));
+            return Err(timed_out(config));
         };
         close(&channel).await;
         Ok(acted)
@@ -95,20 +95,20 @@ impl Link {
         }
         if self.connection.status().connected() {
             // Without an answer the socket is cut all the same.
-            let _ = timeout(FAREWELL, self.connection.close(200, "closed".into())).await;
+            let _ = timeout(CLOSE_TIMEOUT, self.connection.close(200, "closed".into())).await;
         }
-        self.cut.cancel();
+        self.abort.cancel();
     }
 }
 
 async fn close(channel: &Channel) {
     if channel.status().connected() {
         // A channel that does not close in time ends with its connection.
-        let _ = timeout(FAREWELL, channel.close(200, "closed".into())).await;
+        let _ = timeout(CLOSE_TIMEOUT, channel.close(200, "closed".into())).await;
     }
 }
 
-fn unanswered(config: &Config) -> BrokerError {
+fn timed_out(config: &Config) -> BrokerError {
     BrokerError::Unreachable {
         product: PRODUCT,
         address: config.address(),

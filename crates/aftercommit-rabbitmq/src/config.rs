@@ -159,10 +159,10 @@ impl Config {
     /// [`ConfigError`] below one second (0 would turn it off) or above 65,535 s.
     pub fn with_heartbeat(mut self, heartbeat: Duration) -> Result<Self, ConfigError> {
         const WHAT: &str = "the heartbeat in seconds";
-        const MOST: usize = u16::MAX as usize;
+        const MAX: usize = u16::MAX as usize;
         match usize::try_from(heartbeat.as_secs()).unwrap_or(usize::MAX) {
             0 => return Err(ConfigError::Zero { what: WHAT }),
-            found if found > MOST => return Err(ConfigError::TooLarge { what: WHAT, found, most: MOST }),
+            found if found > MAX => return Err(ConfigError::TooLarge { what: WHAT, found, most: MAX }),
             _ => self.heartbeat = heartbeat,
         }
         Ok(self)

@@ -46,7 +46,7 @@ pub(crate) fn reason(error: &lapin::Error) -> String {
 }
 
 /// Why a connection could not be opened.
-pub(crate) fn connecting(address: String, error: lapin::Error) -> BrokerError {
+pub(crate) fn connect_failed(address: String, error: lapin::Error) -> BrokerError {
     let reason = reason(&error);
     match reply_code(&error) {
         Some(code::ACCESS_REFUSED | code::NOT_ALLOWED) => {
@@ -57,7 +57,7 @@ pub(crate) fn connecting(address: String, error: lapin::Error) -> BrokerError {
 }
 
 /// Why something could not be done with a queue or exchange over an open connection.
-pub(crate) fn touching(
+pub(crate) fn operation_failed(
     address: &str,
     place: impl FnOnce() -> String,
     action: &'static str,

@@ -15,10 +15,10 @@ use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::message::prepare;
-use supervisor::{Command, Owner};
+use supervisor::{Command, Supervisor};
 
 /// How many publishes wait for the owner before callers do.
-const WAITING: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 /// One connection and channel with confirms, owned by one task.
 pub(crate) struct RabbitPublisher {
@@ -31,22 +31,22 @@ pub(crate) struct RabbitPublisher {
 impl RabbitPublisher {
     pub(crate) async fn open(config: Arc<Config>) -> Result<Self, BrokerError> {
         let state = Signal::new("rabbitmq publisher", "connecting");
-        let (commands, inbox) = mpsc::channel(WAITING);
-        let owner = Owner::open(Arc::clone(&config), state.clone()).await?;
+        let (commands, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let supervisor = Supervisor::open(Arc::clone(&config), state.clone()).await?;
         // It ends with the last sender of commands, which is this publisher.
-        tokio::spawn(owner.run(inbox));
+        tokio::spawn(supervisor.run(receiver));
         Ok(Self { config, commands, state, nonces: Nonces::new() })
     }
 
-    async fn ask(&self, command: Command, answer: Answer) -> Result<Receipt, PublishError> {
+    async fn submit(&self, command: Command, response: ReplyReceiver) -> Result<Receipt, PublishError> {
         let destination = command.destination.clone();
-        let asking = async {
+        let submission = async {
             self.commands.send(command).await.ok()?;
-            answer.await.ok()
+            response.await.ok()
         };
         let unknown = |reason| PublishError::Unknown { destination, reason, source: None };
-        match timeout(self.config.publish_deadline, asking).await {
-            Ok(Some(answer)) => answer,
+        match timeout(self.config.publish_deadline, submission).await {
+            Ok(Some(response)) => response,
             Ok(None) => Err(unknown("the channel ended before the answer".to_owned())),
             Err(_) => {
                 let why = self.state.reason().map(|reason| format!(" ({reason})")).unwrap_or_default();
@@ -56,15 +56,15 @@ impl RabbitPublisher {
     }
 }
 
-type Answer = oneshot::Receiver<Result<Receipt, PublishError>>;
+type ReplyReceiver = oneshot::Receiver<Result<Receipt, PublishError>>;
 
 #[async_trait]
 impl Publisher for RabbitPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         let found = message.message.body.as_ref().map_or(0, bytes::Bytes::len);
-        let most = self.config.max_message_size;
-        if found > most {
-            let reason = format!("the body has {found} bytes, the most is {most}");
+        let max = self.config.max_message_size;
+        if found > max {
+            let reason = format!("the body has {found} bytes, the most is {max}");
             return Err(PublishError::TooLarge { destination: message.destination, reason });
         }
         let nonce = self.nonces.next();
@@ -72,8 +72,8 @@ impl Publisher for RabbitPublisher {
             Ok(prepared) => prepared,
             Err(unsendable) => return Err(refused(message.destination, unsendable.to_string())),
         };
-        let (reply, answer) = oneshot::channel();
-        self.ask(Command { destination: message.destination, prepared, nonce, reply }, answer).await
+        let (reply, response) = oneshot::channel();
+        self.submit(Command { destination: message.destination, prepared, nonce, reply }, response).await
     }
 }
 

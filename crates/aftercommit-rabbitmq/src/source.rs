@@ -24,15 +24,15 @@ use crate::error::PRODUCT;
 use session::Session;
 use supervisor::Supervisor;
 
-pub(crate) use buffer::{Item, Shelf};
-pub(crate) use session::Subscribed;
+pub(crate) use buffer::{DeliveryBuffer, Item};
+pub(crate) use session::SubscriptionSpec;
 
 /// How many deliveries are out unsettled if nobody says.
 pub(crate) const PREFETCH: u16 = 200;
 
 /// The deliveries of one queue.
 pub(crate) struct RabbitSource {
-    shelf: Arc<Shelf>,
+    buffer: Arc<DeliveryBuffer>,
     signal: Signal,
     prefetch: u16,
     stop: CancellationToken,
@@ -44,7 +44,7 @@ pub(crate) struct RabbitSource {
 impl RabbitSource {
     /// Subscribes, and answers with an error if that is not possible now.
     pub(crate) async fn open(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
-        Self::start(Subscribed::source(config, subscription)?).await
+        Self::start(SubscriptionSpec::source(config, subscription)?).await
     }
 
     /// The same for the dead-letter queue. Also fails if reading could destroy dead letters.
@@ -52,22 +52,22 @@ impl RabbitSource {
         config: Arc<Config>,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        Self::start(Subscribed::dead_letters(config, subscription)?).await
+        Self::start(SubscriptionSpec::dead_letters(config, subscription)?).await
     }
 
-    async fn start(wanted: Subscribed) -> Result<Self, BrokerError> {
-        let prefetch = wanted.prefetch;
-        let shelf = Arc::new(Shelf::new(wanted.longest_hold()));
+    async fn start(spec: SubscriptionSpec) -> Result<Self, BrokerError> {
+        let prefetch = spec.prefetch;
+        let buffer = Arc::new(DeliveryBuffer::new(spec.longest_hold()));
         let signal = Signal::new("source", "subscribing");
         let stop = CancellationToken::new();
-        let first = Session::open(&wanted).await?;
+        let first = Session::open(&spec).await?;
         signal.set_up();
         let (backlog_queries, queries) = mpsc::channel(1);
         let supervisor =
-            Supervisor { wanted, shelf: Arc::clone(&shelf), signal: signal.clone(), stop: stop.clone() };
+            Supervisor { spec, buffer: Arc::clone(&buffer), signal: signal.clone(), stop: stop.clone() };
         let stop_on_drop = stop.clone().drop_guard();
         let supervisor = tokio::spawn(supervisor.run(first, queries));
-        Ok(Self { shelf, signal, prefetch, stop, backlog_queries, supervisor, _stop_on_drop: stop_on_drop })
+        Ok(Self { buffer, signal, prefetch, stop, backlog_queries, supervisor, _stop_on_drop: stop_on_drop })
     }
 }
 
@@ -78,7 +78,7 @@ impl Source for RabbitSource {
         capabilities.settled = Settled::Sent;
         capabilities.order = Order::PerSource;
         capabilities.hint = Hint::Always;
-        capabilities.delay = Delay::Held { longest: self.shelf.longest() };
+        capabilities.delay = Delay::Held { longest: self.buffer.longest() };
         capabilities
     }
 
@@ -87,17 +87,17 @@ impl Source for RabbitSource {
     }
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
-        let items = self.shelf.take(max.max(1)).await;
-        let deliveries = items.into_iter().map(|item| item.hand_out(&self.shelf)).collect();
+        let items = self.buffer.take(max.max(1)).await;
+        let deliveries = items.into_iter().map(|item| item.into_delivery(&self.buffer)).collect();
         // The shelf answers with at least one.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }
 
     async fn backlog(&mut self) -> Result<Backlog, SourceError> {
-        let (query, answer) = oneshot::channel();
+        let (query, response) = oneshot::channel();
         self.backlog_queries.send(query).await.map_err(|_| SourceError::Closed)?;
         // No answer: the subscription was lost, and the next one delivers again.
-        Ok(answer.await.unwrap_or(Backlog::Remaining))
+        Ok(response.await.unwrap_or(Backlog::Remaining))
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {

@@ -24,11 +24,11 @@ pub(crate) use replicas::lost_majority;
 pub(crate) use tier::tier_queue;
 
 /// AMQP's limit for names.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 
 /// A name as AMQP has it.
 pub(crate) fn name(text: &str, what: &'static str) -> Result<ShortString, BrokerError> {
-    let too_large = || ConfigError::TooLarge { what, found: text.len(), most: LONGEST_NAME };
+    let too_large = || ConfigError::TooLarge { what, found: text.len(), most: MAX_NAME_LEN };
     short(text, what).map_err(|_| too_large().into())
 }
 

@@ -10,7 +10,7 @@ use super::tasks::{Task, Tasks};
 
 tokio::task_local! {
     /// Set in the tasks that the library starts.
-    static OF_THE_LIBRARY: ();
+    static IN_LIBRARY_TASK: ();
 }
 
 /// Keeps the library from reconnecting behind our back.
@@ -18,28 +18,28 @@ tokio::task_local! {
 /// Its consumers subscribe anew by themselves when a connection ends or the broker closes them, silently: deliveries of
 /// before would be settled on another subscription, and a topic or subscription that was deleted would be made again.
 /// Every request and every connection waits in one of the library's tasks for an answer *or a delay of its executor*. From
-/// [`hold`](Self::hold) on, these delays are over at once, so that the attempt fails before it is answered, and the
+/// [`arm`](Self::hold) on, these delays are over at once, so that the attempt fails before it is answered, and the
 /// consumer's stream tells us. What our own tasks wait for has its time as before.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Leash {
-    held: Arc<AtomicBool>,
+pub(crate) struct ReconnectGuard {
+    armed: Arc<AtomicBool>,
     tasks: Tasks,
 }
 
-impl Leash {
+impl ReconnectGuard {
     /// From now on, nothing is connected or subscribed by the library itself.
-    pub(crate) fn hold(&self) {
-        self.held.store(true, Ordering::Release);
+    pub(crate) fn arm(&self) {
+        self.armed.store(true, Ordering::Release);
     }
 
-    fn denies(&self) -> bool {
-        self.held.load(Ordering::Acquire) && OF_THE_LIBRARY.try_with(|&()| ()).is_ok()
+    fn blocks_delay(&self) -> bool {
+        self.armed.load(Ordering::Acquire) && IN_LIBRARY_TASK.try_with(|&()| ()).is_ok()
     }
 }
 
-impl Executor for Leash {
+impl Executor for ReconnectGuard {
     fn spawn(&self, task: Task) -> Result<(), ()> {
-        TokioExecutor.spawn(Box::pin(OF_THE_LIBRARY.scope((), self.tasks.keep(task))))
+        TokioExecutor.spawn(Box::pin(IN_LIBRARY_TASK.scope((), self.tasks.track(task))))
     }
 
     fn spawn_blocking<F, R>(&self, work: F) -> JoinHandle<R>
@@ -58,7 +58,7 @@ impl Executor for Leash {
     fn delay(&self, time: Duration) -> Delay {
         let now = Instant::now();
         let long_ago = || now.checked_sub(Duration::from_secs(1)).unwrap_or(now);
-        Delay::Tokio(sleep_until(if self.denies() { long_ago() } else { now + time }))
+        Delay::Tokio(sleep_until(if self.blocks_delay() { long_ago() } else { now + time }))
     }
 
     fn kind(&self) -> ExecutorKind {
@@ -74,22 +74,22 @@ mod tests {
     use super::*;
 
     /// Whether a delay of a minute is over when it is first looked at, in a task of the library.
-    async fn is_over_at_once(leash: &Leash) -> bool {
-        let (say, said) = oneshot::channel();
-        let inside = leash.clone();
+    async fn expires_immediately(guard: &ReconnectGuard) -> bool {
+        let (report, reported) = oneshot::channel();
+        let inside = guard.clone();
         let task = async move {
-            let _ = say.send(inside.delay(Duration::from_secs(60)).now_or_never().is_some());
+            let _ = report.send(inside.delay(Duration::from_secs(60)).now_or_never().is_some());
         };
-        leash.spawn(Box::pin(task)).unwrap();
-        said.await.unwrap()
+        guard.spawn(Box::pin(task)).unwrap();
+        reported.await.unwrap()
     }
 
     #[tokio::test]
     async fn a_held_leash_lets_the_library_wait_for_nothing_and_us_for_everything() {
-        let leash = Leash::default();
-        assert!(!is_over_at_once(&leash).await);
-        leash.hold();
-        assert!(is_over_at_once(&leash).await);
-        assert!(leash.delay(Duration::from_secs(60)).now_or_never().is_none());
+        let guard = ReconnectGuard::default();
+        assert!(!expires_immediately(&guard).await);
+        guard.arm();
+        assert!(expires_immediately(&guard).await);
+        assert!(guard.delay(Duration::from_secs(60)).now_or_never().is_none());
     }
 }

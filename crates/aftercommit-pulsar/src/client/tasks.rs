@@ -17,20 +17,20 @@ pub(super) struct Tasks(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    there: usize,
+    running: usize,
     dropped: Vec<Task>,
 }
 
 impl std::fmt::Debug for Tasks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tasks").field("there", &self.lock().there).finish_non_exhaustive()
+        f.debug_struct("Tasks").field("there", &self.lock().running).finish_non_exhaustive()
     }
 }
 
 impl Tasks {
-    pub(super) fn keep(&self, task: Task) -> Kept {
-        self.lock().there += 1;
-        Kept { task: Some(task), tasks: self.clone() }
+    pub(super) fn track(&self, task: Task) -> TrackedTask {
+        self.lock().running += 1;
+        TrackedTask { task: Some(task), tasks: self.clone() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -39,33 +39,33 @@ impl Tasks {
 }
 
 /// One task.
-pub(super) struct Kept {
+pub(super) struct TrackedTask {
     task: Option<Task>,
     tasks: Tasks,
 }
 
-impl Future for Kept {
+impl Future for TrackedTask {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let kept = self.get_mut();
-        if let Some(task) = &mut kept.task {
+        let tracked = self.get_mut();
+        if let Some(task) = &mut tracked.task {
             ready!(task.as_mut().poll(context));
-            kept.task = None;
+            tracked.task = None;
         }
         Poll::Ready(())
     }
 }
 
-impl Drop for Kept {
+impl Drop for TrackedTask {
     fn drop(&mut self) {
         let mut state = self.tasks.lock();
-        state.there -= 1;
+        state.running -= 1;
         state.dropped.extend(self.task.take());
-        let over = if state.there == 0 { std::mem::take(&mut state.dropped) } else { Vec::new() };
+        let finished = if state.running == 0 { std::mem::take(&mut state.dropped) } else { Vec::new() };
         // A task that is dropped may start another one.
         drop(state);
-        drop(over);
+        drop(finished);
     }
 }
 
@@ -79,23 +79,23 @@ mod tests {
     use super::*;
 
     /// Whether the runtime drops what one task holds while another one runs, for so long at most.
-    fn is_dropped_beside_a_running_one(most: Duration, wrap: impl Fn(Task) -> Task) -> bool {
+    fn is_dropped_beside_a_running_one(timeout: Duration, wrap: impl Fn(Task) -> Task) -> bool {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
         let (mut sender, receiver) = oneshot::channel::<()>();
-        let (say, said) = mpsc::channel();
+        let (report, reported) = mpsc::channel();
         runtime.spawn(wrap(Box::pin(async move { drop(receiver.await) })));
         let (begin, begun) = mpsc::channel();
         runtime.spawn(wrap(Box::pin(async move {
             begin.send(()).unwrap();
             // Never waits, as the library's consumer does not.
-            let end = Instant::now() + most;
+            let end = Instant::now() + timeout;
             while !sender.is_closed() && Instant::now() < end {}
-            say.send(sender.is_closed()).unwrap();
+            report.send(sender.is_closed()).unwrap();
             sender.closed().await;
         })));
         begun.recv().unwrap();
         drop(runtime);
-        said.recv().unwrap()
+        reported.recv().unwrap()
     }
 
     #[test]
@@ -105,9 +105,9 @@ mod tests {
             "a runtime that does not drop it tells nothing"
         );
         let tasks = Tasks::default();
-        let most = Duration::from_millis(500);
-        assert!(!is_dropped_beside_a_running_one(most, |task| Box::pin(tasks.keep(task))));
+        let timeout = Duration::from_millis(500);
+        assert!(!is_dropped_beside_a_running_one(timeout, |task| Box::pin(tasks.track(task))));
         let state = tasks.lock();
-        assert_eq!((state.there, state.dropped.len()), (0, 0));
+        assert_eq!((state.running, state.dropped.len()), (0, 0));
     }
 }

@@ -28,11 +28,11 @@ impl Config {
     /// [`ConfigError`] below 10,000, and above 1,000,000,000.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the largest message in bytes";
-        const LEAST: usize = 10_000;
+        const MIN: usize = 10_000;
         self.max_message_size = match most(bytes, WHAT, 1_000_000_000)? {
-            found if found < LEAST => {
+            found if found < MIN => {
                 let because = "what is sent beside the body";
-                return Err(ConfigError::TooSmall { what: WHAT, found, least: LEAST, because });
+                return Err(ConfigError::TooSmall { what: WHAT, found, least: MIN, because });
             }
             bytes => bytes,
         };

@@ -6,7 +6,7 @@ use aftercommit_core::ConfigError;
 use aftercommit_core::settings;
 use url::Url;
 
-use super::{Config, contradiction};
+use super::{Config, validate};
 use crate::topology::is_part;
 
 const WHAT: &str = "the Pulsar URL";
@@ -41,7 +41,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         (config.tenant, config.namespace) = (tenant, namespace);
     }
     let config = query::apply(config, query)?;
-    contradiction::access(&config)?;
+    validate::consistency(&config)?;
     Ok(config)
 }
 
@@ -78,7 +78,7 @@ pub(super) fn admin(text: &str) -> Result<String, ConfigError> {
 }
 
 /// The REST API beside a broker, where nobody says where it is.
-pub(super) fn admin_of(host: Option<&String>, tls: bool) -> String {
+pub(super) fn default_admin(host: Option<&String>, tls: bool) -> String {
     let host = host.and_then(|host| host.rsplit_once(':')).map_or("localhost", |(host, _)| host);
     if tls { format!("https://{host}:8443") } else { format!("http://{host}:8080") }
 }

@@ -19,7 +19,7 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
             Error::ServiceDiscovery(ServiceDiscoveryError::Query(Some(code), None)),
         ];
         for error in errors {
-            let mapped = touching("h:6650", "topic orders", "look", error);
+            let mapped = operation_failed("h:6650", "topic orders", "look", error);
             let found = match mapped {
                 BrokerError::Unreachable { .. } => Kind::Unreachable,
                 BrokerError::Denied { .. } => Kind::Denied,
@@ -40,7 +40,10 @@ fn a_reason_is_the_brokers_words_without_its_stack() {
 
 #[test]
 fn what_the_rest_api_says_is_told_without_stack_traces() {
-    let said = "\n --- An unexpected error occurred in the server ---\n\nMessage: closed\n\nStacktrace:\n\ta.b.C.d(E.java:1)";
-    assert_eq!(brief(said), "--- An unexpected error occurred in the server --- Message: closed");
-    assert_eq!(brief("Namespace not found"), "Namespace not found");
+    let text = "\n --- An unexpected error occurred in the server ---\n\nMessage: closed\n\nStacktrace:\n\ta.b.C.d(E.java:1)";
+    assert_eq!(
+        without_stack_trace(text),
+        "--- An unexpected error occurred in the server --- Message: closed"
+    );
+    assert_eq!(without_stack_trace("Namespace not found"), "Namespace not found");
 }

@@ -46,7 +46,7 @@ pub(super) fn write(message: &Message, headers: &mut Headers) -> Option<u64> {
     let shown = shown.and_then(|millis| u64::try_from(millis).ok()).filter(|millis| *millis > 0);
     let event_time = shown.or_else(|| message.occurred_at.and_then(whole_millis));
     if let Some(at) = message.occurred_at
-        && (headers.get(header::OCCURRED_AT).is_some() || !says(event_time, at))
+        && (headers.get(header::OCCURRED_AT).is_some() || !is_exact(event_time, at))
     {
         envelope::write_time(headers, at);
     }
@@ -59,7 +59,7 @@ fn whole_millis(at: OffsetDateTime) -> Option<u64> {
 }
 
 /// Whether the event time says all of it.
-fn says(event_time: Option<u64>, at: OffsetDateTime) -> bool {
+fn is_exact(event_time: Option<u64>, at: OffsetDateTime) -> bool {
     event_time.is_some_and(|millis| i128::from(millis) * NANOS == at.unix_timestamp_nanos())
         && at.offset().is_utc()
 }

@@ -31,11 +31,11 @@ pub(crate) enum Unsendable {
     TooDeep(#[from] TooDeep),
 }
 
-/// Maps a message to Pulsar's. Names without a namespace are in that of `home`.
-pub(crate) fn prepare(outgoing: &Outgoing, home: &crate::config::Config) -> Result<Prepared, Unsendable> {
+/// Maps a message to Pulsar's. Names without a namespace are in that of `config`.
+pub(crate) fn prepare(outgoing: &Outgoing, config: &crate::config::Config) -> Result<Prepared, Unsendable> {
     let (to, message) = (&outgoing.destination, &outgoing.message);
-    let topic = Topic::parse(&to.name, home).ok_or_else(|| Unsendable::Topic(to.name.clone()))?;
-    let mut headers = travelling(&message.headers)?;
+    let topic = Topic::parse(&to.name, config).ok_or_else(|| Unsendable::Topic(to.name.clone()))?;
+    let mut headers = as_text(&message.headers)?;
     let event_time = envelope::write(message, &mut headers);
     if message.body.is_none() {
         headers.set(own::ABSENT_BODY, "true");
@@ -64,7 +64,7 @@ fn deliver_at_time(message: &Message) -> Result<Option<i64>, Unsendable> {
 }
 
 /// Headers as they travel: each value a text. Of a null, an empty one is left.
-fn travelling(headers: &Headers) -> Result<Headers, TooDeep> {
+fn as_text(headers: &Headers) -> Result<Headers, TooDeep> {
     let text = |value: &HeaderValue| match value {
         HeaderValue::Null => Ok(String::new()),
         value => value.to_text(),
@@ -82,9 +82,9 @@ fn properties(headers: Headers) -> HashMap<String, String> {
 
 /// The partition key, and whether it is base64.
 fn key(message: &Message, ordering_key: Option<&Bytes>) -> (Option<String>, bool) {
-    let was_there = message.native.get(native::KEY_IS_BASE64);
-    let is_base64 = was_there == Some(&HeaderValue::Bool(true));
-    let Some(key) = message.key.as_ref().filter(|key| was_there.is_some() || Some(*key) != ordering_key)
+    let encoding = message.native.get(native::KEY_IS_BASE64);
+    let is_base64 = encoding == Some(&HeaderValue::Bool(true));
+    let Some(key) = message.key.as_ref().filter(|key| encoding.is_some() || Some(*key) != ordering_key)
     else {
         return (None, false);
     };
@@ -106,16 +106,17 @@ impl Prepared {
     /// The bytes that the message and what is said of it take on the wire, a little more rather than less.
     pub(crate) fn len(&self) -> usize {
         /// Producer's name, sequence, times and what stands before each field.
-        const REST: usize = 256;
+        const METADATA: usize = 256;
         /// Before each field that repeats: two names, two lengths.
-        const EACH: usize = 16;
+        const PER_PROPERTY: usize = 16;
         let message = &self.message;
         let optional = |bytes: Option<usize>| bytes.unwrap_or(0);
-        let properties = message.properties.iter().map(|(name, value)| name.len() + value.len() + EACH);
+        let properties =
+            message.properties.iter().map(|(name, value)| name.len() + value.len() + PER_PROPERTY);
         message.payload.len()
             + properties.sum::<usize>()
             + optional(message.partition_key.as_ref().map(String::len))
             + optional(message.ordering_key.as_ref().map(Vec::len))
-            + REST
+            + METADATA
     }
 }

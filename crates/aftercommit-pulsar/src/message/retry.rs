@@ -8,10 +8,10 @@ use crate::message::clock;
 
 /// The message as it is sent to come again after this time, or up to a tenth later: messages that failed together do not come back
 /// together.
-pub(crate) fn again(mut message: Message, after: Duration) -> Message {
+pub(crate) fn with_retry_delay(mut message: Message, after: Duration) -> Message {
     message.native.remove(native::DELIVER_AT_TIME);
     if !after.is_zero() {
-        let waits = rand::rng().random_range(clock::millis(after)..=clock::millis(latest(after)));
+        let waits = rand::rng().random_range(clock::millis(after)..=clock::millis(with_max_jitter(after)));
         let at = clock::now().saturating_add(waits);
         message.native.set(native::DELIVER_AT_TIME, HeaderValue::I64(at));
     }
@@ -19,7 +19,7 @@ pub(crate) fn again(mut message: Message, after: Duration) -> Message {
 }
 
 /// The longest that a message waits which is to come again after this time.
-pub(crate) fn latest(after: Duration) -> Duration {
+pub(crate) fn with_max_jitter(after: Duration) -> Duration {
     after.saturating_add(after / 10)
 }
 
@@ -35,14 +35,14 @@ mod tests {
         let mut seen = Vec::new();
         for _ in 0..50 {
             let before = clock::now();
-            let sent = at(&again(Message::new("x"), second * 100)).unwrap();
+            let sent = at(&with_retry_delay(Message::new("x"), second * 100)).unwrap();
             assert!((before + 100_000..=clock::now() + 110_000).contains(&sent), "{}", sent - before);
             seen.push(sent);
         }
         seen.sort_unstable();
         assert!(seen[49] - seen[0] > 1000, "they come back together");
-        let delayed = again(Message::new("x"), second);
-        assert_eq!(at(&again(delayed, Duration::ZERO)), None);
-        assert!(at(&again(Message::new("x"), Duration::MAX)).is_some());
+        let delayed = with_retry_delay(Message::new("x"), second);
+        assert_eq!(at(&with_retry_delay(delayed, Duration::ZERO)), None);
+        assert!(at(&with_retry_delay(Message::new("x"), Duration::MAX)).is_some());
     }
 }

@@ -12,16 +12,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::outcome::Failure;
-use super::session::{Sent, Session, may_pass};
+use super::session::{Sent, Session, is_transient};
 use crate::config::Config;
 use crate::topology::Topic;
 
 /// How many publishes wait for the lane before callers do.
-const WAITING: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 /// How long a producer stays that nobody uses.
-const IDLE: Duration = Duration::from_secs(300);
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct Lane {
@@ -39,11 +39,11 @@ struct Command {
 
 impl Lane {
     pub(super) fn start(config: Arc<Config>, topic: Topic) -> Self {
-        let (commands, waiting) = mpsc::channel(WAITING);
+        let (commands, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let state = Signal::new("pulsar publisher", "connecting");
-        let owner = Owner { config, topic, state: state.clone(), session: None };
+        let supervisor = Supervisor { config, topic, state: state.clone(), session: None };
         // It ends when it is idle, and with the last sender of commands, which is the publisher.
-        tokio::spawn(owner.run(waiting));
+        tokio::spawn(supervisor.run(waiting));
         Self { commands, state }
     }
 
@@ -57,64 +57,64 @@ impl Lane {
         message: Message,
         deadline: Instant,
     ) -> Result<Result<CommandSendReceipt, Failure>, Message> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let command = Command { message, deadline, reply };
         match timeout_at(deadline, self.commands.send(command)).await {
-            Ok(Ok(())) => Ok(self.answer(answer, deadline).await),
+            Ok(Ok(())) => Ok(self.await_receipt(response, deadline).await),
             Ok(Err(mpsc::error::SendError(command))) => Err(command.message),
-            Err(_) => Ok(Err(self.no_answer())),
+            Err(_) => Ok(Err(self.timed_out())),
         }
     }
 
-    async fn answer(
+    async fn await_receipt(
         &self,
-        answer: oneshot::Receiver<Result<Sent, Failure>>,
+        response: oneshot::Receiver<Result<Sent, Failure>>,
         deadline: Instant,
     ) -> Result<CommandSendReceipt, Failure> {
-        let sent = match timeout_at(deadline, answer).await {
+        let sent = match timeout_at(deadline, response).await {
             Ok(Ok(sent)) => sent?,
             // The lane looks at the deadline, too, and lets go of what it cannot send in time.
-            Ok(Err(_)) | Err(_) => return Err(self.no_answer()),
+            Ok(Err(_)) | Err(_) => return Err(self.timed_out()),
         };
-        let Sent { receipt, over } = sent;
+        let Sent { receipt, closed } = sent;
         tokio::select! {
             biased;
-            receipt = receipt => receipt.map_err(Failure::answered),
-            () = over.cancelled() => Err(Failure::Ended),
+            receipt = receipt => receipt.map_err(Failure::from_library),
+            () = closed.cancelled() => Err(Failure::Ended),
             () = sleep_until(deadline) => {
                 // A connection on which an answer is missing is not trusted with the next message.
-                over.cancel();
-                Err(self.no_answer())
+                closed.cancel();
+                Err(self.timed_out())
             }
         }
     }
 
-    fn no_answer(&self) -> Failure {
-        Failure::no_answer(self.state.reason())
+    fn timed_out(&self) -> Failure {
+        Failure::timed_out(self.state.reason())
     }
 }
 
 /// The task that owns the producer.
-struct Owner {
+struct Supervisor {
     config: Arc<Config>,
     topic: Topic,
     state: Signal,
     session: Option<Session>,
 }
 
-impl Owner {
+impl Supervisor {
     async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         loop {
-            let over = self.session.as_ref().map(|session| session.over.clone());
+            let closed = self.session.as_ref().map(|session| session.closed.clone());
             tokio::select! {
                 biased;
-                () = ended(over) => self.end(),
+                () = ended(closed) => self.end(),
                 command = commands.recv() => {
                     let Some(command) = command else { return };
                     self.serve(command).await;
                 }
                 // What was sent into the lane meanwhile is served.
-                () = sleep(IDLE), if !commands.is_closed() => {
+                () = sleep(IDLE_TIMEOUT), if !commands.is_closed() => {
                     debug!(topic = %self.topic, "nobody publishes: the producer is closed");
                     commands.close();
                 }
@@ -134,7 +134,7 @@ impl Owner {
     /// Hands one message to a session, and opens one until it is too late.
     async fn serve(&mut self, command: Command) {
         let Command { message, deadline, reply } = command;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = MIN_BACKOFF;
         while !reply.is_closed() && Instant::now() < deadline {
             match self.session(deadline).await {
                 Ok(session) => {
@@ -145,13 +145,13 @@ impl Owner {
                     }
                     self.end();
                 }
-                Err(failure) if may_pass(&failure) => {
+                Err(failure) if is_transient(&failure) => {
                     self.state.set_down(failure.to_string());
                     tokio::select! {
-                        () = sleep(pause) => {}
+                        () = sleep(backoff) => {}
                         () = sleep_until(deadline) => {}
                     }
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
                 }
                 Err(failure) => {
                     let _ = reply.send(Err(failure));
@@ -163,7 +163,7 @@ impl Owner {
     }
 
     async fn session(&mut self, deadline: Instant) -> Result<&mut Session, Failure> {
-        if self.session.as_ref().is_some_and(|session| session.over.is_cancelled()) {
+        if self.session.as_ref().is_some_and(|session| session.closed.is_cancelled()) {
             self.end();
         }
         let session = if let Some(session) = self.session.take() {
@@ -177,9 +177,9 @@ impl Owner {
     }
 }
 
-async fn ended(over: Option<CancellationToken>) {
-    match over {
-        Some(over) => over.cancelled().await,
+async fn ended(closed: Option<CancellationToken>) {
+    match closed {
+        Some(closed) => closed.cancelled().await,
         None => std::future::pending().await,
     }
 }

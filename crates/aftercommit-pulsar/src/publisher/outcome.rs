@@ -19,21 +19,21 @@ pub(super) enum Failure {
     Missing(&'static str),
     /// There was no way to the broker, or none for us.
     #[error(transparent)]
-    NotReached(BrokerError),
+    Connect(BrokerError),
     /// The broker did not let us open a producer.
     #[error("{}", reason(.0))]
-    NotSent(Error),
+    OpenProducer(Error),
     /// The broker answered that it did not keep it.
     #[error("{0}")]
     Rejected(String),
     /// The library reported this for it.
     #[error("{}", reason(.0))]
-    Answered(Error),
+    Library(Error),
     /// The producer or its connection ended before the answer.
     #[error("the broker closed the producer, or the connection ended")]
     Ended,
     #[error("no answer by the deadline{0}")]
-    NoAnswer(String),
+    TimedOut(String),
 }
 
 impl Failure {
@@ -41,48 +41,48 @@ impl Failure {
         Self::Missing("the topic does not exist, and is not made by publishing to it")
     }
 
-    pub(super) const fn unread() -> Self {
+    pub(super) const fn missing_subscription() -> Self {
         Self::Missing(
             "its consumer's subscription is missing there, so nobody would have it: declare the subscription",
         )
     }
 
     /// The library takes the broker's refusal of a message for an answer that it does not expect, and writes it out.
-    pub(super) fn answered(error: Error) -> Self {
+    pub(super) fn from_library(error: Error) -> Self {
         match connection(&error) {
-            Some(ConnectionError::UnexpectedResponse(text)) => Self::Rejected(words(text)),
-            _ => Self::Answered(error),
+            Some(ConnectionError::UnexpectedResponse(text)) => Self::Rejected(refusal_text(text)),
+            _ => Self::Library(error),
         }
     }
 
-    pub(super) fn no_answer(why: Option<String>) -> Self {
-        Self::NoAnswer(why.map(|why| format!(" ({why})")).unwrap_or_default())
+    pub(super) fn timed_out(why: Option<String>) -> Self {
+        Self::TimedOut(why.map(|why| format!(" ({why})")).unwrap_or_default())
     }
 
     /// The answer to who published it.
-    pub(super) fn of(self, destination: Destination) -> PublishError {
+    pub(super) fn into_error(self, destination: Destination) -> PublishError {
         let reason = self.to_string();
         let refused = |destination, reason, later| PublishError::Refused { destination, reason, later };
         match self {
             Self::TooLarge(reason) => PublishError::TooLarge { destination, reason },
-            Self::NotReached(error) if error.is_retryable() => {
+            Self::Connect(error) if error.is_retryable() => {
                 PublishError::Unknown { destination, reason, source: Some(Box::new(error)) }
             }
-            Self::Missing(_) | Self::NotReached(_) | Self::Rejected(_) => refused(destination, reason, true),
-            Self::NotSent(error) => match verdict(code(&error)) {
+            Self::Missing(_) | Self::Connect(_) | Self::Rejected(_) => refused(destination, reason, true),
+            Self::OpenProducer(error) => match is_retryable_refusal(code(&error)) {
                 Some(later) => refused(destination, explained(&error), later),
                 None => PublishError::Unknown { destination, reason, source: Some(Box::new(error)) },
             },
-            Self::Answered(error) => {
+            Self::Library(error) => {
                 PublishError::Unknown { destination, reason, source: Some(Box::new(error)) }
             }
-            Self::Ended | Self::NoAnswer(_) => PublishError::Unknown { destination, reason, source: None },
+            Self::Ended | Self::TimedOut(_) => PublishError::Unknown { destination, reason, source: None },
         }
     }
 }
 
 /// Whether a producer that the broker does not let us open may be opened later; `None`: it does not say.
-const fn verdict(code: Option<Code>) -> Option<bool> {
+const fn is_retryable_refusal(code: Option<Code>) -> Option<bool> {
     match code {
         Some(
             Code::TopicNotFound
@@ -118,12 +118,12 @@ fn explained(error: &Error) -> String {
 }
 
 /// What is for a person in a refusal that is written out: nothing is decided by it.
-fn words(text: &str) -> String {
-    let said = text
+fn refusal_text(text: &str) -> String {
+    let parts = text
         .split_once(", message: \"")
         .and_then(|(before, rest)| Some((before.rsplit_once("error: ")?.1, rest.split_once('"')?.0)));
-    let words = said.map(|(code, words)| format!("{words} ({code})"));
-    readable(words.as_deref().unwrap_or("the broker did not keep it"), MAX_FIELD)
+    let text = parts.map(|(code, message)| format!("{message} ({code})"));
+    readable(text.as_deref().unwrap_or("the broker did not keep it"), MAX_FIELD)
 }
 
 /// The place that the receipt names.

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 #[derive(Debug, Default)]
-pub(super) struct Chooser {
+pub(super) struct Partitioner {
     next: AtomicU32,
 }
 
-impl Chooser {
+impl Partitioner {
     /// The partition of a key is that which the Java clients choose by default; without a key, each in turn. `None`: the
     /// topic has no partitions.
     pub(super) fn choose(&self, key: Option<&str>, partitions: u32) -> Option<u32> {
@@ -46,10 +46,10 @@ mod tests {
 
     #[test]
     fn a_key_stays_and_the_others_take_turns() {
-        let chooser = Chooser::default();
-        assert_eq!(chooser.choose(Some("a"), 0), None);
-        assert_eq!((chooser.choose(Some("a"), 4), chooser.choose(Some("a"), 4)), (Some(1), Some(1)));
-        let turns: Vec<_> = (0..6).map(|_| chooser.choose(None, 3).unwrap()).collect();
+        let partitioner = Partitioner::default();
+        assert_eq!(partitioner.choose(Some("a"), 0), None);
+        assert_eq!((partitioner.choose(Some("a"), 4), partitioner.choose(Some("a"), 4)), (Some(1), Some(1)));
+        let turns: Vec<_> = (0..6).map(|_| partitioner.choose(None, 3).unwrap()).collect();
         assert_eq!(turns, [0, 1, 2, 0, 1, 2]);
     }
 }

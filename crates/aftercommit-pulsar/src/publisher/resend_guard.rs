@@ -9,9 +9,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// What the library waits for before it makes a producer anew, and for nothing else.
-const BEFORE_ANEW: Duration = Duration::from_millis(100);
+const RECREATE_DELAY: Duration = Duration::from_millis(100);
 /// How long it has to wait then: by that time the producer is closed, and the library gives up.
-const GIVEN_UP_WITHIN: Duration = Duration::from_secs(5);
+const BLOCKING_DELAY: Duration = Duration::from_secs(5);
 
 /// Tells when the library is about to make its producer anew and to send again what was not answered, and does not let it.
 ///
@@ -19,19 +19,19 @@ const GIVEN_UP_WITHIN: Duration = Duration::from_secs(5);
 /// are open are sent again, though the broker may have kept them, and knows copies only where deduplication is on. A topic
 /// that was deleted would be made again, too.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tripwire {
-    is_set: Arc<AtomicBool>,
+pub(super) struct ResendGuard {
+    armed: Arc<AtomicBool>,
     pub(super) tripped: CancellationToken,
 }
 
-impl Tripwire {
+impl ResendGuard {
     /// From now on.
-    pub(super) fn set(&self) {
-        self.is_set.store(true, Ordering::Release);
+    pub(super) fn arm(&self) {
+        self.armed.store(true, Ordering::Release);
     }
 }
 
-impl Executor for Tripwire {
+impl Executor for ResendGuard {
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> Result<(), ()> {
         TokioExecutor.spawn(task)
     }
@@ -49,9 +49,9 @@ impl Executor for Tripwire {
     }
 
     fn delay(&self, time: Duration) -> Delay {
-        if time == BEFORE_ANEW && self.is_set.load(Ordering::Acquire) {
+        if time == RECREATE_DELAY && self.armed.load(Ordering::Acquire) {
             self.tripped.cancel();
-            return Delay::Tokio(sleep(GIVEN_UP_WITHIN));
+            return Delay::Tokio(sleep(BLOCKING_DELAY));
         }
         Delay::Tokio(sleep(time))
     }

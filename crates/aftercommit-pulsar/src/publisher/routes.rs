@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Mutex as Gate;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
@@ -13,9 +13,9 @@ use crate::config::Config;
 use crate::topology::{self, Target, Topic};
 
 /// Between two tries to ask for a topic.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How many refreshes a topic stays known that nobody publishes to.
-const KEPT: u32 = 10;
+const IDLE_REFRESHES: u32 = 10;
 
 pub(super) struct Routes {
     config: Arc<Config>,
@@ -26,12 +26,12 @@ pub(super) struct Routes {
 struct Route {
     topic: Topic,
     /// Held by the one who asks first; the others wait for what he learns.
-    asking: Gate<()>,
-    known: Mutex<Option<Known>>,
+    lookup: AsyncMutex<()>,
+    known: Mutex<Option<Cached>>,
 }
 
 #[derive(Clone, Copy)]
-struct Known {
+struct Cached {
     target: Target,
     /// When it was asked for, or is being asked for.
     at: Instant,
@@ -49,13 +49,13 @@ impl Routes {
         }
         match timeout_at(deadline, route.find(&self.config)).await {
             Ok(found) => found,
-            Err(_) => Err(Failure::no_answer(None)),
+            Err(_) => Err(Failure::timed_out(None)),
         }
     }
 
     /// To be asked for anew.
-    pub(super) fn forget(&self, topic: &Topic) {
-        self.route(topic).learn(None);
+    pub(super) fn invalidate(&self, topic: &Topic) {
+        self.route(topic).store(None);
     }
 
     fn route(&self, topic: &Topic) -> Arc<Route> {
@@ -63,10 +63,10 @@ impl Routes {
         if let Some(route) = known.get(topic) {
             return Arc::clone(route);
         }
-        let oldest = self.config.partitions_refresh * KEPT;
+        let oldest = self.config.partitions_refresh * IDLE_REFRESHES;
         known.retain(|_, route| Arc::strong_count(route) > 1 || route.is_younger_than(oldest));
-        let (asking, unknown) = (Gate::new(()), Mutex::new(None));
-        let route = Arc::new(Route { topic: topic.clone(), asking, known: unknown });
+        let (lookup, unknown) = (AsyncMutex::new(()), Mutex::new(None));
+        let route = Arc::new(Route { topic: topic.clone(), lookup, known: unknown });
         known.insert(topic.clone(), Arc::clone(&route));
         route
     }
@@ -86,7 +86,7 @@ impl Route {
 
     async fn refresh(self: Arc<Self>, config: Arc<Config>) {
         match topology::target(&config, &self.topic).await {
-            Ok(target) => self.learn(target),
+            Ok(target) => self.store(target),
             // What was known is most likely still so.
             Err(error) => debug!(%error, topic = %self.topic, "could not look for the topic's partitions"),
         }
@@ -94,27 +94,27 @@ impl Route {
 
     /// Asks until there is an answer.
     async fn find(self: &Arc<Self>, config: &Arc<Config>) -> Result<Target, Failure> {
-        let _asking = self.asking.lock().await;
+        let _lookup = self.lookup.lock().await;
         if let Some(target) = self.known(config) {
             return Ok(target);
         }
         loop {
             match topology::target(config, &self.topic).await {
                 Ok(target) => {
-                    self.learn(target);
+                    self.store(target);
                     return target.ok_or_else(Failure::missing);
                 }
                 Err(error) if error.is_retryable() => {
                     debug!(%error, topic = %self.topic, "could not look for the topic");
-                    sleep(PAUSE).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
-                Err(error) => return Err(Failure::NotReached(error)),
+                Err(error) => return Err(Failure::Connect(error)),
             }
         }
     }
 
-    fn learn(&self, target: Option<Target>) {
-        let known = target.map(|target| Known { target, at: Instant::now() });
+    fn store(&self, target: Option<Target>) {
+        let known = target.map(|target| Cached { target, at: Instant::now() });
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known;
     }
 

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::outcome::Failure;
-use super::resend_guard::Tripwire;
+use super::resend_guard::ResendGuard;
 use crate::client;
 use crate::config::{Compression, Config};
 use crate::topology::{self, Topic};
@@ -18,59 +18,60 @@ use crate::topology::{self, Topic};
 /// How often the library asks a connection whether it is still there.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// The library gives a message up after us.
-const AFTER_US: Duration = Duration::from_secs(1);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
-    producer: Producer<Tripwire>,
-    pub(super) over: CancellationToken,
+    producer: Producer<ResendGuard>,
+    pub(super) closed: CancellationToken,
 }
 
 /// A message that was handed over.
 pub(super) struct Sent {
     pub(super) receipt: SendFuture,
     /// The session is over: there will be no receipt.
-    pub(super) over: CancellationToken,
+    pub(super) closed: CancellationToken,
 }
 
 impl Session {
     /// Looks for the topic first: the broker would make one for a producer.
     pub(super) async fn open(config: &Config, topic: &Topic, deadline: Instant) -> Result<Self, Failure> {
         let opening = async {
-            if topology::partitions(config, topic).await.map_err(Failure::NotReached)?.is_none() {
+            if topology::partitions(config, topic).await.map_err(Failure::Connect)?.is_none() {
                 return Err(Failure::missing());
             }
-            let wire = Tripwire::default();
-            let patient = Config { request_timeout: config.publish_deadline + AFTER_US, ..config.clone() };
-            let client = client::open(&patient, wire.clone(), KEEP_ALIVE).await;
-            let client = client.map_err(Failure::NotReached)?;
+            let guard = ResendGuard::default();
+            let extended =
+                Config { request_timeout: config.publish_deadline + TIMEOUT_MARGIN, ..config.clone() };
+            let client = client::open(&extended, guard.clone(), KEEP_ALIVE).await;
+            let client = client.map_err(Failure::Connect)?;
             let producer = client.producer().with_topic(topic.to_string()).with_options(options(config));
-            let producer = producer.build().await.map_err(Failure::NotSent)?;
-            wire.set();
-            Ok(Self { producer, over: wire.tripped })
+            let producer = producer.build().await.map_err(Failure::OpenProducer)?;
+            guard.arm();
+            Ok(Self { producer, closed: guard.tripped })
         };
-        timeout_at(deadline, opening).await.unwrap_or_else(|_| Err(Failure::no_answer(None)))
+        timeout_at(deadline, opening).await.unwrap_or_else(|_| Err(Failure::timed_out(None)))
     }
 
     /// Hands a message over. `None`: it was not sent and will not be, since the session is over.
     pub(super) async fn send(&mut self, message: Message, deadline: Instant) -> Option<Sent> {
-        let handed_over = tokio::select! {
+        let queued = tokio::select! {
             biased;
-            () = self.over.cancelled() => None,
-            handed_over = self.producer.send_non_blocking(message) => handed_over.ok(),
+            () = self.closed.cancelled() => None,
+            queued = self.producer.send_non_blocking(message) => queued.ok(),
             // The connection takes nothing.
             () = sleep_until(deadline) => None,
         };
-        if handed_over.is_none() {
-            self.over.cancel();
+        if queued.is_none() {
+            self.closed.cancel();
         }
-        Some(Sent { receipt: handed_over?, over: self.over.clone() })
+        Some(Sent { receipt: queued?, closed: self.closed.clone() })
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
         // Who waits for a receipt waits in vain.
-        self.over.cancel();
+        self.closed.cancel();
     }
 }
 
@@ -86,10 +87,10 @@ fn options(config: &Config) -> ProducerOptions {
 }
 
 /// Whether it may be tried again before the deadline.
-pub(super) fn may_pass(failure: &Failure) -> bool {
+pub(super) fn is_transient(failure: &Failure) -> bool {
     match failure {
-        Failure::NotReached(error) => BrokerError::is_retryable(error),
-        Failure::NotSent(error) => crate::error::kind(error) == crate::error::Kind::Unreachable,
+        Failure::Connect(error) => BrokerError::is_retryable(error),
+        Failure::OpenProducer(error) => crate::error::kind(error) == crate::error::Kind::Unreachable,
         _ => false,
     }
 }

@@ -8,21 +8,21 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, timeout};
 
-use super::buffer::{Load, Shelf};
+use super::buffer::{DeliveryBuffer, Load};
 use super::session::{Client, Session};
 use crate::error;
 
 /// How long the library's own task may take for what needs no broker, before it is taken to wait for us to read.
-const STUCK: Duration = Duration::from_millis(10);
+const STALL_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// How long a question to the broker waits before we read what has come meanwhile, which may stand before it.
-const SLICE: Duration = Duration::from_millis(500);
+const REQUEST_SLICE: Duration = Duration::from_millis(500);
 
 /// How long after an answer nobody asks again where many settle.
-const PACE: Duration = Duration::from_millis(20);
+const MIN_FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long settlements wait for company, at first, while there is too much on the shelf.
-const COMPANY: Duration = Duration::from_millis(100);
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// The broker's view of a consumer. Another one is another subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,11 +46,11 @@ impl Session {
     /// The library leaves Nagle's algorithm on: a small packet waits until the one before is known to have arrived, and a
     /// broker that has nothing to answer lets us know of that after 40 ms only. To an acknowledgement it answers nothing, to
     /// a question at once.
-    pub(super) async fn nudge(&mut self) {
-        let mut asking = pin!(self.consumer.get_stats());
+    pub(super) async fn prime_connection(&mut self) {
+        let mut request = pin!(self.consumer.get_stats());
         // It first waits for the library's own task, then sends, and then waits for the broker.
         let mut is_sent = false;
-        let sent = poll_fn(|context| match asking.as_mut().poll(context) {
+        let sent = poll_fn(|context| match request.as_mut().poll(context) {
             Poll::Pending if !is_sent => {
                 is_sent = true;
                 Poll::Pending
@@ -58,40 +58,40 @@ impl Session {
             Poll::Pending | Poll::Ready(_) => Poll::Ready(()),
         });
         // Else the library's task stands still: the barrier sees to that.
-        let _ = timeout(STUCK, sent).await;
+        let _ = timeout(STALL_TIMEOUT, sent).await;
     }
 
     /// Returns when the broker has read all that was told to it before, over the subscription that this session has.
     ///
     /// The library has one task for a consumer: what we tell and ask stands in line behind the messages that came before,
     /// and does not move on unless we read those. So they are read, also beyond what there is room for.
-    pub(super) async fn barrier(&mut self, shelf: &Shelf, within: Duration) -> Result<(), String> {
-        let answered = match timeout(within, self.answered(shelf)).await {
-            Ok(answered) => answered,
+    pub(super) async fn barrier(&mut self, buffer: &DeliveryBuffer, within: Duration) -> Result<(), String> {
+        let result = match timeout(within, self.round_trip(buffer)).await {
+            Ok(result) => result,
             Err(_) => Err(format!("the broker did not answer within {within:?}")),
         };
         let errors = std::mem::take(&mut self.errors);
         // Of a subscription that has ended they say that, each in its way.
-        if answered.is_ok() {
-            errors.iter().for_each(|reason| self.note_unreadable(reason));
+        if result.is_ok() {
+            errors.iter().for_each(|reason| self.record_unreadable(reason));
         }
-        answered
+        result
     }
 
-    async fn answered(&mut self, shelf: &Shelf) -> Result<(), String> {
+    async fn round_trip(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
         loop {
-            self.drain(shelf)?;
+            self.drain(buffer)?;
             // Answered by the library alone: it has come to the end of what stood before.
-            match timeout(STUCK, self.consumer.connections()).await {
+            match timeout(STALL_TIMEOUT, self.consumer.connections()).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return Err(error::reason(&error)),
                 Err(_) => continue,
             }
-            match timeout(SLICE, Identity::of(&mut self.consumer)).await {
+            match timeout(REQUEST_SLICE, Identity::of(&mut self.consumer)).await {
                 Ok(Ok((identity, permits)))
                     if *self.identity.get_or_insert_with(|| identity.clone()) == identity =>
                 {
-                    self.note_permits(permits);
+                    self.record_permits(permits);
                     return Ok(());
                 }
                 Ok(Ok(_)) => return Err("the client subscribed anew by itself".to_owned()),
@@ -102,9 +102,9 @@ impl Session {
     }
 
     /// Lays down all that is here.
-    fn drain(&mut self, shelf: &Shelf) -> Result<(), String> {
+    fn drain(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
         while let Some(next) = self.consumer.next().now_or_never() {
-            if let Err(error) = self.put(next, shelf)? {
+            if let Err(error) = self.put(next, buffer)? {
                 self.errors.push(error::reason(&error));
             }
         }
@@ -121,46 +121,48 @@ impl Session {
 /// many at once as the last time brought, or after a time that doubles with each such number on the shelf: so what is
 /// held in memory stays within a few times of what is asked for, whoever is slow.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct FlushSchedule {
     probe: Duration,
     /// So many on the shelf are none too many.
-    most: usize,
+    max_ready: usize,
     /// How many messages came the last time.
-    brought: usize,
-    least: usize,
+    last_inflow: usize,
+    min_inflow: usize,
     last: Instant,
     /// It was told of more than one settlement the last time.
-    was_shared: bool,
+    was_batched: bool,
 }
 
-impl Patience {
+impl FlushSchedule {
     pub(super) fn new(probe: Duration, prefetch: usize, permits: usize) -> Self {
-        let (most, last) = (prefetch + 2 * permits, Instant::now());
-        Self { probe, most, brought: permits, least: permits, last, was_shared: false }
+        let (max_ready, last) = (prefetch + 2 * permits, Instant::now());
+        Self { probe, max_ready, last_inflow: permits, min_inflow: permits, last, was_batched: false }
     }
 
     /// The broker was told of so many settlements, and has answered.
-    pub(super) fn flushed(&mut self, brought: usize, settlements: usize) {
+    pub(super) fn flushed(&mut self, last_inflow: usize, settlements: usize) {
         self.last = Instant::now();
-        self.was_shared = settlements > 1;
+        self.was_batched = settlements > 1;
         // Never less than what may come.
-        self.brought = brought.max(self.least);
+        self.last_inflow = last_inflow.max(self.min_inflow);
     }
 
     /// More is on the shelf than there is room for.
-    pub(super) const fn is_pressed(&self, load: &Load) -> bool {
-        load.ready > self.most
+    pub(super) const fn is_overloaded(&self, load: &Load) -> bool {
+        load.ready > self.max_ready
     }
 
     pub(super) fn due(&self, load: &Load) -> Instant {
-        let beyond = load.ready.saturating_sub(self.most);
+        let excess = load.ready.saturating_sub(self.max_ready);
         // 2¹⁰ times is as good as never, and some such time it must be.
-        let longer = 1 << (beyond / self.brought).min(10);
+        let factor = 1 << (excess / self.last_inflow).min(10);
         match load.since {
-            Some(since) if beyond == 0 && self.was_shared && load.has_others => since.max(self.last + PACE),
-            Some(since) if beyond == 0 || load.settled >= self.brought => since,
-            Some(since) => since + COMPANY * longer,
-            None => self.last + self.probe * longer,
+            Some(since) if excess == 0 && self.was_batched && load.has_others => {
+                since.max(self.last + MIN_FLUSH_INTERVAL)
+            }
+            Some(since) if excess == 0 || load.settled >= self.last_inflow => since,
+            Some(since) => since + BATCH_DELAY * factor,
+            None => self.last + self.probe * factor,
         }
     }
 }
@@ -179,24 +181,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_is_settled_is_told_at_once_unless_there_is_too_much_on_the_shelf() {
-        let (patience, now) = (Patience::new(PROBE, 100, 50), Instant::now());
-        assert_eq!(patience.due(&load(200, 1, now)), now);
-        assert_eq!(patience.due(&load(201, 1, now)), now + COMPANY);
-        assert_eq!(patience.due(&load(200 + 3 * 50, 1, now)), now + COMPANY * 8);
-        assert_eq!(patience.due(&load(200 + 3 * 50, 50, now)), now, "as many as the last time brought");
+        let (schedule, now) = (FlushSchedule::new(PROBE, 100, 50), Instant::now());
+        assert_eq!(schedule.due(&load(200, 1, now)), now);
+        assert_eq!(schedule.due(&load(201, 1, now)), now + BATCH_DELAY);
+        assert_eq!(schedule.due(&load(200 + 3 * 50, 1, now)), now + BATCH_DELAY * 8);
+        assert_eq!(schedule.due(&load(200 + 3 * 50, 50, now)), now, "as many as the last time brought");
     }
 
     #[tokio::test(start_paused = true)]
     async fn settlements_gather_where_there_are_many() {
-        let (mut patience, began) = (Patience::new(PROBE, 100, 50), Instant::now());
-        patience.flushed(0, 2);
-        assert_eq!(patience.due(&load(0, 1, began)), began + PACE);
-        let later = began + PACE * 2;
-        assert_eq!(patience.due(&load(0, 1, later)), later, "there was none for long");
+        let (mut schedule, began) = (FlushSchedule::new(PROBE, 100, 50), Instant::now());
+        schedule.flushed(0, 2);
+        assert_eq!(schedule.due(&load(0, 1, began)), began + MIN_FLUSH_INTERVAL);
+        let later = began + MIN_FLUSH_INTERVAL * 2;
+        assert_eq!(schedule.due(&load(0, 1, later)), later, "there was none for long");
         let last = Load { has_others: false, ..load(0, 1, began) };
-        assert_eq!(patience.due(&last), began, "nothing else is in hand");
-        patience.flushed(0, 1);
-        assert_eq!(patience.due(&load(0, 1, began)), began, "the last came alone");
+        assert_eq!(schedule.due(&last), began, "nothing else is in hand");
+        schedule.flushed(0, 1);
+        assert_eq!(schedule.due(&load(0, 1, began)), began, "the last came alone");
     }
 
     /// The README's figures.
@@ -205,28 +207,28 @@ mod tests {
         let (prefetch, permits, began) = (200, 100, Instant::now());
         // What the library holds, and so what each sign of life brings.
         let full = 2 * permits + 2;
-        let (mut patience, mut ready) = (Patience::new(PROBE, prefetch, permits), 0);
-        for (seconds, most) in [(10, 1050), (60, 1500), (3600, 2700)] {
+        let (mut schedule, mut ready) = (FlushSchedule::new(PROBE, prefetch, permits), 0);
+        for (seconds, max_ready) in [(10, 1050), (60, 1500), (3600, 2700)] {
             loop {
-                let due = patience.due(&Load { has_room: false, ..load(ready, 0, began) });
+                let due = schedule.due(&Load { has_room: false, ..load(ready, 0, began) });
                 if due > began + Duration::from_secs(seconds) {
                     break;
                 }
                 sleep_until(due).await;
                 ready += full;
-                patience.flushed(full, 0);
+                schedule.flushed(full, 0);
             }
-            assert!(ready + full < most, "{} wait after {seconds} seconds", ready + full);
+            assert!(ready + full < max_ready, "{} wait after {seconds} seconds", ready + full);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_broker_is_asked_ever_less_often_where_each_time_brings_more() {
-        let (mut patience, now) = (Patience::new(PROBE, 10, 10), Instant::now());
-        assert_eq!(patience.due(&load(0, 0, now)), now + PROBE);
-        patience.flushed(1000, 0);
-        assert_eq!(patience.due(&load(999, 0, now)), now + PROBE);
-        assert_eq!(patience.due(&load(2500, 0, now)), now + PROBE * 4);
-        assert_eq!(patience.due(&load(2500, 1000, now)), now);
+        let (mut schedule, now) = (FlushSchedule::new(PROBE, 10, 10), Instant::now());
+        assert_eq!(schedule.due(&load(0, 0, now)), now + PROBE);
+        schedule.flushed(1000, 0);
+        assert_eq!(schedule.due(&load(999, 0, now)), now + PROBE);
+        assert_eq!(schedule.due(&load(2500, 0, now)), now + PROBE * 4);
+        assert_eq!(schedule.due(&load(2500, 1000, now)), now);
     }
 }

@@ -8,7 +8,7 @@ use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, Wait
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use super::generation::Line;
+use super::generation::Generation;
 use crate::acker::PulsarAcker;
 use crate::source::entries::{Entries, EntryId, Member, Settling};
 
@@ -29,9 +29,9 @@ pub(super) struct Arrival {
 pub(crate) struct Item {
     message: Arc<Message>,
     member: Member,
-    line: Arc<Line>,
+    generation: Arc<Generation>,
     /// Whether it has a place of the prefetch.
-    is_out: bool,
+    is_outstanding: bool,
     /// Whether `recv` has returned it before.
     was_returned: bool,
     due: Option<Instant>,
@@ -39,13 +39,13 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    pub(crate) fn line(&self) -> &Line {
-        &self.line
+    pub(crate) fn generation(&self) -> &Generation {
+        &self.generation
     }
 
-    fn hand_out(self, shelf: &Arc<Shelf>) -> Delivery {
+    fn into_delivery(self, buffer: &Arc<DeliveryBuffer>) -> Delivery {
         let (message, redelivered) = (Arc::clone(&self.message), self.redelivered);
-        Delivery::new(message, redelivered, Box::new(PulsarAcker::new(self, Arc::clone(shelf))))
+        Delivery::new(message, redelivered, Box::new(PulsarAcker::new(self, Arc::clone(buffer))))
     }
 }
 
@@ -56,14 +56,14 @@ pub(super) struct Settlement {
     /// How many messages it has.
     pub(super) size: usize,
     since: Instant,
-    answer: Option<oneshot::Sender<Settled>>,
+    reply: Option<oneshot::Sender<Settled>>,
 }
 
 impl Settlement {
     /// Tells who waits for it how far it got. Nobody may.
-    pub(super) fn say(&mut self, settled: Settled) {
-        if let Some(answer) = self.answer.take() {
-            let _ = answer.send(settled);
+    pub(super) fn respond(&mut self, settled: Settled) {
+        if let Some(reply) = self.reply.take() {
+            let _ = reply.send(settled);
         }
     }
 }
@@ -86,7 +86,7 @@ pub(super) struct Load {
 /// Everything that is unsettled in this client: no more than the prefetch is handed out. What waits here beyond it came
 /// while the broker was told of settlements.
 #[derive(Debug)]
-pub(crate) struct Shelf {
+pub(crate) struct DeliveryBuffer {
     prefetch: usize,
     longest: Duration,
     state: Mutex<State>,
@@ -96,25 +96,25 @@ pub(crate) struct Shelf {
 #[derive(Debug, Default)]
 struct State {
     waiting: Waiting<Item, Instant>,
-    accounts: HashMap<u64, Account>,
-    numbers: u64,
+    generations: HashMap<u64, GenerationState>,
+    next_number: u64,
     /// A session left messages where they were, because there was no room.
     starved: bool,
 }
 
 /// What is known of one generation.
 #[derive(Debug)]
-struct Account {
-    line: Arc<Line>,
+struct GenerationState {
+    generation: Arc<Generation>,
     entries: Entries,
     /// Handed out and not settled, held ones included.
-    out: usize,
+    outstanding: usize,
     /// Arrived and never returned by `recv`.
     unreturned: usize,
     settled: Vec<Settlement>,
 }
 
-impl Shelf {
+impl DeliveryBuffer {
     pub(crate) fn new(prefetch: usize, longest: Duration) -> Self {
         Self { prefetch, longest, state: Mutex::default(), filled: Notify::new() }
     }
@@ -129,34 +129,42 @@ impl Shelf {
     }
 
     /// A generation begins.
-    pub(super) fn begin(&self) -> Arc<Line> {
+    pub(super) fn begin(&self) -> Arc<Generation> {
         let mut state = self.lock();
-        let number = state.numbers;
-        state.numbers += 1;
-        let line = Arc::new(Line::new(number));
-        let account = Account {
-            line: Arc::clone(&line),
+        let number = state.next_number;
+        state.next_number += 1;
+        let generation = Arc::new(Generation::new(number));
+        let entry = GenerationState {
+            generation: Arc::clone(&generation),
             entries: Entries::default(),
-            out: 0,
+            outstanding: 0,
             unreturned: 0,
             settled: Vec::new(),
         };
-        state.accounts.insert(number, account);
-        line
+        state.generations.insert(number, entry);
+        generation
     }
 
     /// Lays down a message, unless it is here already.
-    pub(super) fn put(&self, line: &Arc<Line>, arrival: Arrival) {
+    pub(super) fn put(&self, generation: &Arc<Generation>, arrival: Arrival) {
         let Arrival { member, size, message, due, redelivered } = arrival;
         let mut state = self.lock();
-        let Some(account) = state.accounts.get_mut(&line.number()) else { return };
-        if !account.entries.arrive(member, size) {
+        let Some(entry) = state.generations.get_mut(&generation.number()) else { return };
+        if !entry.entries.arrive(member, size) {
             tracing::debug!(?member, "a message that is in hand came once more");
             return;
         }
-        account.unreturned += 1;
-        let (message, line) = (Arc::new(message), Arc::clone(line));
-        let item = Item { message, member, line, is_out: false, was_returned: false, due, redelivered };
+        entry.unreturned += 1;
+        let (message, generation) = (Arc::new(message), Arc::clone(generation));
+        let item = Item {
+            message,
+            member,
+            generation,
+            is_outstanding: false,
+            was_returned: false,
+            due,
+            redelivered,
+        };
         state.waiting.put(item);
         drop(state);
         self.filled.notify_one();
@@ -170,7 +178,7 @@ impl Shelf {
                 match state.take(max, self.prefetch, Instant::now()) {
                     Ok(items) => {
                         drop(state);
-                        return items.into_iter().map(|item| item.hand_out(self)).collect();
+                        return items.into_iter().map(|item| item.into_delivery(self)).collect();
                     }
                     Err(due) => due,
                 }
@@ -187,43 +195,43 @@ impl Shelf {
     pub(crate) fn settle(&self, item: &Item) -> Result<Option<oneshot::Receiver<Settled>>, ()> {
         let mut state = self.lock();
         let ready = state.waiting.ready();
-        let account = state.accounts.get_mut(&item.line.number()).ok_or(())?;
-        let waits = match account.entries.settle(item.member) {
+        let entry = state.generations.get_mut(&item.generation.number()).ok_or(())?;
+        let confirmation = match entry.entries.settle(item.member) {
             Settling::Unknown => return Err(()),
             Settling::Open => None,
             Settling::Complete(size) => {
-                let (answer, answered) = oneshot::channel();
-                account.settled.push(Settlement {
+                let (reply, receiver) = oneshot::channel();
+                entry.settled.push(Settlement {
                     entry: item.member.entry,
                     size: size as usize,
                     since: Instant::now(),
-                    answer: Some(answer),
+                    reply: Some(reply),
                 });
-                Some(answered)
+                Some(receiver)
             }
         };
-        account.out = account.out.saturating_sub(1);
+        entry.outstanding = entry.outstanding.saturating_sub(1);
         // What the session does next hangs on the first one and the last one, and on how many there are where too many
         // messages wait.
-        let is_first = waits.is_some() && account.settled.len() == 1;
+        let is_first = confirmation.is_some() && entry.settled.len() == 1;
         if is_first
-            || account.out == 0 && !account.settled.is_empty()
-            || waits.is_some() && ready > self.prefetch
+            || entry.outstanding == 0 && !entry.settled.is_empty()
+            || confirmation.is_some() && ready > self.prefetch
         {
-            account.line.ring();
+            entry.generation.wake();
         }
-        state.offer(self.prefetch);
+        state.wake_starved(self.prefetch);
         drop(state);
         if ready > 0 {
             self.filled.notify_one();
         }
-        Ok(waits)
+        Ok(confirmation)
     }
 
     /// Takes a delivery back, to hand it out again from here; `Err` if its line has ended.
     pub(crate) fn give_back(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
         let mut state = self.lock();
-        if !state.accounts.contains_key(&item.line.number()) {
+        if !state.generations.contains_key(&item.generation.number()) {
             return Err(());
         }
         let delay = match when {
@@ -237,15 +245,15 @@ impl Shelf {
         Ok(Settled::Staged)
     }
 
-    pub(super) fn load(&self, line: &Line) -> Load {
+    pub(super) fn load(&self, generation: &Generation) -> Load {
         let mut state = self.lock();
         let (ready, has_room) = (state.waiting.ready(), state.has_room(self.prefetch));
         state.starved |= !has_room;
-        let account = state.accounts.get(&line.number());
-        let settled = account.map_or(&[][..], |account| &account.settled);
+        let entry = state.generations.get(&generation.number());
+        let settled = entry.map_or(&[][..], |entry| &entry.settled);
         Load {
             ready,
-            has_others: ready > 0 || account.is_some_and(|account| account.out > 0),
+            has_others: ready > 0 || entry.is_some_and(|entry| entry.outstanding > 0),
             settled: settled.iter().map(|settlement| settlement.size).sum(),
             since: settled.first().map(|settlement| settlement.since),
             has_room,
@@ -257,43 +265,44 @@ impl Shelf {
     /// Settled entries are left out: the broker may or may not have counted them, and an error must be on the side of `false`.
     pub(super) fn has_returned(&self, backlog: u64) -> bool {
         let state = self.lock();
-        let held: usize = state.accounts.values().map(|account| account.entries.arrived()).sum();
-        held as u64 >= backlog && state.accounts.values().all(|account| account.unreturned == 0)
+        let held: usize = state.generations.values().map(|entry| entry.entries.arrived()).sum();
+        held as u64 >= backlog && state.generations.values().all(|entry| entry.unreturned == 0)
     }
 
     /// What is to be told to the broker.
-    pub(super) fn settled(&self, line: &Line) -> Vec<Settlement> {
+    pub(super) fn settled(&self, generation: &Generation) -> Vec<Settlement> {
         let mut state = self.lock();
         state
-            .accounts
-            .get_mut(&line.number())
-            .map(|account| std::mem::take(&mut account.settled))
+            .generations
+            .get_mut(&generation.number())
+            .map(|entry| std::mem::take(&mut entry.settled))
             .unwrap_or_default()
     }
 
     /// The broker is told later: nobody waits for it.
-    pub(super) fn stage(&self, line: &Line) {
+    pub(super) fn stage(&self, generation: &Generation) {
         let mut state = self.lock();
-        if let Some(account) = state.accounts.get_mut(&line.number()) {
-            account.settled.iter_mut().for_each(|settlement| settlement.say(Settled::Staged));
+        if let Some(entry) = state.generations.get_mut(&generation.number()) {
+            entry.settled.iter_mut().for_each(|settlement| settlement.respond(Settled::Staged));
         }
     }
 
     /// Ends a line: what it brought and nobody holds is dropped, ackers that are out are lost.
-    pub(super) fn end(&self, line: &Line) {
+    pub(super) fn end(&self, generation: &Generation) {
         let mut state = self.lock();
-        line.end();
-        state.accounts.remove(&line.number());
-        state.waiting.retain(|item| item.line.number() != line.number());
-        state.offer(self.prefetch);
+        generation.end();
+        state.generations.remove(&generation.number());
+        state.waiting.retain(|item| item.generation.number() != generation.number());
+        state.wake_starved(self.prefetch);
         drop(state);
         self.filled.notify_one();
     }
 
     /// Ends all lines.
     pub(super) fn end_all(&self) {
-        let lines: Vec<_> = self.lock().accounts.values().map(|account| Arc::clone(&account.line)).collect();
-        lines.iter().for_each(|line| self.end(line));
+        let lines: Vec<_> =
+            self.lock().generations.values().map(|entry| Arc::clone(&entry.generation)).collect();
+        lines.iter().for_each(|generation| self.end(generation));
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -302,19 +311,19 @@ impl Shelf {
 }
 
 impl State {
-    fn out(&self) -> usize {
-        self.accounts.values().map(|account| account.out).sum()
+    fn outstanding(&self) -> usize {
+        self.generations.values().map(|entry| entry.outstanding).sum()
     }
 
     fn take(&mut self, max: usize, prefetch: usize, now: Instant) -> Result<Vec<Item>, Option<Instant>> {
         loop {
-            let room = prefetch.saturating_sub(self.out());
+            let room = prefetch.saturating_sub(self.outstanding());
             let mut taken = Vec::new();
             for mut item in self.waiting.take_fresh(max, room, now)? {
-                if !item.is_out {
-                    item.is_out = true;
-                    if let Some(account) = self.accounts.get_mut(&item.line.number()) {
-                        account.out += 1;
+                if !item.is_outstanding {
+                    item.is_outstanding = true;
+                    if let Some(entry) = self.generations.get_mut(&item.generation.number()) {
+                        entry.outstanding += 1;
                     }
                 }
                 // It waits with a place of the prefetch: else any number of them would be taken from the broker.
@@ -323,9 +332,9 @@ impl State {
                     continue;
                 }
                 if !std::mem::replace(&mut item.was_returned, true)
-                    && let Some(account) = self.accounts.get_mut(&item.line.number())
+                    && let Some(entry) = self.generations.get_mut(&item.generation.number())
                 {
-                    account.unreturned -= 1;
+                    entry.unreturned -= 1;
                 }
                 taken.push(item);
             }
@@ -336,14 +345,14 @@ impl State {
     }
 
     fn has_room(&self, prefetch: usize) -> bool {
-        self.waiting.ready() + self.out() < prefetch
+        self.waiting.ready() + self.outstanding() < prefetch
     }
 
     /// Wakes the sessions that found no room, if there is some.
-    fn offer(&mut self, prefetch: usize) {
+    fn wake_starved(&mut self, prefetch: usize) {
         if self.starved && self.has_room(prefetch) {
             self.starved = false;
-            self.accounts.values().for_each(|account| account.line.ring());
+            self.generations.values().for_each(|entry| entry.generation.wake());
         }
     }
 }

@@ -36,8 +36,8 @@ pub(crate) struct Entries {
 #[derive(Debug)]
 struct Entry {
     size: u32,
-    arrived: Marks,
-    settled: Marks,
+    arrived: BitSet,
+    settled: BitSet,
 }
 
 impl Entries {
@@ -46,8 +46,8 @@ impl Entries {
     pub(crate) fn arrive(&mut self, member: Member, size: u32) -> bool {
         let entry = self.open.entry(member.entry).or_insert_with(|| Entry {
             size,
-            arrived: Marks::default(),
-            settled: Marks::default(),
+            arrived: BitSet::default(),
+            settled: BitSet::default(),
         });
         entry.size = entry.size.max(size).max(member.index.saturating_add(1));
         entry.arrived.set(member.index)
@@ -75,15 +75,15 @@ impl Entries {
 
 /// A set of small numbers.
 #[derive(Debug, Default)]
-struct Marks {
+struct BitSet {
     words: Vec<u64>,
     count: u32,
 }
 
-impl Marks {
+impl BitSet {
     /// Whether it was not in it.
     fn set(&mut self, index: u32) -> bool {
-        let (word, bit) = place(index);
+        let (word, bit) = locate(index);
         if self.words.len() <= word {
             self.words.resize(word + 1, 0);
         }
@@ -94,12 +94,12 @@ impl Marks {
     }
 
     fn has(&self, index: u32) -> bool {
-        let (word, bit) = place(index);
+        let (word, bit) = locate(index);
         self.words.get(word).is_some_and(|word| word & bit != 0)
     }
 }
 
-const fn place(index: u32) -> (usize, u64) {
+const fn locate(index: u32) -> (usize, u64) {
     ((index / 64) as usize, 1 << (index % 64))
 }
 

@@ -4,16 +4,16 @@ use tokio::sync::Notify;
 
 /// One generation of the subscription to one partition. It ends once and for all.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Generation {
     number: u64,
     ended: AtomicBool,
     /// For its session: there is room, or something to tell the broker.
-    bell: Notify,
+    wake_up: Notify,
 }
 
-impl Line {
+impl Generation {
     pub(super) const fn new(number: u64) -> Self {
-        Self { number, ended: AtomicBool::new(false), bell: Notify::const_new() }
+        Self { number, ended: AtomicBool::new(false), wake_up: Notify::const_new() }
     }
 
     pub(super) const fn number(&self) -> u64 {
@@ -28,11 +28,11 @@ impl Line {
         self.ended.store(true, Ordering::Release);
     }
 
-    pub(super) fn ring(&self) {
-        self.bell.notify_one();
+    pub(super) fn wake(&self) {
+        self.wake_up.notify_one();
     }
 
-    pub(super) async fn rung(&self) {
-        self.bell.notified().await;
+    pub(super) async fn woken(&self) {
+        self.wake_up.notified().await;
     }
 }

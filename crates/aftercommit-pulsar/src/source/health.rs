@@ -7,13 +7,13 @@ use crate::topology::Topic;
 
 /// Whether all partitions are subscribed; the signal shows the first that is not.
 #[derive(Debug)]
-pub(super) struct Condition {
+pub(super) struct SourceHealth {
     signal: Signal,
     /// Why each of those does not work that do not.
     reasons: Mutex<BTreeMap<String, String>>,
 }
 
-impl Condition {
+impl SourceHealth {
     pub(super) const fn new(signal: Signal) -> Self {
         Self { signal, reasons: Mutex::new(BTreeMap::new()) }
     }
@@ -66,17 +66,17 @@ mod tests {
     fn it_is_up_when_all_are_and_down_for_good_once_closed() {
         let home = Config::new("pulsar://localhost").unwrap();
         let [a, b] = ["a", "b"].map(|name| Topic::parse(name, &home).unwrap());
-        let condition = Condition::new(Signal::new("source", "subscribing"));
-        condition.set_up(&a);
-        assert!(condition.signal.is_up());
-        condition.set_down(&b, "lost b");
-        condition.set_down(&a, "lost a");
-        condition.set_up(&a);
-        assert_eq!(condition.signal.reason().as_deref(), Some("lost b"));
-        condition.set_up(&b);
-        assert!(condition.signal.is_up());
-        condition.close();
-        condition.set_up(&a);
-        assert_eq!(condition.signal.reason().as_deref(), Some("closed"));
+        let health = SourceHealth::new(Signal::new("source", "subscribing"));
+        health.set_up(&a);
+        assert!(health.signal.is_up());
+        health.set_down(&b, "lost b");
+        health.set_down(&a, "lost a");
+        health.set_up(&a);
+        assert_eq!(health.signal.reason().as_deref(), Some("lost b"));
+        health.set_up(&b);
+        assert!(health.signal.is_up());
+        health.close();
+        health.set_up(&a);
+        assert_eq!(health.signal.reason().as_deref(), Some("closed"));
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use aftercommit_core::BrokerError;
 
-use super::session::Subscribed;
+use super::session::SubscriptionSpec;
 use crate::source::entries::{EntryId, Member};
 use crate::topology;
 
@@ -23,21 +23,25 @@ pub(super) struct Nulls {
 
 impl Nulls {
     /// Whether this member, whose payload is empty, is a null value. Fails while the REST API is unavailable.
-    pub(super) async fn is_null(&mut self, wanted: &Subscribed, member: Member) -> Result<bool, BrokerError> {
+    pub(super) async fn is_null(
+        &mut self,
+        spec: &SubscriptionSpec,
+        member: Member,
+    ) -> Result<bool, BrokerError> {
         if self.last.as_ref().is_none_or(|(entry, _)| *entry != member.entry) {
-            self.last = Some((member.entry, fetch(wanted, member.entry).await?));
+            self.last = Some((member.entry, fetch(spec, member.entry).await?));
         }
         Ok(self.last.as_ref().is_some_and(|(_, nulls)| nulls.contains(&member.index)))
     }
 }
 
-async fn fetch(wanted: &Subscribed, entry: EntryId) -> Result<BTreeSet<u32>, BrokerError> {
-    let payload = topology::payload(&wanted.config, &wanted.topic, entry).await?;
+async fn fetch(spec: &SubscriptionSpec, entry: EntryId) -> Result<BTreeSet<u32>, BrokerError> {
+    let payload = topology::payload(&spec.config, &spec.topic, entry).await?;
     let nulls = payload.and_then(|batch| null_members(&batch).ok_or_else(|| "it is not a batch".to_owned()));
     // Waiting would not change a refusal, and would stop the partition.
     Ok(nulls.unwrap_or_else(|reason| {
         tracing::warn!(
-            topic = %wanted.topic, entry.ledger, entry.entry, reason,
+            topic = %spec.topic, entry.ledger, entry.entry, reason,
             "failed to fetch a batch from the REST API; its null values are delivered as empty bodies. \
              Allow this role to peek at messages, or disable batching in the producer"
         );

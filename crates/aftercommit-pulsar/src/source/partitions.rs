@@ -9,53 +9,53 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::buffer::Shelf;
-use super::health::Condition;
-use super::session::{Session, Subscribed};
+use super::buffer::DeliveryBuffer;
+use super::health::SourceHealth;
+use super::session::{Session, SubscriptionSpec};
 use super::supervisor::Supervisor;
-use super::watermark::Frontier;
+use super::watermark::Watermark;
 use crate::topology::{self, Topic};
 
-pub(super) struct Crew {
+pub(super) struct PartitionSupervisors {
     /// The topic as a whole.
-    wanted: Subscribed,
+    spec: SubscriptionSpec,
     /// Another one that is read beside it, without partitions.
-    beside: Option<Subscribed>,
-    shelf: Arc<Shelf>,
-    condition: Arc<Condition>,
+    secondary: Option<SubscriptionSpec>,
+    buffer: Arc<DeliveryBuffer>,
+    health: Arc<SourceHealth>,
     stop: CancellationToken,
     /// What stops each of them.
     running: HashMap<Topic, CancellationToken>,
     /// Ended at once when this is dropped.
-    supervisors: JoinSet<Result<(), String>>,
+    tasks: JoinSet<Result<(), String>>,
 }
 
-impl Crew {
+impl PartitionSupervisors {
     /// Subscribes to all partitions, and to what is read beside them; fails if one of them cannot be subscribed now.
     pub(super) async fn open(
-        wanted: Subscribed,
-        beside: Option<Subscribed>,
-        shelf: Arc<Shelf>,
-        condition: Arc<Condition>,
+        spec: SubscriptionSpec,
+        secondary: Option<SubscriptionSpec>,
+        buffer: Arc<DeliveryBuffer>,
+        health: Arc<SourceHealth>,
         stop: CancellationToken,
     ) -> Result<Self, BrokerError> {
-        let count = topology::exists(&wanted.config, &wanted.topic, &wanted.subscription).await?;
-        let (running, supervisors) = (HashMap::new(), JoinSet::new());
-        let mut crew = Self { wanted, beside, shelf, condition, stop, running, supervisors };
-        crew.begin(crew.partitions(count)).await?;
+        let count = topology::exists(&spec.config, &spec.topic, &spec.subscription).await?;
+        let (running, tasks) = (HashMap::new(), JoinSet::new());
+        let mut supervisors = Self { spec, secondary, buffer, health, stop, running, tasks };
+        supervisors.subscribe_all(supervisors.partitions(count)).await?;
         // Whoever is not let in there takes nothing here.
-        crew.begin(crew.others(count)).await?;
-        Ok(crew)
+        supervisors.subscribe_all(supervisors.secondary_specs(count)).await?;
+        Ok(supervisors)
     }
 
-    async fn begin(&mut self, parts: Vec<Subscribed>) -> Result<(), BrokerError> {
-        let opening = parts.into_iter().map(|wanted| async {
-            let session = Session::open(&wanted, &self.shelf, Frontier::default()).await?;
-            Ok::<_, BrokerError>((wanted, session))
+    async fn subscribe_all(&mut self, specs: Vec<SubscriptionSpec>) -> Result<(), BrokerError> {
+        let opening = specs.into_iter().map(|spec| async {
+            let session = Session::open(&spec, &self.buffer, Watermark::default()).await?;
+            Ok::<_, BrokerError>((spec, session))
         });
         let opened: Vec<_> = try_join_all(opening).await?;
-        for (wanted, session) in opened {
-            self.start(wanted, Some(session));
+        for (spec, session) in opened {
+            self.start(spec, Some(session));
         }
         Ok(())
     }
@@ -63,14 +63,14 @@ impl Crew {
     /// Looks for other partitions now and then, until it is told to stop. `Err`: why what was settled last could not be
     /// told to the broker.
     pub(super) async fn run(mut self) -> Result<(), String> {
-        let mut look = interval(self.wanted.config.partitions_refresh);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        look.reset();
+        let mut refresh = interval(self.spec.config.partitions_refresh);
+        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        refresh.reset();
         let stop = self.stop.clone();
-        while stop.run_until_cancelled(look.tick()).await.is_some() {
-            let looking = topology::partitions(&self.wanted.config, &self.wanted.topic);
-            match stop.run_until_cancelled(looking).await {
-                Some(Ok(Some(count))) => self.change(count),
+        while stop.run_until_cancelled(refresh.tick()).await.is_some() {
+            let lookup = topology::partitions(&self.spec.config, &self.spec.topic);
+            match stop.run_until_cancelled(lookup).await {
+                Some(Ok(Some(count))) => self.resize(count),
                 // Its supervisors say so, and wait for it.
                 Some(Ok(None)) => {}
                 Some(Err(error)) => tracing::debug!(%error, "the number of partitions is not known now"),
@@ -78,59 +78,59 @@ impl Crew {
             }
         }
         let mut flushed = Ok(());
-        while let Some(ended) = self.supervisors.join_next().await {
+        while let Some(ended) = self.tasks.join_next().await {
             flushed = flushed.and(ended.unwrap_or_else(|error| Err(error.to_string())));
         }
-        self.condition.close();
+        self.health.close();
         flushed
     }
 
     /// What to subscribe to where the topic has so many partitions.
-    fn partitions(&self, count: u32) -> Vec<Subscribed> {
-        let permits = permits(self.shelf.prefetch(), count);
-        let part = |topic: Topic| Subscribed { topic, permits, ..self.wanted.clone() };
+    fn partitions(&self, count: u32) -> Vec<SubscriptionSpec> {
+        let permits = permits(self.buffer.prefetch(), count);
+        let spec = |topic: Topic| SubscriptionSpec { topic, permits, ..self.spec.clone() };
         match count {
-            0 => vec![part(self.wanted.topic.clone())],
-            count => (0..count).map(|number| part(self.wanted.topic.partition(number))).collect(),
+            0 => vec![spec(self.spec.topic.clone())],
+            count => (0..count).map(|number| spec(self.spec.topic.partition(number))).collect(),
         }
     }
 
     /// What is read beside them, as one of them.
-    fn others(&self, count: u32) -> Vec<Subscribed> {
-        let permits = permits(self.shelf.prefetch(), count);
-        self.beside.iter().map(|other| Subscribed { permits, ..other.clone() }).collect()
+    fn secondary_specs(&self, count: u32) -> Vec<SubscriptionSpec> {
+        let permits = permits(self.buffer.prefetch(), count);
+        self.secondary.iter().map(|other| SubscriptionSpec { permits, ..other.clone() }).collect()
     }
 
-    fn change(&mut self, count: u32) {
-        let parts = [self.partitions(count), self.others(count)].concat();
+    fn resize(&mut self, count: u32) {
+        let specs = [self.partitions(count), self.secondary_specs(count)].concat();
         self.running.retain(|topic, stop| {
-            let stays = parts.iter().any(|part| part.topic == *topic);
+            let stays = specs.iter().any(|spec| spec.topic == *topic);
             if !stays {
                 tracing::info!(%topic, "no part of the source any more");
                 stop.cancel();
             }
             stays
         });
-        for part in parts {
-            if !self.running.contains_key(&part.topic) {
-                tracing::info!(topic = %part.topic, "a partition was added");
-                self.start(part, None);
+        for spec in specs {
+            if !self.running.contains_key(&spec.topic) {
+                tracing::info!(topic = %spec.topic, "a partition was added");
+                self.start(spec, None);
             }
         }
     }
 
-    fn start(&mut self, wanted: Subscribed, first: Option<Session>) {
-        let (topic, stop) = (wanted.topic.clone(), self.stop.child_token());
+    fn start(&mut self, spec: SubscriptionSpec, first: Option<Session>) {
+        let (topic, stop) = (spec.topic.clone(), self.stop.child_token());
         if first.is_none() {
-            self.condition.set_down(&topic, format!("{}: subscribing", topic.place()));
+            self.health.set_down(&topic, format!("{}: subscribing", topic.place()));
         }
         let supervisor = Supervisor {
-            wanted,
-            shelf: Arc::clone(&self.shelf),
-            condition: Arc::clone(&self.condition),
+            spec,
+            buffer: Arc::clone(&self.buffer),
+            health: Arc::clone(&self.health),
             stop: stop.clone(),
         };
-        self.supervisors.spawn(supervisor.run(first));
+        self.tasks.spawn(supervisor.run(first));
         self.running.insert(topic, stop);
     }
 }

@@ -12,14 +12,14 @@ use pulsar::{Consumer, ConsumerOptions, SubType};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::barrier::{Identity, Patience};
-use super::buffer::{Arrival, Shelf};
-use super::generation::Line;
+use super::barrier::{FlushSchedule, Identity};
+use super::buffer::{Arrival, DeliveryBuffer};
+use super::generation::Generation;
 use super::nulls::Nulls;
 use super::permits::Permits;
 use super::unreadable::Unreadable;
-use super::watermark::Frontier;
-use crate::client::{self, Leash};
+use super::watermark::Watermark;
+use crate::client::{self, ReconnectGuard};
 use crate::config::{Config, SubscriptionType};
 use crate::error::{self, PRODUCT};
 use crate::message::clock;
@@ -28,11 +28,11 @@ use crate::source::entries::{EntryId, Member};
 use crate::topology::{self, Topic};
 
 /// How long a consumer that is closed may take to say so: the broker notices by itself.
-const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a session subscribes to.
 #[derive(Clone, Debug)]
-pub(crate) struct Subscribed {
+pub(crate) struct SubscriptionSpec {
     pub(super) config: Arc<Config>,
     /// As the subscription names it.
     pub(super) source: Arc<str>,
@@ -53,16 +53,16 @@ pub(super) enum End {
     Lost(String),
 }
 
-pub(super) type Client = Consumer<Vec<u8>, Leash>;
+pub(super) type Client = Consumer<Vec<u8>, ReconnectGuard>;
 pub(super) type Next = Option<Result<Message<Vec<u8>>, pulsar::Error>>;
 
 pub(super) struct Session {
-    wanted: Subscribed,
+    spec: SubscriptionSpec,
     pub(super) consumer: Client,
-    pub(super) line: Arc<Line>,
+    pub(super) generation: Arc<Generation>,
     /// As the broker told it first.
     pub(super) identity: Option<Identity>,
-    pub(super) patience: Patience,
+    pub(super) schedule: FlushSchedule,
     /// How many messages came.
     pub(super) arrived: usize,
     /// What the library said was wrong since it was last found out whether we are subscribed.
@@ -74,64 +74,65 @@ pub(super) struct Session {
     nulls: Nulls,
     permits: Permits,
     partition: Option<i32>,
-    frontier: Frontier,
+    watermark: Watermark,
 }
 
 impl Session {
     /// Subscribes, to what is there: neither a topic nor a subscription is made. `before`: of the session before.
     pub(super) async fn open(
-        wanted: &Subscribed,
-        shelf: &Shelf,
-        before: Frontier,
+        spec: &SubscriptionSpec,
+        buffer: &DeliveryBuffer,
+        before: Watermark,
     ) -> Result<Self, BrokerError> {
-        let Subscribed { config, topic, subscription, .. } = wanted;
+        let SubscriptionSpec { config, topic, subscription, .. } = spec;
         // Asked now, since a broker begins anew with all that is not settled when the first member comes.
-        let reached = topology::reached(config, topic, subscription).await?;
-        let frontier = before.next(reached, shelf.prefetch());
-        let leash = Leash::default();
-        let client = client::open(config, leash.clone(), client::NEVER).await?;
-        let failed = |error| error::touching(&config.address(), &topic.place(), "subscribe", error);
+        let read_up_to = topology::read_up_to(config, topic, subscription).await?;
+        let watermark = before.next(read_up_to, buffer.prefetch());
+        let guard = ReconnectGuard::default();
+        let client = client::open(config, guard.clone(), client::NEVER).await?;
+        let failed = |error| error::operation_failed(&config.address(), &topic.place(), "subscribe", error);
         let opening = async {
-            let consumer = subscribe(wanted, &client).await?;
+            let consumer = subscribe(spec, &client).await?;
             // Only now, since it was the library that subscribed.
-            leash.hold();
+            guard.arm();
             Ok(consumer)
         };
         // The library bounds its requests, and not what goes on within it.
         let opened = timeout(config.connect_timeout + config.request_timeout, opening).await;
-        let consumer = opened.map_err(|elapsed| client::late(config, Box::new(elapsed)))?.map_err(failed)?;
-        Self::over(wanted, consumer, shelf, frontier).await
+        let consumer =
+            opened.map_err(|elapsed| client::timed_out(config, Box::new(elapsed)))?.map_err(failed)?;
+        Self::from_consumer(spec, consumer, buffer, watermark).await
     }
 
     /// By a consumer that has just subscribed.
-    async fn over(
-        wanted: &Subscribed,
+    async fn from_consumer(
+        spec: &SubscriptionSpec,
         consumer: Client,
-        shelf: &Shelf,
-        frontier: Frontier,
+        buffer: &DeliveryBuffer,
+        watermark: Watermark,
     ) -> Result<Self, BrokerError> {
-        let config = &wanted.config;
+        let config = &spec.config;
         let mut session = Self {
-            patience: Patience::new(config.probe, shelf.prefetch(), wanted.permits as usize),
-            wanted: wanted.clone(),
+            schedule: FlushSchedule::new(config.probe, buffer.prefetch(), spec.permits as usize),
+            spec: spec.clone(),
             consumer,
-            line: shelf.begin(),
+            generation: buffer.begin(),
             identity: None,
             arrived: 0,
             errors: Vec::new(),
             unreadable: None,
             undecided: VecDeque::new(),
             nulls: Nulls::default(),
-            permits: Permits::new(wanted.permits),
+            permits: Permits::new(spec.permits),
             partition: None,
-            frontier,
+            watermark,
         };
         // A subscription that was lost before is found out here: the library may have subscribed anew until now. What
         // comes meanwhile is read, else the library's task stands still before it gets to the question.
-        match session.barrier(shelf, config.request_timeout).await {
+        match session.barrier(buffer, config.request_timeout).await {
             Ok(()) => Ok(session),
             Err(reason) => {
-                shelf.end(&session.line);
+                buffer.end(&session.generation);
                 let address = config.address();
                 Err(BrokerError::Unreachable { product: PRODUCT, address, reason, source: None })
             }
@@ -139,21 +140,21 @@ impl Session {
     }
 
     pub(super) fn config(&self) -> &Config {
-        &self.wanted.config
+        &self.spec.config
     }
 
-    pub(super) fn line(&self) -> &Line {
-        &self.line
+    pub(super) fn generation(&self) -> &Generation {
+        &self.generation
     }
 
-    pub(super) const fn frontier(&self) -> Frontier {
-        self.frontier
+    pub(super) const fn watermark(&self) -> Watermark {
+        self.watermark
     }
 
     /// Puts messages on the shelf and tells the broker what is settled, until the subscription ends.
     pub(super) async fn serve(
         &mut self,
-        shelf: &Shelf,
+        buffer: &DeliveryBuffer,
         unreadable: &Unreadable,
         stop: &CancellationToken,
     ) -> End {
@@ -161,24 +162,24 @@ impl Session {
             if let Some(cause) = self.unreadable.take() {
                 unreadable.report(cause);
             }
-            match stop.run_until_cancelled(self.decide(shelf)).await {
+            match stop.run_until_cancelled(self.resolve_nulls(buffer)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => {
                     return End::Lost(format!("failed to fetch a batch with empty values: {error}"));
                 }
                 None => return End::Stopped,
             }
-            let load = shelf.load(&self.line);
-            let due = self.patience.due(&load);
-            if load.settled > 0 && self.patience.is_pressed(&load) && due > Instant::now() {
-                shelf.stage(&self.line);
+            let load = buffer.load(&self.generation);
+            let due = self.schedule.due(&load);
+            if load.settled > 0 && self.schedule.is_overloaded(&load) && due > Instant::now() {
+                buffer.stage(&self.generation);
             }
             let outcome = tokio::select! {
                 biased;
                 () = stop.cancelled() => return End::Stopped,
-                () = sleep_until(due) => self.flush(shelf, self.config().request_timeout).await,
-                next = self.consumer.next(), if load.has_room => self.take(next, shelf).await,
-                () = self.line.rung() => Ok(()),
+                () = sleep_until(due) => self.flush(buffer, self.config().request_timeout).await,
+                next = self.consumer.next(), if load.has_room => self.take(next, buffer).await,
+                () = self.generation.woken() => Ok(()),
             };
             if let Err(reason) = outcome {
                 return End::Lost(reason);
@@ -187,13 +188,13 @@ impl Session {
     }
 
     /// What came, and what else is here already, as far as there is room.
-    async fn take(&mut self, first: Next, shelf: &Shelf) -> Result<(), String> {
+    async fn take(&mut self, first: Next, buffer: &DeliveryBuffer) -> Result<(), String> {
         let mut next = first;
         loop {
-            if let Err(error) = self.put(next, shelf)? {
-                self.overlook(&error, shelf).await?;
+            if let Err(error) = self.put(next, buffer)? {
+                self.on_stream_error(&error, buffer).await?;
             }
-            if !self.undecided.is_empty() || !shelf.load(&self.line).has_room {
+            if !self.undecided.is_empty() || !buffer.load(&self.generation).has_room {
                 return Ok(());
             }
             match self.consumer.next().now_or_never() {
@@ -204,7 +205,11 @@ impl Session {
     }
 
     /// Lays down what came. `Ok(Err)`: the library says that something is wrong, and goes on.
-    pub(super) fn put(&mut self, next: Next, shelf: &Shelf) -> Result<Result<(), pulsar::Error>, String> {
+    pub(super) fn put(
+        &mut self,
+        next: Next,
+        buffer: &DeliveryBuffer,
+    ) -> Result<Result<(), pulsar::Error>, String> {
         let message = match next {
             Some(Ok(message)) => message,
             Some(Err(error)) => {
@@ -219,26 +224,26 @@ impl Session {
         }
         if let Some(why) = unreadable(message.metadata()) {
             let position = crate::message::position(message.message_id());
-            tracing::error!(topic = %self.wanted.topic, position, why, "a message cannot be read; it is left at the broker");
+            tracing::error!(topic = %self.spec.topic, position, why, "a message cannot be read; it is left at the broker");
             self.unreadable = Some(format!("{why} (at {position})"));
         } else if may_be_null(&message) || !self.undecided.is_empty() {
             self.undecided.push_back(message);
         } else {
-            self.shelve(message, false, shelf);
+            self.enqueue(message, false, buffer);
         }
         Ok(Ok(()))
     }
 
     /// Shelves the messages that wait for the REST API. If this is cancelled, the session must end.
-    async fn decide(&mut self, shelf: &Shelf) -> Result<(), BrokerError> {
+    async fn resolve_nulls(&mut self, buffer: &DeliveryBuffer) -> Result<(), BrokerError> {
         while let Some(message) = self.undecided.pop_front() {
-            let is_null = may_be_null(&message) && self.nulls.is_null(&self.wanted, member(&message)).await?;
-            self.shelve(message, is_null, shelf);
+            let is_null = may_be_null(&message) && self.nulls.is_null(&self.spec, member(&message)).await?;
+            self.enqueue(message, is_null, buffer);
         }
         Ok(())
     }
 
-    fn shelve(&mut self, message: Message<Vec<u8>>, is_null_member: bool, shelf: &Shelf) {
+    fn enqueue(&mut self, message: Message<Vec<u8>>, is_null_member: bool, buffer: &DeliveryBuffer) {
         let (member, size) = (member(&message), size(&message));
         let Message { message_id, mut payload, .. } = message;
         if message_id.batch_size.is_some() {
@@ -247,39 +252,43 @@ impl Session {
         }
         let id = message_id.id;
         self.partition = id.partition;
-        let Subscribed { topic, .. } = &self.wanted;
-        tracing::trace!(%topic, line = self.line.number(), position = crate::message::position(&id), "a message came");
+        let SubscriptionSpec { topic, .. } = &self.spec;
+        tracing::trace!(%topic, line = self.generation.number(), position = crate::message::position(&id), "a message came");
         let deliver_at = payload.metadata.deliver_at_time;
         let arrival = Arrival {
             member,
             size,
             due: deliver_at.and_then(due),
-            redelivered: self.frontier.came(member.entry, deliver_at),
-            message: incoming(&self.wanted.source, &id, payload),
+            redelivered: self.watermark.classify(member.entry, deliver_at),
+            message: incoming(&self.spec.source, &id, payload),
         };
-        shelf.put(&self.line, arrival);
+        buffer.put(&self.generation, arrival);
     }
 
     /// The library could not make a message of what came, or it could not subscribe anew: then we are not subscribed.
-    async fn overlook(&mut self, error: &pulsar::Error, shelf: &Shelf) -> Result<(), String> {
+    async fn on_stream_error(
+        &mut self,
+        error: &pulsar::Error,
+        buffer: &DeliveryBuffer,
+    ) -> Result<(), String> {
         let reason = error::reason(error);
         self.errors.push(reason.clone());
-        self.barrier(shelf, self.config().request_timeout).await.map_err(|_| reason)
+        self.barrier(buffer, self.config().request_timeout).await.map_err(|_| reason)
     }
 
-    pub(super) fn note_unreadable(&mut self, reason: &str) {
-        tracing::error!(topic = %self.wanted.topic, reason, "the client library cannot read an entry; it is left at the broker");
+    pub(super) fn record_unreadable(&mut self, reason: &str) {
+        tracing::error!(topic = %self.spec.topic, reason, "the client library cannot read an entry; it is left at the broker");
         self.unreadable = Some(format!("the client library failed to decode an entry ({reason})"));
     }
 
     /// Takes the permits that the broker has left for this consumer.
-    pub(super) fn note_permits(&mut self, available: i64) {
+    pub(super) fn record_permits(&mut self, available: i64) {
         // On Failover the library also counts a permit for each change of the active consumer.
-        if self.wanted.kind != SubscriptionType::Failover
+        if self.spec.kind != SubscriptionType::Failover
             && let Some(at_least) = self.permits.surplus(available)
         {
             tracing::warn!(
-                topic = %self.wanted.topic, at_least,
+                topic = %self.spec.topic, at_least,
                 "messages that another client had acknowledged within a batch were delivered again, because the client \
                  library ignores batch index acknowledgements; they are handled again unless the inbox has their ids. \
                  Let the previous consumer finish its backlog before taking over a subscription"
@@ -288,32 +297,32 @@ impl Session {
     }
 
     /// Tells the broker what is settled, and answers who waits for it. With nothing settled, it is a sign of life.
-    pub(super) async fn flush(&mut self, shelf: &Shelf, within: Duration) -> Result<(), String> {
-        let settled = shelf.settled(&self.line);
+    pub(super) async fn flush(&mut self, buffer: &DeliveryBuffer, within: Duration) -> Result<(), String> {
+        let settled = buffer.settled(&self.generation);
         let before = self.arrived;
         if !settled.is_empty() {
-            self.nudge().await;
+            self.prime_connection().await;
         }
         for settlement in &settled {
-            let queued = self.consumer.ack_with_id("", self.whole(settlement.entry)).await;
+            let queued = self.consumer.ack_with_id("", self.entry_id(settlement.entry)).await;
             queued.map_err(|_| "the subscription ended".to_owned())?;
         }
         // Dropped without an answer if this fails: lost.
-        self.barrier(shelf, within).await?;
-        self.patience.flushed(self.arrived - before, settled.len());
+        self.barrier(buffer, within).await?;
+        self.schedule.flushed(self.arrived - before, settled.len());
         for mut settlement in settled {
-            settlement.say(Settled::Confirmed);
+            settlement.respond(Settled::Confirmed);
         }
         Ok(())
     }
 
-    fn whole(&self, entry: EntryId) -> MessageIdData {
+    fn entry_id(&self, entry: EntryId) -> MessageIdData {
         let EntryId { ledger, entry } = entry;
         MessageIdData { ledger_id: ledger, entry_id: entry, partition: self.partition, ..Default::default() }
     }
 
     pub(super) async fn close(&mut self) {
-        let _ = timeout(LEAVE_WITHIN, self.consumer.close()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.consumer.close()).await;
     }
 }
 
@@ -339,8 +348,11 @@ fn due(deliver_at_time: i64) -> Option<Instant> {
     Instant::now().checked_add(Duration::from_millis(left))
 }
 
-async fn subscribe(wanted: &Subscribed, client: &pulsar::Pulsar<Leash>) -> Result<Client, pulsar::Error> {
-    let kind = match wanted.kind {
+async fn subscribe(
+    spec: &SubscriptionSpec,
+    client: &pulsar::Pulsar<ReconnectGuard>,
+) -> Result<Client, pulsar::Error> {
+    let kind = match spec.kind {
         SubscriptionType::Shared => SubType::Shared,
         SubscriptionType::KeyShared => SubType::KeyShared,
         SubscriptionType::Failover => SubType::Failover,
@@ -350,14 +362,14 @@ async fn subscribe(wanted: &Subscribed, client: &pulsar::Pulsar<Leash>) -> Resul
     let options = ConsumerOptions::default()
         .with_initial_position(InitialPosition::Earliest)
         // As many as may be on their way: else the library stands still, and with it what we tell the broker.
-        .with_receiver_queue_size(wanted.permits + 1);
+        .with_receiver_queue_size(spec.permits + 1);
     client
         .consumer()
-        .with_topic(wanted.topic.to_string())
-        .with_subscription(&wanted.subscription)
+        .with_topic(spec.topic.to_string())
+        .with_subscription(&spec.subscription)
         .with_subscription_type(kind)
-        .with_consumer_name(&wanted.consumer)
-        .with_batch_size(wanted.permits)
+        .with_consumer_name(&spec.consumer)
+        .with_batch_size(spec.permits)
         .with_options(options)
         .build()
         .await

@@ -4,18 +4,18 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::buffer::Shelf;
-use super::health::Condition;
-use super::session::{End, Session, Subscribed};
+use super::buffer::DeliveryBuffer;
+use super::health::SourceHealth;
+use super::session::{End, Session, SubscriptionSpec};
 use super::unreadable::Unreadable;
-use super::watermark::Frontier;
+use super::watermark::Watermark;
 use crate::backoff::Backoff;
 
 /// Keeps the subscription to one partition alive: generation after generation, for ever.
 pub(super) struct Supervisor {
-    pub(super) wanted: Subscribed,
-    pub(super) shelf: Arc<Shelf>,
-    pub(super) condition: Arc<Condition>,
+    pub(super) spec: SubscriptionSpec,
+    pub(super) buffer: Arc<DeliveryBuffer>,
+    pub(super) health: Arc<SourceHealth>,
     pub(super) stop: CancellationToken,
 }
 
@@ -25,22 +25,22 @@ impl Supervisor {
         let unreadable = Unreadable::default();
         let flushed = tokio::select! {
             flushed = self.generations(first, &unreadable) => flushed,
-            never = unreadable.watch(&self.wanted, &self.condition) => match never {},
+            never = unreadable.watch(&self.spec, &self.health) => match never {},
         };
         // It is none of ours any more.
-        self.condition.set_unreadable(&self.wanted.topic, None);
-        self.condition.set_up(&self.wanted.topic);
+        self.health.set_unreadable(&self.spec.topic, None);
+        self.health.set_up(&self.spec.topic);
         flushed
     }
 
     async fn generations(&self, first: Option<Session>, unreadable: &Unreadable) -> Result<(), String> {
         let mut backoff = Backoff::new();
         let mut session = first;
-        let mut frontier = Frontier::default();
+        let mut watermark = Watermark::default();
         loop {
             let mut open = match session.take() {
                 Some(open) => open,
-                None => match self.open(&mut backoff, frontier).await {
+                None => match self.open(&mut backoff, watermark).await {
                     Some(open) => open,
                     None => return Ok(()),
                 },
@@ -49,24 +49,24 @@ impl Supervisor {
             if let Some(last) = self.generation(&mut open, unreadable).await {
                 return last;
             }
-            frontier = open.frontier();
+            watermark = open.watermark();
         }
     }
 
     /// One generation from up to down. `Some`: it was the last.
     async fn generation(&self, session: &mut Session, unreadable: &Unreadable) -> Option<Result<(), String>> {
-        let topic = &self.wanted.topic;
-        self.condition.set_up(topic);
+        let topic = &self.spec.topic;
+        self.health.set_up(topic);
         info!(%topic, "subscribed");
-        let last = match session.serve(&self.shelf, unreadable, &self.stop).await {
-            End::Stopped => Some(session.flush(&self.shelf, self.wanted.config.close_within).await),
+        let last = match session.serve(&self.buffer, unreadable, &self.stop).await {
+            End::Stopped => Some(session.flush(&self.buffer, self.spec.config.close_within).await),
             End::Lost(reason) => {
                 warn!(%topic, reason, "subscription lost");
-                self.condition.set_down(topic, format!("{}: {reason}", topic.place()));
+                self.health.set_down(topic, format!("{}: {reason}", topic.place()));
                 self.stop.is_cancelled().then_some(Err(reason))
             }
         };
-        self.shelf.end(session.line());
+        self.buffer.end(session.generation());
         if matches!(last, Some(Ok(()))) {
             session.close().await;
         }
@@ -75,16 +75,16 @@ impl Supervisor {
     }
 
     /// Tries until it succeeds; `None` if told to stop.
-    async fn open(&self, backoff: &mut Backoff, frontier: Frontier) -> Option<Session> {
-        let trying = async {
+    async fn open(&self, backoff: &mut Backoff, watermark: Watermark) -> Option<Session> {
+        let attempts = async {
             loop {
                 sleep(backoff.pause()).await;
-                match Session::open(&self.wanted, &self.shelf, frontier).await {
+                match Session::open(&self.spec, &self.buffer, watermark).await {
                     Ok(session) => return session,
-                    Err(error) => self.condition.set_down(&self.wanted.topic, error.to_string()),
+                    Err(error) => self.health.set_down(&self.spec.topic, error.to_string()),
                 }
             }
         };
-        self.stop.run_until_cancelled(trying).await
+        self.stop.run_until_cancelled(attempts).await
     }
 }

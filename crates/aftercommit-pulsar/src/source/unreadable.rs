@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::health::Condition;
-use super::session::Subscribed;
+use super::health::SourceHealth;
+use super::session::SubscriptionSpec;
 use crate::topology;
 
 /// How often the broker is asked whether the entries are gone.
@@ -29,22 +29,22 @@ impl Unreadable {
     }
 
     /// Sets health down for each report, and up again when the entries are acknowledged or skipped.
-    pub(super) async fn watch(&self, wanted: &Subscribed, condition: &Condition) -> Infallible {
+    pub(super) async fn watch(&self, spec: &SubscriptionSpec, health: &SourceHealth) -> Infallible {
         loop {
             self.reported.notified().await;
-            self.until_gone(wanted, condition).await;
-            condition.set_unreadable(&wanted.topic, None);
+            self.until_gone(spec, health).await;
+            health.set_unreadable(&spec.topic, None);
         }
     }
 
     /// The library's error does not identify the entry, but it lies before the read position at the time of the report.
-    async fn until_gone(&self, wanted: &Subscribed, condition: &Condition) {
-        let Subscribed { config, topic, subscription, .. } = wanted;
+    async fn until_gone(&self, spec: &SubscriptionSpec, health: &SourceHealth) {
+        let SubscriptionSpec { config, topic, subscription, .. } = spec;
         let mut bound = None;
         loop {
             let cause = self.cause.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(cause) = cause {
-                condition.set_unreadable(topic, Some(reason(wanted, &cause)));
+                health.set_unreadable(topic, Some(reason(spec, &cause)));
                 bound = None;
             }
             match topology::cursor(config, topic, subscription).await {
@@ -57,8 +57,8 @@ impl Unreadable {
     }
 }
 
-fn reason(wanted: &Subscribed, cause: &str) -> String {
-    let Subscribed { topic, subscription, .. } = wanted;
+fn reason(spec: &SubscriptionSpec, cause: &str) -> String {
+    let SubscriptionSpec { topic, subscription, .. } = spec;
     format!(
         "{}: unreadable messages remain unacknowledged: {cause}. Publish without Snappy, chunking and end-to-end \
          encryption; consume these messages with another client, or drop the oldest with \

@@ -6,10 +6,10 @@ use crate::message::clock;
 use crate::source::entries::EntryId;
 
 /// How exactly a broker keeps to the time of a message, and clocks agree, in milliseconds.
-const ACCURACY: i64 = 2000;
+const CLOCK_TOLERANCE: i64 = 2000;
 
 /// For so many messages that come in their order, one more that comes late may be suspected.
-const EACH: usize = 100;
+const LATE_COST: usize = 100;
 
 /// Up to where members of a subscription may have had messages of one partition.
 ///
@@ -21,58 +21,58 @@ const EACH: usize = 100;
 /// before it; but brokers also put off what a member has no room for, on Key_Shared a good part of all. So as many that come
 /// late are suspected as a member can have had; where it goes on like that, being late says nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Frontier {
+pub(super) struct Watermark {
     /// All before this may have come to somebody until the session began.
     read: EntryId,
     /// Whether the broker said how far it was.
-    is_told: bool,
+    is_known: bool,
     /// The furthest that came.
     last: Option<EntryId>,
     /// What was due before this may have come to somebody.
     due: i64,
-    /// How many that come late may be suspected, [`EACH`] times; and the most that may be.
-    doubts: usize,
-    most_doubts: usize,
+    /// How many that come late may be suspected, [`LATE_COST`] times; and the most that may be.
+    budget: usize,
+    max_budget: usize,
 }
 
-impl Frontier {
+impl Watermark {
     /// Of the next session, before it subscribes. `read`: how far the broker says that it is. It forgets that when a topic is
     /// moved: what came here before counts, too. `prefetch`: so many one member has at once.
     pub(super) fn next(self, read: Option<EntryId>, prefetch: usize) -> Self {
-        let came = self.last.map(|last| EntryId { entry: last.entry + 1, ..last });
+        let received = self.last.map(|last| EntryId { entry: last.entry + 1, ..last });
         Self {
-            read: [came, read].into_iter().flatten().fold(self.read, EntryId::max),
-            is_told: read.is_some(),
+            read: [received, read].into_iter().flatten().fold(self.read, EntryId::max),
+            is_known: read.is_some(),
             last: None,
-            due: clock::now() + ACCURACY,
-            doubts: prefetch * EACH,
-            most_doubts: prefetch * EACH,
+            due: clock::now() + CLOCK_TOLERANCE,
+            budget: prefetch * LATE_COST,
+            max_budget: prefetch * LATE_COST,
         }
     }
 
     /// A message came. `due`: the time that it had to wait for, if any.
-    pub(super) fn came(&mut self, entry: EntryId, due: Option<i64>) -> Redelivered {
+    pub(super) fn classify(&mut self, entry: EntryId, due: Option<i64>) -> Redelivered {
         let is_late = self.last.is_some_and(|last| entry < last);
-        let was_read = entry < self.read || !self.is_told;
+        let was_read = entry < self.read || !self.is_known;
         let has_waited = due.is_some_and(|due| due >= self.due);
         self.last = self.last.max(Some(entry));
         if let Some(due) = due {
-            self.due = self.due.max(due.min(clock::now()) - ACCURACY);
+            self.due = self.due.max(due.min(clock::now()) - CLOCK_TOLERANCE);
         }
-        if !has_waited && (was_read || is_late && self.doubts()) {
+        if !has_waited && (was_read || is_late && self.spend_budget()) {
             return Redelivered::Unknown;
         }
-        self.doubts = self.most_doubts.min(self.doubts + 1);
+        self.budget = self.max_budget.min(self.budget + 1);
         Redelivered::No
     }
 
     /// Whether one that comes late is suspected.
-    const fn doubts(&mut self) -> bool {
-        let has_some = self.doubts >= EACH;
-        if has_some {
-            self.doubts -= EACH;
+    const fn spend_budget(&mut self) -> bool {
+        let has_budget = self.budget >= LATE_COST;
+        if has_budget {
+            self.budget -= LATE_COST;
         }
-        has_some
+        has_budget
     }
 }
 
@@ -86,14 +86,14 @@ mod tests {
         EntryId { ledger, entry }
     }
 
-    fn begun_at(read: EntryId) -> Frontier {
-        Frontier::default().next(Some(read), 2)
+    fn begun_at(read: EntryId) -> Watermark {
+        Watermark::default().next(Some(read), 2)
     }
 
     #[test]
     fn what_the_broker_has_not_read_is_new_and_what_comes_late_is_suspected() {
-        let mut frontier = begun_at(entry(3, 10));
-        for (id, said) in [
+        let mut watermark = begun_at(entry(3, 10));
+        for (id, expected) in [
             (entry(3, 9), Unknown),
             (entry(3, 10), No),
             // Others of its batch.
@@ -103,42 +103,42 @@ mod tests {
             (entry(5, 0), No),
             (entry(3, 16), Unknown),
         ] {
-            assert_eq!(frontier.came(id, None), said, "{id:?}");
+            assert_eq!(watermark.classify(id, None), expected, "{id:?}");
         }
     }
 
     #[test]
     fn where_much_comes_late_a_few_are_suspected() {
-        let mut frontier = begun_at(entry(1, 0));
+        let mut watermark = begun_at(entry(1, 0));
         let mut suspected = 0;
         for number in (0..10_000).map(|number| number * 10) {
-            assert_eq!(frontier.came(entry(1, number + 9), None), No);
-            suspected += u32::from(frontier.came(entry(1, number), None) == Unknown);
+            assert_eq!(watermark.classify(entry(1, number + 9), None), No);
+            suspected += u32::from(watermark.classify(entry(1, number), None) == Unknown);
         }
         assert!((100..=203).contains(&suspected), "{suspected}");
     }
 
     #[test]
     fn what_came_before_counts_where_the_broker_has_forgotten_it() {
-        let mut frontier = begun_at(entry(3, 10));
-        frontier.came(entry(3, 12), None);
+        let mut watermark = begun_at(entry(3, 10));
+        watermark.classify(entry(3, 12), None);
         for _ in 0..2 {
-            frontier = frontier.next(Some(entry(3, 4)), 2);
+            watermark = watermark.next(Some(entry(3, 4)), 2);
         }
-        assert_eq!(frontier.came(entry(3, 12), None), Unknown);
-        assert_eq!(frontier.came(entry(3, 13), None), No);
-        let mut untold = frontier.next(None, 2);
-        assert_eq!(untold.came(entry(3, 20), None), Unknown);
-        assert_eq!(untold.next(Some(entry(3, 0)), 2).came(entry(3, 21), None), No);
+        assert_eq!(watermark.classify(entry(3, 12), None), Unknown);
+        assert_eq!(watermark.classify(entry(3, 13), None), No);
+        let mut unknown = watermark.next(None, 2);
+        assert_eq!(unknown.classify(entry(3, 20), None), Unknown);
+        assert_eq!(unknown.next(Some(entry(3, 0)), 2).classify(entry(3, 21), None), No);
     }
 
     #[test]
     fn a_message_that_waited_for_its_time_is_new_when_it_is_due_after_the_beginning() {
-        let mut frontier = begun_at(entry(3, 10));
+        let mut watermark = begun_at(entry(3, 10));
         let began = clock::now();
-        assert_eq!(frontier.came(entry(3, 1), Some(began - 1)), Unknown);
-        assert_eq!(frontier.came(entry(3, 2), Some(began + 60_000)), No);
+        assert_eq!(watermark.classify(entry(3, 1), Some(began - 1)), Unknown);
+        assert_eq!(watermark.classify(entry(3, 2), Some(began + 60_000)), No);
         // That one was not kept back: no reason to suspect others.
-        assert_eq!(frontier.came(entry(3, 1), Some(began + 30_000)), No);
+        assert_eq!(watermark.classify(entry(3, 1), Some(began + 30_000)), No);
     }
 }

@@ -8,10 +8,10 @@ use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Body};
 
 use crate::config::Config;
-use crate::error::{PRODUCT, brief};
+use crate::error::{PRODUCT, without_stack_trace};
 
 /// A broker sends on to the one that has the topic.
-const MOST_HOPS: usize = 5;
+const MAX_REDIRECTS: usize = 5;
 
 pub(super) struct Api {
     base: String,
@@ -21,7 +21,7 @@ pub(super) struct Api {
 
 /// What the API answered.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum ApiResponse {
     /// Nothing in it is null.
     Done(Value),
     /// It is not there.
@@ -41,9 +41,9 @@ pub(super) async fn with_api<T: Send + 'static>(
     act: impl FnOnce(&Api) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
     let config = config.clone();
-    let asked = spawn_blocking(move || act(&Api::new(&config)?)).await;
+    let result = spawn_blocking(move || act(&Api::new(&config)?)).await;
     // It panicked, or the runtime ends.
-    asked.unwrap_or_else(|error| Err(backend(Box::new(error))))
+    result.unwrap_or_else(|error| Err(backend(Box::new(error))))
 }
 
 impl Api {
@@ -75,12 +75,12 @@ impl Api {
         Ok(Self { base: config.admin_base(), agent, token: config.current_token()? })
     }
 
-    pub(super) fn get(&self, path: &str) -> Result<Answer, BrokerError> {
-        self.ask(&Method::GET, path, None)
+    pub(super) fn get(&self, path: &str) -> Result<ApiResponse, BrokerError> {
+        self.request(&Method::GET, path, None)
     }
 
-    pub(super) fn put(&self, path: &str, body: Option<&Value>) -> Result<Answer, BrokerError> {
-        self.ask(&Method::PUT, path, body)
+    pub(super) fn put(&self, path: &str, body: Option<&Value>) -> Result<ApiResponse, BrokerError> {
+        self.request(&Method::PUT, path, body)
     }
 
     /// A binary resource. `Ok(Err)`: why the API refuses it.
@@ -95,7 +95,7 @@ impl Api {
         }
         let reason = refusal(status, &String::from_utf8_lossy(&body));
         match status.as_u16() {
-            401 => self.knows_us().map(|()| Err(reason)),
+            401 => self.authenticate().map(|()| Err(reason)),
             // The others are temporary: 412 means that the topic is being moved.
             403..=405 => Ok(Err(reason)),
             _ => Err(self.unreachable(reason, None)),
@@ -105,8 +105,8 @@ impl Api {
     /// A policy of a topic or namespace; `None` where it is not set, or may not be seen.
     pub(super) fn policy(&self, path: &str) -> Result<Option<Value>, BrokerError> {
         let unseen = match self.get(path) {
-            Ok(Answer::Done(value)) => return Ok(Some(value).filter(|value| !value.is_null())),
-            Ok(answer) => format!("{answer:?}"),
+            Ok(ApiResponse::Done(value)) => return Ok(Some(value).filter(|value| !value.is_null())),
+            Ok(response) => format!("{response:?}"),
             Err(error @ BrokerError::Denied { .. }) => error.to_string(),
             Err(error) => return Err(error),
         };
@@ -115,7 +115,7 @@ impl Api {
     }
 
     /// Fails with [`BrokerError::Denied`] if the API does not take us for who we say we are. What we may do is not asked.
-    pub(super) fn knows_us(&self) -> Result<(), BrokerError> {
+    pub(super) fn authenticate(&self) -> Result<(), BrokerError> {
         let response = self.call(&Method::GET, &format!("{}/admin/v2/clusters", self.base), None)?;
         match response.status() {
             // Whether we are known is all that was asked.
@@ -127,9 +127,9 @@ impl Api {
         }
     }
 
-    fn ask(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Answer, BrokerError> {
+    fn request(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<ApiResponse, BrokerError> {
         let mut response = self.follow(method, path, body)?;
-        self.understand(response.status(), &mut response)
+        self.parse_response(response.status(), &mut response)
     }
 
     /// Sends a request and follows redirects.
@@ -140,14 +140,14 @@ impl Api {
         body: Option<&Value>,
     ) -> Result<Response<Body>, BrokerError> {
         let mut url = format!("{}/admin/v2/{path}", self.base);
-        for _ in 0..=MOST_HOPS {
+        for _ in 0..=MAX_REDIRECTS {
             let response = self.call(method, &url, body)?;
             if !response.status().is_redirection() {
                 return Ok(response);
             }
-            url = self.next(&response)?;
+            url = self.redirect_target(&response)?;
         }
-        Err(self.unreachable(format!("it sends on more than {MOST_HOPS} times"), None))
+        Err(self.unreachable(format!("it sends on more than {MAX_REDIRECTS} times"), None))
     }
 
     fn call(&self, method: &Method, url: &str, body: Option<&Value>) -> Result<Response<Body>, BrokerError> {
@@ -158,12 +158,12 @@ impl Api {
         let text = body.map(Value::to_string).unwrap_or_default();
         let request = request.header(header::CONTENT_TYPE, "application/json").body(text);
         let request = request.map_err(|error| backend(Box::new(error)))?;
-        let answer = self.agent.run(request);
-        answer.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))
+        let response = self.agent.run(request);
+        response.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))
     }
 
     /// Where it is sent on to. Never from TLS to none: the token goes along.
-    fn next(&self, response: &Response<Body>) -> Result<String, BrokerError> {
+    fn redirect_target(&self, response: &Response<Body>) -> Result<String, BrokerError> {
         let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
         match location {
             Some(url) if url.starts_with("https://") => Ok(url.to_owned()),
@@ -172,17 +172,21 @@ impl Api {
         }
     }
 
-    fn understand(&self, status: StatusCode, response: &mut Response<Body>) -> Result<Answer, BrokerError> {
+    fn parse_response(
+        &self,
+        status: StatusCode,
+        response: &mut Response<Body>,
+    ) -> Result<ApiResponse, BrokerError> {
         let text = response.body_mut().read_to_string().map_err(|error| backend(Box::new(error)))?;
-        let reason = || words(&text).unwrap_or_else(|| format!("the REST API answered {status}"));
+        let reason = || api_reason(&text).unwrap_or_else(|| format!("the REST API answered {status}"));
         match status.as_u16() {
-            200..=299 if text.is_empty() => Ok(Answer::Done(Value::Null)),
+            200..=299 if text.is_empty() => Ok(ApiResponse::Done(Value::Null)),
             // Health is said in a word that is no JSON.
-            200..=299 => Ok(Answer::Done(serde_json::from_str(&text).unwrap_or(Value::String(text)))),
+            200..=299 => Ok(ApiResponse::Done(serde_json::from_str(&text).unwrap_or(Value::String(text)))),
             401 | 403 => Err(self.denied(status, &text)),
-            404 => Ok(Answer::Missing(reason())),
-            409 => Ok(Answer::Exists),
-            400..=499 => Ok(Answer::Invalid(reason())),
+            404 => Ok(ApiResponse::Missing(reason())),
+            409 => Ok(ApiResponse::Exists),
+            400..=499 => Ok(ApiResponse::Invalid(reason())),
             _ => Err(self.unreachable(reason(), None)),
         }
     }
@@ -198,15 +202,15 @@ impl Api {
 }
 
 /// What the API says in its own words, if it does.
-fn words(text: &str) -> Option<String> {
+fn api_reason(text: &str) -> Option<String> {
     let json: Value = serde_json::from_str(text).ok()?;
-    json["reason"].as_str().map(brief).filter(|words| !words.is_empty())
+    json["reason"].as_str().map(without_stack_trace).filter(|api_reason| !api_reason.is_empty())
 }
 
 /// A token that is taken and may not do this is answered 401 as one that is not: only the words tell them apart.
 fn refusal(status: StatusCode, text: &str) -> String {
-    let words = words(text).map(|words| format!(": {words}")).unwrap_or_default();
-    format!("the REST API answered {status}{words}")
+    let api_reason = api_reason(text).map(|api_reason| format!(": {api_reason}")).unwrap_or_default();
+    format!("the REST API answered {status}{api_reason}")
 }
 
 fn backend(source: BoxError) -> BrokerError {
@@ -221,9 +225,9 @@ mod tests {
     fn a_refusal_says_what_may_not_be_done_where_the_api_does() {
         let missing =
             r#"{"reason":"Unauthorized to do [CREATE_TOPIC] on [sales/eu]\n\tat com.example.Stack"}"#;
-        let said = refusal(StatusCode::UNAUTHORIZED, missing);
-        assert!(said.starts_with("the REST API answered 401 Unauthorized: "), "{said}");
-        assert!(said.contains("[CREATE_TOPIC] on [sales/eu]"), "{said}");
+        let text = refusal(StatusCode::UNAUTHORIZED, missing);
+        assert!(text.starts_with("the REST API answered 401 Unauthorized: "), "{text}");
+        assert!(text.contains("[CREATE_TOPIC] on [sales/eu]"), "{text}");
         for other in ["", "<html>401</html>", "{}", r#"{"reason":""}"#, r#"{"reason":null}"#] {
             assert_eq!(refusal(StatusCode::FORBIDDEN, other), "the REST API answered 403 Forbidden");
         }

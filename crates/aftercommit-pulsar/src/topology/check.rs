@@ -5,11 +5,11 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 use super::admin::{Api, with_api};
 use super::inspect::{is_subscribed, partitions_of};
 use super::settings::{Delays, Settings, subscription_place};
-use super::{Names, Place, findings, names};
+use super::{Location, Names, findings, names};
 use crate::config::Config;
-use crate::message::latest;
+use crate::message::with_max_jitter;
 
-const MAKE: &str = "declare the subscription, or make it as your operators do";
+const DECLARE: &str = "declare the subscription, or make it as your operators do";
 
 /// # Cancel safety
 /// Cancel safe.
@@ -17,22 +17,22 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
     let names = names(config, subscription)?;
     let (prefetch, inbox) = (subscription.prefetch, subscription.inbox_retention);
     let settings = Config { dedup_window: inbox.unwrap_or(config.dedup_window), ..config.clone() };
-    let longest = subscription.retry.tiers().last().copied().map(latest);
+    let longest = subscription.retry.tiers().last().copied().map(with_max_jitter);
     with_api(config, move |api| {
         let Names { source, retry, dead } = &names;
         let mut found = Vec::new();
-        if let Some(partitions) = there(api, source, &mut found)? {
-            let seen = Settings::of(api, &source.topic)?;
-            let seen = seen.with_members(api, &source.topic, partitions, &source.subscription)?;
-            found.extend(findings::source(&source.topic.place(), &seen, &settings, prefetch));
-            found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &seen, inbox)));
+        if let Some(partitions) = check_exists(api, source, &mut found)? {
+            let applied = Settings::of(api, &source.topic)?;
+            let applied = applied.with_members(api, &source.topic, partitions, &source.subscription)?;
+            found.extend(findings::source(&source.topic.place(), &applied, &settings, prefetch));
+            found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &applied, inbox)));
         }
-        if there(api, retry, &mut found)?.is_some() {
-            let seen = Settings::of(api, &retry.topic)?;
+        if check_exists(api, retry, &mut found)?.is_some() {
+            let applied = Settings::of(api, &retry.topic)?;
             let delays = Delays::of(api, &retry.topic)?;
-            found.extend(findings::retry(&retry.topic.place(), &seen, delays, longest));
+            found.extend(findings::retry(&retry.topic.place(), &applied, delays, longest));
         }
-        if there(api, dead, &mut found)?.is_some() {
+        if check_exists(api, dead, &mut found)?.is_some() {
             found.extend(findings::dead_letters(&dead.topic.place(), &Settings::of(api, &dead.topic)?));
         }
         Ok(found)
@@ -41,15 +41,15 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
 }
 
 /// How many partitions there are, if the topic is there; what is missing becomes a finding.
-fn there(api: &Api, place: &Place, found: &mut Vec<Finding>) -> Result<Option<u32>, BrokerError> {
-    let Place { topic, subscription, .. } = place;
+fn check_exists(api: &Api, place: &Location, found: &mut Vec<Finding>) -> Result<Option<u32>, BrokerError> {
+    let Location { topic, subscription, .. } = place;
     let partitions = partitions_of(api, topic)?;
     if partitions.is_none() {
         let what = "it is missing: nothing can be published to it and nothing consumed";
-        found.push(Finding::refuse(topic.place(), what, MAKE));
+        found.push(Finding::refuse(topic.place(), what, DECLARE));
     } else if !is_subscribed(api, topic, subscription)? {
         let what = "it is missing: messages that are published now are not kept for it";
-        found.push(Finding::refuse(subscription_place(topic, subscription), what, MAKE));
+        found.push(Finding::refuse(subscription_place(topic, subscription), what, DECLARE));
     }
     Ok(partitions)
 }

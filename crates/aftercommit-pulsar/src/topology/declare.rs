@@ -4,15 +4,15 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Subscription};
 use serde_json::Value;
 
-use super::admin::{Answer, Api, with_api};
-use super::inspect::{is_subscribed, partitions_of, strange};
+use super::admin::{Api, ApiResponse, with_api};
+use super::inspect::{is_subscribed, partitions_of, unexpected};
 use super::names;
 use super::topic::{Topic, escaped};
 use crate::config::Config;
 
 /// How often a subscription is tried that somebody else makes at the same time.
-const TRIES: u32 = 100;
-const PAUSE: Duration = Duration::from_millis(100);
+const MAX_ATTEMPTS: u32 = 100;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Makes the topic and those beside it, each with its subscription, which begins at the oldest message there is.
 ///
@@ -35,25 +35,25 @@ pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Res
 /// `wanted`: as many partitions; `None`: none where it is made, any where it is there.
 fn topic(api: &Api, topic: &Topic, wanted: Option<u32>) -> Result<(), BrokerError> {
     if let Some(found) = partitions_of(api, topic)? {
-        return same(topic, wanted, found);
+        return check_partitions(topic, wanted, found);
     }
     let path = topic.path();
-    let made = match wanted {
+    let created = match wanted {
         Some(number) => api.put(&format!("{path}/partitions"), Some(&Value::from(number)))?,
         None => api.put(&path, None)?,
     };
-    match made {
-        Answer::Done(_) => Ok(()),
+    match created {
+        ApiResponse::Done(_) => Ok(()),
         // Somebody else was quicker.
-        Answer::Exists => match partitions_of(api, topic)? {
-            Some(found) => same(topic, wanted, found),
-            None => Err(strange(topic, Answer::Exists)),
+        ApiResponse::Exists => match partitions_of(api, topic)? {
+            Some(found) => check_partitions(topic, wanted, found),
+            None => Err(unexpected(topic, ApiResponse::Exists)),
         },
-        answer => Err(strange(topic, answer)),
+        response => Err(unexpected(topic, response)),
     }
 }
 
-fn same(topic: &Topic, wanted: Option<u32>, found: u32) -> Result<(), BrokerError> {
+fn check_partitions(topic: &Topic, wanted: Option<u32>, found: u32) -> Result<(), BrokerError> {
     match wanted {
         Some(wanted) if wanted != found => {
             let reason =
@@ -66,15 +66,15 @@ fn same(topic: &Topic, wanted: Option<u32>, found: u32) -> Result<(), BrokerErro
 
 fn subscribed(api: &Api, topic: &Topic, subscription: &str) -> Result<(), BrokerError> {
     let path = format!("{}/subscription/{}", topic.path(), escaped(subscription));
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
         match api.put(&path, Some(&Value::from("earliest")))? {
-            Answer::Done(_) | Answer::Exists => return Ok(()),
+            ApiResponse::Done(_) | ApiResponse::Exists => return Ok(()),
             _ if is_subscribed(api, topic, subscription)? => return Ok(()),
             // While somebody else makes it, it cannot be made, and is not there yet.
-            Answer::Invalid(_) if tries < TRIES => sleep(PAUSE),
-            answer => return Err(strange(topic, answer)),
+            ApiResponse::Invalid(_) if attempts < MAX_ATTEMPTS => sleep(RETRY_INTERVAL),
+            response => return Err(unexpected(topic, response)),
         }
-        tries += 1;
+        attempts += 1;
     }
 }

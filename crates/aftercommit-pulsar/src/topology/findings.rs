@@ -30,23 +30,22 @@ pub(super) fn source(
             if kept == Duration::MAX { "without end".to_owned() } else { format!("for {}", time(kept)) },
             time(config.dedup_window)
         );
-        let mend = "raise the inbox retention (without one, Config::with_dedup_window), or lower the topic's";
-        found.push(Finding::warn(place, what, mend));
+        let fix = "raise the inbox retention (without one, Config::with_dedup_window), or lower the topic's";
+        found.push(Finding::warn(place, what, fix));
     }
-    if let (Some(most), Some(prefetch)) = (settings.unsettled_per_member, prefetch)
-        && most < u64::from(prefetch)
+    if let (Some(max), Some(prefetch)) = (settings.unsettled_per_member, prefetch)
+        && max < u64::from(prefetch)
     {
-        let what = format!("a member may have {most} unsettled messages, and the prefetch is {prefetch}");
+        let what = format!("a member may have {max} unsettled messages, and the prefetch is {prefetch}");
         found.push(Finding::warn(place, what, "set maxUnackedMessagesOnConsumer to the prefetch or more"));
     }
-    if let (Some(most), Some(prefetch)) = (settings.unsettled_of_all, prefetch)
-        && most < u64::from(prefetch)
+    if let (Some(max), Some(prefetch)) = (settings.unsettled_of_all, prefetch)
+        && max < u64::from(prefetch)
     {
-        let what = format!(
-            "all members together may have {most} unsettled messages, and the prefetch is {prefetch}"
-        );
-        let mend = "set maxUnackedMessagesOnSubscription to the prefetch of all members or more";
-        found.push(Finding::warn(place, what, mend));
+        let what =
+            format!("all members together may have {max} unsettled messages, and the prefetch is {prefetch}");
+        let fix = "set maxUnackedMessagesOnSubscription to the prefetch of all members or more";
+        found.push(Finding::warn(place, what, fix));
     }
     found.extend(members(place, settings, config));
     found

@@ -2,7 +2,7 @@ use aftercommit_core::BrokerError;
 use serde_json::Value;
 use url::form_urlencoded::byte_serialize;
 
-use super::admin::{Answer, Api, with_api};
+use super::admin::{Api, ApiResponse, with_api};
 use super::topic::Topic;
 use crate::config::Config;
 use crate::source::entries::EntryId;
@@ -31,7 +31,11 @@ pub(crate) async fn exists(config: &Config, topic: &Topic, subscription: &str) -
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub(crate) async fn is_read(config: &Config, topic: &Topic, subscription: &str) -> Result<bool, BrokerError> {
+pub(crate) async fn has_subscription(
+    config: &Config,
+    topic: &Topic,
+    subscription: &str,
+) -> Result<bool, BrokerError> {
     let (topic, subscription) = (topic.clone(), subscription.to_owned());
     with_api(config, move |api| is_subscribed(api, &topic, &subscription)).await
 }
@@ -41,7 +45,7 @@ pub(crate) async fn is_read(config: &Config, topic: &Topic, subscription: &str) 
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub(crate) async fn reached(
+pub(crate) async fn read_up_to(
     config: &Config,
     topic: &Topic,
     subscription: &str,
@@ -50,10 +54,10 @@ pub(crate) async fn reached(
     with_api(config, move |api| {
         both_exist(api, &topic, &subscription)?;
         match api.get(&format!("{}/internalStats", topic.path()))? {
-            Answer::Done(stats) => Ok(read_position(&stats, &subscription)),
-            Answer::Missing(_) => Err(missing(topic.place())),
-            Answer::Invalid(reason) => Err(api.unreachable(reason, None)),
-            answer @ Answer::Exists => Err(strange(&topic, answer)),
+            ApiResponse::Done(stats) => Ok(read_position(&stats, &subscription)),
+            ApiResponse::Missing(_) => Err(missing(topic.place())),
+            ApiResponse::Invalid(reason) => Err(api.unreachable(reason, None)),
+            response @ ApiResponse::Exists => Err(unexpected(&topic, response)),
         }
     })
     .await
@@ -80,8 +84,8 @@ pub(super) fn both_exist(api: &Api, topic: &Topic, subscription: &str) -> Result
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub(crate) async fn knows_us(config: &Config) -> Result<(), BrokerError> {
-    with_api(config, Api::knows_us).await
+pub(crate) async fn authenticate(config: &Config) -> Result<(), BrokerError> {
+    with_api(config, Api::authenticate).await
 }
 
 /// What a publisher must know of a topic.
@@ -90,7 +94,7 @@ pub(crate) struct Target {
     /// 0: a topic without.
     pub(crate) partitions: u32,
     /// The topic's own limit, in bytes.
-    pub(crate) largest: Option<usize>,
+    pub(crate) max_message_size: Option<usize>,
 }
 
 /// `None`: there is no such topic.
@@ -101,9 +105,12 @@ pub(crate) async fn target(config: &Config, topic: &Topic) -> Result<Option<Targ
     let topic = topic.clone();
     with_api(config, move |api| {
         let Some(partitions) = partitions_of(api, &topic)? else { return Ok(None) };
-        let largest = api.policy(&format!("{}/maxMessageSize?applied=true", topic.path()))?;
-        let largest = largest.and_then(|limit| limit.as_u64()).filter(|bytes| *bytes > 0);
-        Ok(Some(Target { partitions, largest: largest.and_then(|bytes| usize::try_from(bytes).ok()) }))
+        let max_message_size = api.policy(&format!("{}/maxMessageSize?applied=true", topic.path()))?;
+        let max_message_size = max_message_size.and_then(|limit| limit.as_u64()).filter(|bytes| *bytes > 0);
+        Ok(Some(Target {
+            partitions,
+            max_message_size: max_message_size.and_then(|bytes| usize::try_from(bytes).ok()),
+        }))
     })
     .await
 }
@@ -115,30 +122,32 @@ pub(super) fn missing(place: String) -> BrokerError {
 
 pub(super) fn partitions_of(api: &Api, topic: &Topic) -> Result<Option<u32>, BrokerError> {
     match api.get(&format!("{}/partitions?checkAllowAutoCreation=false", topic.path()))? {
-        Answer::Done(json) => {
+        ApiResponse::Done(json) => {
             Ok(Some(json["partitions"].as_u64().and_then(|number| u32::try_from(number).ok()).unwrap_or(0)))
         }
-        Answer::Missing(_) => Ok(None),
-        answer => Err(strange(topic, answer)),
+        ApiResponse::Missing(_) => Ok(None),
+        response => Err(unexpected(topic, response)),
     }
 }
 
 pub(super) fn is_subscribed(api: &Api, topic: &Topic, subscription: &str) -> Result<bool, BrokerError> {
     match api.get(&format!("{}/subscriptions", topic.path()))? {
-        Answer::Done(Value::Array(names)) => Ok(names.iter().any(|name| name.as_str() == Some(subscription))),
-        Answer::Missing(_) => Ok(false),
+        ApiResponse::Done(Value::Array(names)) => {
+            Ok(names.iter().any(|name| name.as_str() == Some(subscription)))
+        }
+        ApiResponse::Missing(_) => Ok(false),
         // The name was in order before: no broker has the topic at the moment, since it is moved or a broker has just started.
-        Answer::Invalid(reason) => Err(api.unreachable(reason, None)),
-        answer => Err(strange(topic, answer)),
+        ApiResponse::Invalid(reason) => Err(api.unreachable(reason, None)),
+        response => Err(unexpected(topic, response)),
     }
 }
 
 /// An answer that says no, for another reason than that something is missing.
-pub(super) fn strange(topic: &Topic, answer: Answer) -> BrokerError {
-    let reason = match answer {
-        Answer::Invalid(reason) | Answer::Missing(reason) => reason,
-        Answer::Exists => "it exists with other settings".to_owned(),
-        Answer::Done(_) => "the REST API answered what this client does not know".to_owned(),
+pub(super) fn unexpected(topic: &Topic, response: ApiResponse) -> BrokerError {
+    let reason = match response {
+        ApiResponse::Invalid(reason) | ApiResponse::Missing(reason) => reason,
+        ApiResponse::Exists => "it exists with other settings".to_owned(),
+        ApiResponse::Done(_) => "the REST API answered what this client does not know".to_owned(),
     };
     BrokerError::Topology { place: topic.place(), reason, source: None }
 }

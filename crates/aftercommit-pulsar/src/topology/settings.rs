@@ -3,7 +3,7 @@ use std::time::Duration;
 use aftercommit_core::BrokerError;
 use serde_json::Value;
 
-use super::admin::{Answer, Api};
+use super::admin::{Api, ApiResponse};
 use super::topic::Topic;
 use crate::config::SubscriptionType;
 
@@ -60,7 +60,7 @@ impl Settings {
         subscription: &str,
     ) -> Result<Self, BrokerError> {
         let kind = if partitions > 0 { "partitioned-stats" } else { "stats" };
-        let Answer::Done(stats) = api.get(&format!("{}/{kind}", topic.path()))? else { return Ok(self) };
+        let ApiResponse::Done(stats) = api.get(&format!("{}/{kind}", topic.path()))? else { return Ok(self) };
         self.type_in_use = in_use(&stats["subscriptions"][subscription]);
         Ok(self)
     }
@@ -75,7 +75,7 @@ impl Settings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Delays {
     /// Whether it keeps them back.
-    pub(super) are_kept: bool,
+    pub(super) enabled: bool,
     /// It takes none that is to wait longer.
     pub(super) longest: Option<Duration>,
 }
@@ -83,12 +83,12 @@ pub(super) struct Delays {
 impl Delays {
     pub(super) fn of(api: &Api, topic: &Topic) -> Result<Self, BrokerError> {
         let policy = api.policy(&format!("{}/delayedDelivery?applied=true", topic.path()))?;
-        Ok(policy.map_or(Self { are_kept: true, longest: None }, |policy| Self::read(&policy)))
+        Ok(policy.map_or(Self { enabled: true, longest: None }, |policy| Self::read(&policy)))
     }
 
     pub(super) fn read(policy: &Value) -> Self {
         let longest = positive(&policy["maxDeliveryDelayInMillis"]).map(Duration::from_millis);
-        Self { are_kept: policy["active"] != false, longest }
+        Self { enabled: policy["active"] != false, longest }
     }
 }
 
@@ -105,7 +105,7 @@ pub(super) fn evicts(quotas: &Value) -> bool {
     let limited = |quota: &Value| {
         ["limit", "limitSize", "limitTime"]
             .iter()
-            .any(|limit| quota[limit].as_i64().is_some_and(|most| most > 0))
+            .any(|limit| quota[limit].as_i64().is_some_and(|max| max > 0))
     };
     let quotas = quotas.as_object().into_iter().flat_map(|quotas| quotas.values());
     quotas.into_iter().any(|quota| quota["policy"] == "consumer_backlog_eviction" && limited(quota))

@@ -4,8 +4,8 @@ use aftercommit_core::BrokerError;
 use serde_json::Value;
 use url::form_urlencoded::byte_serialize;
 
-use super::admin::{Answer, with_api};
-use super::inspect::{both_exist, missing, read_position, strange};
+use super::admin::{ApiResponse, with_api};
+use super::inspect::{both_exist, missing, read_position, unexpected};
 use super::settings::subscription_place;
 use super::topic::Topic;
 use crate::config::Config;
@@ -49,7 +49,7 @@ pub(crate) async fn cursor(
 ) -> Result<Option<Cursor>, BrokerError> {
     let path = format!("{}/internalStats", topic.path());
     match with_api(config, move |api| api.get(&path)).await? {
-        Answer::Done(stats) => Ok(Cursor::of(&stats, subscription)),
+        ApiResponse::Done(stats) => Ok(Cursor::of(&stats, subscription)),
         _ => Ok(None),
     }
 }
@@ -60,10 +60,10 @@ pub(crate) async fn backlog(config: &Config, topic: &Topic, subscription: &str) 
     with_api(config, move |api| {
         let kind = if both_exist(api, &topic, &subscription)? > 0 { "partitioned-stats" } else { "stats" };
         match api.get(&format!("{}/{kind}?getPreciseBacklog=true", topic.path()))? {
-            Answer::Done(stats) => stats["subscriptions"][&subscription]["msgBacklog"]
+            ApiResponse::Done(stats) => stats["subscriptions"][&subscription]["msgBacklog"]
                 .as_u64()
                 .ok_or_else(|| missing(subscription_place(&topic, &subscription))),
-            answer => Err(strange(&topic, answer)),
+            response => Err(unexpected(&topic, response)),
         }
     })
     .await

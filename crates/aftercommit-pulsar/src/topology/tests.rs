@@ -154,10 +154,10 @@ fn an_expiry_by_the_brokers_default_is_reported() {
 #[test]
 fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
     let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3600));
-    let plain = Delays { are_kept: true, longest: None };
+    let plain = Delays { enabled: true, longest: None };
     let lives = |time| Settings { time_to_live: Some(time), ..Settings::default() };
     let typed = |kind: &str| Settings { types: Some(vec![kind.to_owned()]), ..Settings::default() };
-    let off = Delays { are_kept: false, ..plain };
+    let off = Delays { enabled: false, ..plain };
     let short = Delays { longest: Some(minute), ..plain };
     for (settings, delays, severity, what) in [
         (lives(hour), plain, Severity::Refuse, "live for 1 h (messageTTL), and some wait up to 1 h"),

@@ -5,7 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::config::Config;
 
 /// Names of files, too, which the brokers' storage may make of them.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 
 /// What is wrong with a name.
 pub(crate) const NOT_A_TOPIC: &str = "a topic is named topic, tenant/namespace/topic or \
@@ -20,15 +20,15 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    /// `None`: it is no name of a persistent topic. Names without a namespace are in that of `home`.
-    pub(crate) fn parse(text: &str, home: &Config) -> Option<Self> {
+    /// `None`: it is no name of a persistent topic. Names without a namespace are in that of `config`.
+    pub(crate) fn parse(text: &str, config: &Config) -> Option<Self> {
         let (rest, is_full) = match text.strip_prefix("persistent://") {
             Some(rest) => (rest, true),
             None => (text, false),
         };
         let parts: Vec<_> = rest.split('/').collect();
         let (tenant, namespace, name) = match parts[..] {
-            [name] if !is_full => (&*home.tenant, &*home.namespace, name),
+            [name] if !is_full => (&*config.tenant, &*config.namespace, name),
             [tenant, namespace, name] => (tenant, namespace, name),
             _ => return None,
         };
@@ -67,16 +67,16 @@ impl fmt::Display for Topic {
 
 /// Whether this may be a tenant or a namespace.
 pub(crate) fn is_part(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(is_of_a_part)
+    !name.is_empty() && name.bytes().all(is_part_byte)
 }
 
-const fn is_of_a_part(byte: u8) -> bool {
+const fn is_part_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'=' | b':' | b'.' | b'_')
 }
 
 /// Whether Pulsar takes this as a topic's own name.
 fn is_local(name: &str) -> bool {
-    (1..=LONGEST_NAME).contains(&name.len())
+    (1..=MAX_NAME_LEN).contains(&name.len())
         && !matches!(name, "." | "..")
         && !name.chars().any(|c| c.is_control() || c == '/')
 }

@@ -8,6 +8,6 @@ mod filter;
 mod runtime;
 mod stream;
 
-pub(crate) use filter::{Seen, parse_headers};
+pub(crate) use filter::{Captured, parse_headers};
 pub(crate) use runtime::runtime;
 pub(crate) use stream::{Wire, open};

@@ -34,14 +34,14 @@ fn value_in(value: &AMQPValue) -> HeaderValue {
 }
 
 /// Tables and arrays inside each other: as many as our source takes in. lapin writes them recursively.
-const DEEPEST: usize = 64;
+const MAX_DEPTH: usize = 64;
 
 pub(super) fn table_out(headers: &Headers) -> Result<FieldTable, Unsendable> {
     nested_out(headers, 1)
 }
 
 fn nested_out(headers: &Headers, depth: usize) -> Result<FieldTable, Unsendable> {
-    if depth > DEEPEST {
+    if depth > MAX_DEPTH {
         return Err(Unsendable::TooDeep);
     }
     let mut table = FieldTable::default();
@@ -72,7 +72,7 @@ fn value_out(value: &HeaderValue, depth: usize) -> Result<AMQPValue, Unsendable>
         HeaderValue::ShortText(v) => AMQPValue::LongString(LongString::from(v.as_str())),
         HeaderValue::Bytes(v) => AMQPValue::ByteArray(v.to_vec().into()),
         HeaderValue::Timestamp(v) => AMQPValue::Timestamp(*v),
-        HeaderValue::List(_) if depth >= DEEPEST => return Err(Unsendable::TooDeep),
+        HeaderValue::List(_) if depth >= MAX_DEPTH => return Err(Unsendable::TooDeep),
         HeaderValue::List(v) => {
             let values = v.iter().map(|value| value_out(value, depth + 1)).collect::<Result<Vec<_>, _>>()?;
             AMQPValue::FieldArray(FieldArray::from(values))

@@ -12,52 +12,54 @@ use lapin::options::ExchangeDeclareOptions;
 use lapin::types::{FieldTable, ShortString};
 use tokio::sync::Mutex;
 
-use crate::client::Link;
+use crate::client::Client;
 use crate::config::Config;
 
-pub(super) struct Scout {
+pub(super) struct ExchangeProbe {
     config: Arc<Config>,
-    used: Mutex<Used>,
+    current: Mutex<ProbeClient>,
 }
 
-struct Used {
-    link: Arc<Link>,
-    looks: u16,
+struct ProbeClient {
+    client: Arc<Client>,
+    checks: u16,
 }
 
-impl Scout {
+impl ExchangeProbe {
     /// The first looks are made on this connection.
-    pub(super) fn new(config: Arc<Config>, link: Arc<Link>) -> Self {
-        Self { config, used: Mutex::new(Used { link, looks: 0 }) }
+    pub(super) fn new(config: Arc<Config>, client: Arc<Client>) -> Self {
+        Self { config, current: Mutex::new(ProbeClient { client, checks: 0 }) }
     }
 
     /// The inner error is the broker's answer to the look.
-    pub(super) async fn look(&self, exchange: ShortString) -> Result<Result<(), lapin::Error>, BrokerError> {
-        let link = self.link().await?;
-        link.on_channel(&self.config, async |channel| {
-            let options = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
-            channel.exchange_declare(exchange, ExchangeKind::Topic, options, FieldTable::default()).await
-        })
-        .await
+    pub(super) async fn check(&self, exchange: ShortString) -> Result<Result<(), lapin::Error>, BrokerError> {
+        let client = self.client().await?;
+        client
+            .on_channel(&self.config, async |channel| {
+                let options = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
+                channel.exchange_declare(exchange, ExchangeKind::Topic, options, FieldTable::default()).await
+            })
+            .await
     }
 
-    async fn link(&self) -> Result<Arc<Link>, BrokerError> {
-        let mut used = self.used.lock().await;
-        let connection = used.link.connection();
+    async fn client(&self) -> Result<Arc<Client>, BrokerError> {
+        let mut current = self.current.lock().await;
+        let connection = current.client.connection();
         // The other half is for looks side by side and for publishing.
-        if used.looks >= connection.configuration().channel_max() / 2 || !connection.status().connected() {
-            let link = Arc::new(Link::open(&self.config, "publisher, looking for exchanges").await?);
-            let before = std::mem::replace(&mut *used, Used { link, looks: 0 });
-            if let Some(link) = Arc::into_inner(before.link) {
-                link.close(None).await;
+        if current.checks >= connection.configuration().channel_max() / 2 || !connection.status().connected()
+        {
+            let client = Arc::new(Client::open(&self.config, "publisher, looking for exchanges").await?);
+            let before = std::mem::replace(&mut *current, ProbeClient { client, checks: 0 });
+            if let Some(client) = Arc::into_inner(before.client) {
+                client.close(None).await;
             }
         }
-        used.looks += 1;
-        Ok(Arc::clone(&used.link))
+        current.checks += 1;
+        Ok(Arc::clone(&current.client))
     }
 
     /// Ends the connection of the last looks.
     pub(super) async fn end(&self) {
-        self.used.lock().await.link.close(None).await;
+        self.current.lock().await.client.close(None).await;
     }
 }

@@ -14,30 +14,30 @@ use lapin::{Channel, Confirmation, Event};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::exchange_probe::Scout;
+use super::exchange_probe::ExchangeProbe;
 use super::outcome::{Confirm, Outcome};
 use super::supervisor::Command;
-use crate::client::Link;
+use crate::client::Client;
 use crate::config::Config;
 use crate::error::{self, PRODUCT, code, reply_code};
 use crate::message::{Prepared, pack};
 
 /// How long the publishes that are open when the channel ends may take to say so.
-const DRAIN: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shortest time between two new channels on one connection.
-const RENEWAL: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The bytes of a frame beside its payload.
 const FRAME_OVERHEAD: usize = 8;
 
 pub(super) struct Lane {
     config: Arc<Config>,
-    link: Arc<Link>,
-    scout: Arc<Scout>,
+    client: Arc<Client>,
+    probe: Arc<ExchangeProbe>,
     channel: Channel,
     events: Pin<Box<dyn Stream<Item = Event> + Send + Sync>>,
-    open: FuturesUnordered<Pin<Box<dyn Future<Output = Step> + Send>>>,
+    in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = Step> + Send>>>,
     /// Exchanges that were there when they were looked for.
     known: HashSet<ShortString>,
     /// Publishes to exchanges that are being looked for.
@@ -48,23 +48,23 @@ pub(super) struct Lane {
 
 enum Step {
     Ended(Outcome),
-    Scouted(ShortString, Result<Result<(), lapin::Error>, BrokerError>),
+    Probed(ShortString, Result<Result<(), lapin::Error>, BrokerError>),
     Renewed(Result<Channel, BrokerError>),
 }
 
 impl Lane {
     pub(super) async fn open(config: &Arc<Config>) -> Result<Self, BrokerError> {
-        let link = Arc::new(Link::open(config, "publisher").await?);
+        let client = Arc::new(Client::open(config, "publisher").await?);
         // Before the first publish: an event without a listener is dropped.
-        let events = Box::pin(link.connection().events_listener());
-        let channel = confirming(config, &link).await?;
+        let events = Box::pin(client.connection().events_listener());
+        let channel = open_confirm_channel(config, &client).await?;
         Ok(Self {
             config: Arc::clone(config),
-            scout: Arc::new(Scout::new(Arc::clone(config), Arc::clone(&link))),
-            link,
+            probe: Arc::new(ExchangeProbe::new(Arc::clone(config), Arc::clone(&client))),
+            client,
             channel,
             events,
-            open: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             known: HashSet::from([ShortString::default()]),
             waiting: HashMap::new(),
             renewed: None,
@@ -77,12 +77,12 @@ impl Lane {
 
     /// Whether the broker asked publishers to stop.
     pub(super) fn is_blocked(&self) -> bool {
-        self.link.connection().status().blocked()
+        self.client.connection().status().blocked()
     }
 
     /// How many publishes have no answer.
-    pub(super) fn open_count(&self) -> usize {
-        self.open.len() + self.waiting.values().map(Vec::len).sum::<usize>()
+    pub(super) fn in_flight_count(&self) -> usize {
+        self.in_flight.len() + self.waiting.values().map(Vec::len).sum::<usize>()
     }
 
     /// Sends a publish, or first looks whether its exchange is there.
@@ -93,9 +93,9 @@ impl Lane {
         } else if let Some(waiting) = self.waiting.get_mut(exchange) {
             waiting.push(command);
         } else {
-            let (scout, name) = (Arc::clone(&self.scout), exchange.clone());
+            let (probe, name) = (Arc::clone(&self.probe), exchange.clone());
             self.waiting.insert(name.clone(), vec![command]);
-            self.open.push(async move { Step::Scouted(name.clone(), scout.look(name).await) }.boxed());
+            self.in_flight.push(async move { Step::Probed(name.clone(), probe.check(name).await) }.boxed());
         }
     }
 
@@ -106,14 +106,14 @@ impl Lane {
         let step = tokio::select! {
             biased;
             Some(event) = self.events.next() => {
-                note(&event, state);
+                apply_event(&event, state);
                 return Ok(());
             }
-            Some(step) = self.open.next() => step,
+            Some(step) = self.in_flight.next() => step,
             else => std::future::pending().await,
         };
         match step {
-            Step::Scouted(exchange, found) => self.scouted(exchange, found),
+            Step::Probed(exchange, found) => self.on_probed(exchange, found),
             // The old one closes itself after its last publish.
             Step::Renewed(Ok(channel)) => self.channel = channel,
             // What ended the connection is told by the channel there is.
@@ -123,11 +123,11 @@ impl Lane {
                     if matches!(confirm, Confirm::Nack) {
                         self.renew();
                     }
-                    outcome.answer(self.link.seen(), false);
+                    outcome.respond(self.client.captured(), false);
                 }
                 Err(error) => {
                     let reason = error::reason(error);
-                    self.open.push(std::future::ready(Step::Ended(outcome)).boxed());
+                    self.in_flight.push(std::future::ready(Step::Ended(outcome)).boxed());
                     return Err(reason);
                 }
             },
@@ -138,15 +138,16 @@ impl Lane {
     /// A quorum queue that is full tells the channels that publish to it, which then refuse by themselves. When its limit is taken
     /// away it tells them nothing: only a new channel asks again.
     fn renew(&mut self) {
-        if self.renewed.is_some_and(|at| at.elapsed() < RENEWAL) {
+        if self.renewed.is_some_and(|at| at.elapsed() < RENEWAL_INTERVAL) {
             return;
         }
         self.renewed = Some(Instant::now());
-        let (config, link) = (Arc::clone(&self.config), Arc::clone(&self.link));
-        self.open.push(async move { Step::Renewed(confirming(&config, &link).await) }.boxed());
+        let (config, client) = (Arc::clone(&self.config), Arc::clone(&self.client));
+        self.in_flight
+            .push(async move { Step::Renewed(open_confirm_channel(&config, &client).await) }.boxed());
     }
 
-    fn scouted(&mut self, exchange: ShortString, found: Result<Result<(), lapin::Error>, BrokerError>) {
+    fn on_probed(&mut self, exchange: ShortString, found: Result<Result<(), lapin::Error>, BrokerError>) {
         let waiting = self.waiting.remove(&exchange).unwrap_or_default();
         // Since RabbitMQ 4.2.6 a passive declare needs a permission that publishing does not, so the publish decides.
         let is_denied = |error: &lapin::Error| reply_code(error) == Some(code::ACCESS_REFUSED);
@@ -165,24 +166,24 @@ impl Lane {
                     });
                 }
             }
-            Ok(Err(error)) => lose(waiting, &error::reason(&error)),
-            Err(error) => lose(waiting, &error.to_string()),
+            Ok(Err(error)) => fail_unsent(waiting, &error::reason(&error)),
+            Err(error) => fail_unsent(waiting, &error.to_string()),
         }
     }
 
     fn send(&self, mut command: Command) {
-        let most = usize::try_from(self.link.connection().configuration().frame_max()).unwrap_or(usize::MAX);
-        if command.prepared.header_len + FRAME_OVERHEAD > most {
-            pack(&mut command.prepared, most - FRAME_OVERHEAD);
+        let max = usize::try_from(self.client.connection().configuration().frame_max()).unwrap_or(usize::MAX);
+        if command.prepared.header_len + FRAME_OVERHEAD > max {
+            pack(&mut command.prepared, max - FRAME_OVERHEAD);
         }
         let found = command.prepared.header_len + FRAME_OVERHEAD;
-        if found > most {
-            let reason = format!("properties and headers need a frame of {found} bytes, the most is {most}");
+        if found > max {
+            let reason = format!("properties and headers need a frame of {found} bytes, the most is {max}");
             return command.fail(|destination| PublishError::TooLarge { destination, reason });
         }
         let Command { destination, prepared, nonce, reply } = command;
         let channel = self.channel.clone();
-        self.open.push(
+        self.in_flight.push(
             async move {
                 let result = publish(&channel, prepared).await;
                 Step::Ended(Outcome { destination, nonce, reply, result })
@@ -197,28 +198,28 @@ impl Lane {
     /// a lane is never used after its channel.
     pub(super) async fn end(mut self) {
         let mut ended = Vec::new();
-        let all = timeout(DRAIN, async {
-            while let Some(step) = self.open.next().await {
+        let all = timeout(DRAIN_TIMEOUT, async {
+            while let Some(step) = self.in_flight.next().await {
                 if let Step::Ended(outcome) = step {
                     ended.push(outcome);
                 }
             }
         });
         let all = all.await.is_ok();
-        let open_at_close = ended.iter().filter(|outcome| outcome.was_open_at_close()).count();
+        let in_flight_at_close = ended.iter().filter(|outcome| outcome.was_in_flight_at_close()).count();
         for outcome in ended {
-            let alone = all && open_at_close == 1 && outcome.was_open_at_close();
-            outcome.answer(self.link.seen(), alone);
+            let alone = all && in_flight_at_close == 1 && outcome.was_in_flight_at_close();
+            outcome.respond(self.client.captured(), alone);
         }
         // Who is still without an answer loses the sender of it, and learns so.
-        self.link.close(Some(&self.channel)).await;
+        self.client.close(Some(&self.channel)).await;
         // A look that goes on would keep the scout from its end.
-        self.open.clear();
-        self.scout.end().await;
+        self.in_flight.clear();
+        self.probe.end().await;
     }
 }
 
-fn note(event: &Event, state: &Signal) {
+fn apply_event(event: &Event, state: &Signal) {
     match event {
         Event::ConnectionBlocked(reason) => {
             warn!(reason, "the broker blocks publishers");
@@ -229,19 +230,19 @@ fn note(event: &Event, state: &Signal) {
     }
 }
 
-fn lose(waiting: Vec<Command>, reason: &str) {
+fn fail_unsent(waiting: Vec<Command>, reason: &str) {
     for command in waiting {
         let reason = format!("not sent: {reason}");
         command.fail(|destination| PublishError::Unknown { destination, reason, source: None });
     }
 }
 
-async fn confirming(config: &Config, link: &Link) -> Result<Channel, BrokerError> {
-    let channel = link.channel(config).await?;
+async fn open_confirm_channel(config: &Config, client: &Client) -> Result<Channel, BrokerError> {
+    let channel = client.channel(config).await?;
     let confirm = channel.confirm_select(ConfirmSelectOptions::default());
     match timeout(config.connect_timeout, confirm).await {
         Ok(Ok(())) => Ok(channel),
-        Ok(Err(error)) => Err(error::connecting(config.address(), error)),
+        Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
         Err(elapsed) => {
             let (action, source) = ("turn on confirms in time", Box::new(elapsed));
             Err(BrokerError::Backend { product: PRODUCT, action, source })

@@ -3,7 +3,7 @@
 use aftercommit_core::{Destination, PublishError, Receipt};
 use tokio::sync::oneshot;
 
-use crate::client::wire::Seen;
+use crate::client::wire::Captured;
 use crate::error::{code, reason, reply_code};
 
 /// The broker's answer to a publish, before returned messages are looked at.
@@ -24,15 +24,15 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// Whether the broker closed the channel while this publish was open.
-    pub(super) fn was_open_at_close(&self) -> bool {
+    pub(super) fn was_in_flight_at_close(&self) -> bool {
         self.result.as_ref().is_err_and(|error| reply_code(error).is_some())
     }
 
     /// Answers the caller, who may have gone. `alone`: no other publish was open.
-    pub(super) fn answer(self, seen: &Seen, alone: bool) {
+    pub(super) fn respond(self, captured: &Captured, alone: bool) {
         let Self { destination, nonce, reply, result } = self;
-        let returned = seen.take_returned(&nonce);
-        let answer = match result {
+        let returned = captured.take_returned(&nonce);
+        let response = match result {
             // Said and done, whatever became of the channel afterwards.
             _ if returned => Err(PublishError::Unroutable { destination }),
             Ok(Confirm::Ack) => Ok(Receipt::new(destination, None)),
@@ -47,7 +47,7 @@ impl Outcome {
             Err(error) => Err(failed(destination, error, alone)),
         };
         // A caller whose deadline has passed does not listen any more.
-        let _ = reply.send(answer);
+        let _ = reply.send(response);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::message::Prepared;
 
 /// How many publishes are open at once.
-const OPEN: usize = 1024;
+const MAX_IN_FLIGHT: usize = 1024;
 
 /// One publish on its way to the owner.
 pub(super) struct Command {
@@ -31,7 +31,7 @@ impl Command {
     }
 }
 
-pub(super) struct Owner {
+pub(super) struct Supervisor {
     config: Arc<Config>,
     state: Signal,
     lane: Lane,
@@ -43,7 +43,7 @@ enum End {
     Lost(String),
 }
 
-impl Owner {
+impl Supervisor {
     pub(super) async fn open(config: Arc<Config>, state: Signal) -> Result<Self, BrokerError> {
         let lane = Lane::open(&config).await?;
         state.set_up();
@@ -94,33 +94,33 @@ async fn serve(
     config: &Config,
     state: &Signal,
 ) -> End {
-    let patience = config.publish_deadline * 3;
-    let mut moved = Instant::now();
+    let stall_timeout = config.publish_deadline * 3;
+    let mut last_progress = Instant::now();
     loop {
-        let (blocked, open) = (lane.is_blocked(), lane.open_count());
+        let (blocked, in_flight) = (lane.is_blocked(), lane.in_flight_count());
         if !lane.is_connected() {
             return End::Lost("the channel has ended".to_owned());
         }
         tokio::select! {
             biased;
             step = lane.step(state) => {
-                moved = Instant::now();
+                last_progress = Instant::now();
                 if let Err(reason) = step {
                     return End::Lost(reason);
                 }
             }
             // While the broker blocks us, what is not written yet stays with its caller's deadline.
-            command = commands.recv(), if !blocked && open < OPEN => {
+            command = commands.recv(), if !blocked && in_flight < MAX_IN_FLIGHT => {
                 let Some(command) = command else { return End::Closed };
-                if open == 0 {
-                    moved = Instant::now();
+                if in_flight == 0 {
+                    last_progress = Instant::now();
                 }
                 if !command.reply.is_closed() {
                     lane.take(command);
                 }
             }
             // All callers have gone long ago, and the broker owes every answer.
-            () = sleep_until(moved + patience), if !blocked && open > 0 => {
+            () = sleep_until(last_progress + stall_timeout), if !blocked && in_flight > 0 => {
                 return End::Lost("the broker does not answer".to_owned());
             }
         }

@@ -15,7 +15,7 @@ use crate::acker::RabbitAcker;
 
 /// One generation: the channel that deliveries came over. It ends once and for all.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Generation {
     channel: Channel,
     ended: AtomicBool,
     has_acked: AtomicBool,
@@ -24,7 +24,7 @@ pub(crate) struct Line {
     unacked: Mutex<BTreeMap<u64, Arc<Message>>>,
 }
 
-impl Line {
+impl Generation {
     pub(super) fn new(channel: Channel) -> Self {
         Self {
             channel,
@@ -72,16 +72,16 @@ pub(crate) struct Item {
     message: Arc<Message>,
     redelivered: Redelivered,
     tag: u64,
-    line: Arc<Line>,
+    generation: Arc<Generation>,
 }
 
 impl Item {
-    pub(super) fn new(message: Message, redelivered: bool, tag: u64, line: Arc<Line>) -> Self {
+    pub(super) fn new(message: Message, redelivered: bool, tag: u64, generation: Arc<Generation>) -> Self {
         let redelivered = if redelivered { Redelivered::Yes } else { Redelivered::No };
         let message = Arc::new(message);
-        line.received.fetch_add(1, Ordering::Relaxed);
-        line.unacked().insert(tag, Arc::clone(&message));
-        Self { message, redelivered, tag, line }
+        generation.received.fetch_add(1, Ordering::Relaxed);
+        generation.unacked().insert(tag, Arc::clone(&message));
+        Self { message, redelivered, tag, generation }
     }
 
     pub(super) fn message(&self) -> &Message {
@@ -92,29 +92,29 @@ impl Item {
         self.redelivered
     }
 
-    pub(crate) fn line(&self) -> &Line {
-        &self.line
+    pub(crate) fn generation(&self) -> &Generation {
+        &self.generation
     }
 
     pub(crate) const fn tag(&self) -> u64 {
         self.tag
     }
 
-    pub(super) fn hand_out(self, shelf: &Arc<Shelf>) -> Delivery {
+    pub(super) fn into_delivery(self, buffer: &Arc<DeliveryBuffer>) -> Delivery {
         let (message, redelivered) = (Arc::clone(&self.message), self.redelivered);
-        Delivery::new(message, redelivered, Box::new(RabbitAcker::new(self, Arc::clone(shelf))))
+        Delivery::new(message, redelivered, Box::new(RabbitAcker::new(self, Arc::clone(buffer))))
     }
 }
 
 /// Holds no more than the prefetch: what lies here is unsettled at the broker.
 #[derive(Debug)]
-pub(crate) struct Shelf {
+pub(crate) struct DeliveryBuffer {
     longest: Duration,
     waiting: Mutex<Waiting<Item, Instant>>,
     changed: Notify,
 }
 
-impl Shelf {
+impl DeliveryBuffer {
     pub(crate) fn new(longest: Duration) -> Self {
         Self { longest, waiting: Mutex::default(), changed: Notify::new() }
     }
@@ -138,7 +138,7 @@ impl Shelf {
     pub(crate) fn give_back(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
         let mut waiting = self.lock();
         // Under the lock, since `end` clears the shelf under it.
-        if item.line.is_ended() {
+        if item.generation.is_ended() {
             return Err(());
         }
         let delay = match when {
@@ -154,9 +154,9 @@ impl Shelf {
     }
 
     /// Ends a line: what it brought and nobody holds is dropped, ackers that are out are lost.
-    pub(super) fn end(&self, line: &Line) {
+    pub(super) fn end(&self, generation: &Generation) {
         let mut waiting = self.lock();
-        line.ended.store(true, Ordering::Release);
+        generation.ended.store(true, Ordering::Release);
         *waiting = Waiting::default();
     }
 

@@ -2,8 +2,8 @@
 
 use aftercommit_core::Backlog;
 
-use super::session::{Session, Subscribed};
-use crate::client::Link;
+use super::session::{Session, SubscriptionSpec};
+use crate::client::Client;
 use crate::error::{code, reply_code};
 use crate::topology::declare_passive;
 
@@ -15,9 +15,9 @@ pub(super) enum Depth {
 }
 
 /// Asks on a separate channel, which a denial closes. We must be subscribed to the queue.
-pub(super) async fn depth(link: &Link, wanted: &Subscribed) -> Depth {
-    let (config, queue) = (&wanted.config, &wanted.queue);
-    match link.on_channel(config, async |channel| declare_passive(channel, queue).await).await {
+pub(super) async fn depth(client: &Client, spec: &SubscriptionSpec) -> Depth {
+    let (config, queue) = (&spec.config, &spec.queue);
+    match client.on_channel(config, async |channel| declare_passive(channel, queue).await).await {
         // A quorum queue whose leader does not answer within 250 ms reports no messages and no consumers.
         Ok(Ok(queue)) if queue.consumer_count() > 0 => Depth::Ready(queue.message_count()),
         Ok(Err(error)) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Depth::Denied,
@@ -27,9 +27,9 @@ pub(super) async fn depth(link: &Link, wanted: &Subscribed) -> Depth {
 
 /// Whether messages remain beyond those that the session's consumer stream holds on return.
 pub(super) async fn backlog(session: &Session) -> Backlog {
-    match depth(&session.link, &session.wanted).await {
+    match depth(&session.client, &session.spec).await {
         // On the consumer's channel, the reply follows the deliveries that are in transit.
-        Depth::Ready(0) => match declare_passive(session.line().channel(), &session.wanted.queue).await {
+        Depth::Ready(0) => match declare_passive(session.generation().channel(), &session.spec.queue).await {
             Ok(queue) if queue.message_count() == 0 => Backlog::Drained,
             _ => Backlog::Remaining,
         },

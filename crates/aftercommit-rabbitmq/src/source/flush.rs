@@ -19,11 +19,11 @@ const IDLE_PERIODS: u32 = 20;
 
 pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), lapin::Error> {
     // A delivery that is at risk must be republished before this close counts against it.
-    let has_work = session.line().has_acked() || session.republisher.is_enabled();
-    if !has_work || fill(session).await? || !session.line().has_acked() {
+    let has_work = session.generation().has_acked() || session.republisher.is_enabled();
+    if !has_work || fill(session).await? || !session.generation().has_acked() {
         return Ok(());
     }
-    barrier(session.line().channel(), &session.wanted.queue).await
+    barrier(session.generation().channel(), &session.spec.queue).await
 }
 
 /// Receives until the prefetch window is full (`true`) or the queue is empty (`false`). The queue refills the window only for
@@ -31,7 +31,7 @@ pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), lapin:
 pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
     let mut idle = 0;
     loop {
-        if session.line().unacked().len() >= usize::from(session.wanted.prefetch) {
+        if session.generation().unacked().len() >= usize::from(session.spec.prefetch) {
             if !session.republisher.is_pending() {
                 return Ok(true);
             }
@@ -47,7 +47,7 @@ pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
             Err(_) if session.republisher.is_pending() => drop(session.republisher.publish().await),
             Err(_) => {
                 idle += 1;
-                match depth(&session.link, &session.wanted).await {
+                match depth(&session.client, &session.spec).await {
                     Depth::Ready(0) => return Ok(false),
                     Depth::Denied | Depth::Unavailable if idle >= IDLE_PERIODS => return Ok(false),
                     _ => {}

@@ -10,9 +10,9 @@ use lapin::options::BasicGetOptions;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::buffer::Line;
-use super::session::{Subscribed, barrier};
-use crate::client::Link;
+use super::buffer::Generation;
+use super::session::{SubscriptionSpec, barrier};
+use crate::client::Client;
 use crate::error::{self, code, reply_code};
 use crate::topology::{declare_passive, lost_majority};
 
@@ -35,31 +35,35 @@ pub(super) enum Probe {
 }
 
 /// Keeps `signal` true to the queue's state while the session is subscribed. Never returns.
-pub(super) async fn watch(wanted: &Subscribed, line: Arc<Line>, signal: &Signal) -> Infallible {
-    let mut prober = Prober { wanted, connection: None, probe: Some(wanted.probe) };
-    let (mut received, mut failures) = (line.received(), 0);
+pub(super) async fn watch(
+    spec: &SubscriptionSpec,
+    generation: Arc<Generation>,
+    signal: &Signal,
+) -> Infallible {
+    let mut prober = Prober { spec, connection: None, probe: Some(spec.probe) };
+    let (mut received, mut failures) = (generation.received(), 0);
     loop {
         sleep(PERIOD).await;
-        let has_received = std::mem::replace(&mut received, line.received()) != received;
-        let is_full = line.unacked().len() >= usize::from(wanted.prefetch);
+        let has_received = std::mem::replace(&mut received, generation.received()) != received;
+        let is_full = generation.unacked().len() >= usize::from(spec.prefetch);
         match if has_received || is_full { None } else { prober.failure().await } {
             None if std::mem::take(&mut failures) >= FAILURES => {
-                info!(queue = %wanted.queue, "the queue is available again");
+                info!(queue = %spec.queue, "the queue is available again");
                 signal.set_up();
             }
             None => {}
             Some(reason) => {
                 failures += 1;
                 if failures == FAILURES {
-                    warn!(queue = %wanted.queue, reason, "the queue is unavailable");
-                    signal.set_down(format!("queue {} is unavailable: {reason}", wanted.queue));
+                    warn!(queue = %spec.queue, reason, "the queue is unavailable");
+                    signal.set_down(format!("queue {} is unavailable: {reason}", spec.queue));
                 }
             }
         }
     }
 }
 
-enum Answer {
+enum ProbeResult {
     Available,
     /// There is a leader, with or without a majority.
     Leader,
@@ -70,8 +74,8 @@ enum Answer {
 
 /// Has its own connection, which the broker may close in response to a probe.
 struct Prober<'a> {
-    wanted: &'a Subscribed,
-    connection: Option<(Link, Channel)>,
+    spec: &'a SubscriptionSpec,
+    connection: Option<(Client, Channel)>,
     /// `None` if the queue cannot be probed.
     probe: Option<Probe>,
 }
@@ -79,38 +83,40 @@ struct Prober<'a> {
 impl Prober<'_> {
     /// Why the queue is unavailable; `None` if there is no evidence of that.
     async fn failure(&mut self) -> Option<String> {
-        let (Subscribed { config, queue, .. }, probe) = (self.wanted, self.probe?);
-        let (link, channel) = match self.connection.take().filter(|(_, channel)| channel.status().connected())
-        {
-            Some(open) => open,
-            // An unreachable broker is detected by the session's heartbeats.
-            None => self.connect().await?,
-        };
+        let (SubscriptionSpec { config, queue, .. }, probe) = (self.spec, self.probe?);
+        let (client, channel) =
+            match self.connection.take().filter(|(_, channel)| channel.status().connected()) {
+                Some(open) => open,
+                // An unreachable broker is detected by the session's heartbeats.
+                None => self.connect().await?,
+            };
         let probing = async {
             Ok::<_, lapin::Error>(match probe {
                 Probe::Get => match channel.basic_get(queue.clone(), BasicGetOptions::default()).await? {
-                    Some(_) => Answer::Message,
-                    None => Answer::Available,
+                    Some(_) => ProbeResult::Message,
+                    None => ProbeResult::Available,
                 },
-                Probe::Subscribe => barrier(&channel, queue).await.map(|()| Answer::Available)?,
+                Probe::Subscribe => barrier(&channel, queue).await.map(|()| ProbeResult::Available)?,
                 // Without a leader the broker reports no consumers, although we are one.
                 Probe::Declare => match declare_passive(&channel, queue).await?.consumer_count() {
-                    0 => Answer::NoLeader,
-                    _ => Answer::Leader,
+                    0 => ProbeResult::NoLeader,
+                    _ => ProbeResult::Leader,
                 },
             })
         };
         match timeout(PERIOD, probing).await {
-            Ok(Ok(Answer::Message)) => {
-                link.close(Some(&channel)).await;
+            Ok(Ok(ProbeResult::Message)) => {
+                client.close(Some(&channel)).await;
                 None
             }
-            Ok(Ok(answer)) => {
-                self.connection = Some((link, channel));
-                let reason = match answer {
-                    Answer::NoLeader => "it has no leader".to_owned(),
-                    Answer::Leader => timeout(PERIOD, lost_majority(config, queue.as_str())).await.ok()??,
-                    Answer::Available | Answer::Message => return None,
+            Ok(Ok(response)) => {
+                self.connection = Some((client, channel));
+                let reason = match response {
+                    ProbeResult::NoLeader => "it has no leader".to_owned(),
+                    ProbeResult::Leader => {
+                        timeout(PERIOD, lost_majority(config, queue.as_str())).await.ok()??
+                    }
+                    ProbeResult::Available | ProbeResult::Message => return None,
                 };
                 Some(format!("{reason}; {ADVICE}"))
             }
@@ -130,11 +136,11 @@ impl Prober<'_> {
         }
     }
 
-    async fn connect(&self) -> Option<(Link, Channel)> {
-        let Subscribed { config, queue, .. } = self.wanted;
-        let link = Link::open(config, &format!("probe of {queue}")).await.ok()?;
-        let channel = link.channel(config).await.ok()?;
-        Some((link, channel))
+    async fn connect(&self) -> Option<(Client, Channel)> {
+        let SubscriptionSpec { config, queue, .. } = self.spec;
+        let client = Client::open(config, &format!("probe of {queue}")).await.ok()?;
+        let channel = client.channel(config).await.ok()?;
+        Some((client, channel))
     }
 }
 

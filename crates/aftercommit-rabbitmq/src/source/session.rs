@@ -15,24 +15,24 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::buffer::{Item, Line, Shelf};
+use super::buffer::{DeliveryBuffer, Generation, Item};
 use super::delivery_limit::{Republisher, Rotation};
 use super::health::Probe;
 use super::{PREFETCH, depth, flush};
-use crate::client::Link;
+use crate::client::Client;
 use crate::config::Config;
 use crate::error::{self, PRODUCT};
 use crate::message::{CopyMark, incoming, own, unpack};
 use crate::topology::{dead_letter_queue, name};
 
 /// How often a session looks whether lapin still calls its channel open, should an event be missed.
-const LOOK: Duration = Duration::from_secs(1);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type BacklogQueries = mpsc::Receiver<oneshot::Sender<Backlog>>;
 
 /// What a session subscribes to.
 #[derive(Clone)]
-pub(crate) struct Subscribed {
+pub(crate) struct SubscriptionSpec {
     pub(super) config: Arc<Config>,
     pub(super) queue: ShortString,
     pub(super) prefetch: u16,
@@ -40,7 +40,7 @@ pub(crate) struct Subscribed {
     pub(super) probe: Probe,
 }
 
-impl Subscribed {
+impl SubscriptionSpec {
     pub(super) fn source(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
         let is_ordered = subscription.retry.blocks_keys();
         Ok(Self {
@@ -81,30 +81,30 @@ pub(super) enum End {
 }
 
 pub(super) struct Session {
-    pub(super) wanted: Subscribed,
-    pub(super) link: Link,
+    pub(super) spec: SubscriptionSpec,
+    pub(super) client: Client,
     pub(super) consumer: Consumer,
-    line: Arc<Line>,
+    generation: Arc<Generation>,
     pub(super) republisher: Republisher,
     rotation: Option<Rotation>,
 }
 
 impl Session {
-    pub(super) async fn open(wanted: &Subscribed) -> Result<Self, BrokerError> {
-        let Subscribed { config, queue, prefetch, .. } = wanted;
-        let link = Link::open(config, &format!("source {queue}")).await?;
-        let rotation = match wanted.is_dead_letters {
-            true => Rotation::open(wanted, link.seen().server_major()).await?,
+    pub(super) async fn open(spec: &SubscriptionSpec) -> Result<Self, BrokerError> {
+        let SubscriptionSpec { config, queue, prefetch, .. } = spec;
+        let client = Client::open(config, &format!("source {queue}")).await?;
+        let rotation = match spec.is_dead_letters {
+            true => Rotation::open(spec, client.captured().server_major()).await?,
             false => None,
         };
-        let republisher = Republisher::new(!wanted.is_dead_letters && !config.assume_no_delivery_limit);
-        let channel = link.channel(config).await?;
+        let republisher = Republisher::new(!spec.is_dead_letters && !config.assume_no_delivery_limit);
+        let channel = client.channel(config).await?;
         let subscribing = consume(&channel, queue, *prefetch, FieldTable::default());
         let consumer = match timeout(config.connect_timeout, subscribing).await {
             Ok(Ok(consumer)) => consumer,
             Ok(Err(error)) => {
                 let place = || format!("queue {queue}");
-                return Err(error::touching(&config.address(), place, "subscribe", error));
+                return Err(error::operation_failed(&config.address(), place, "subscribe", error));
             }
             Err(elapsed) => {
                 let (action, source) = ("subscribe in time", Box::new(elapsed));
@@ -112,61 +112,61 @@ impl Session {
             }
         };
         Ok(Self {
-            wanted: wanted.clone(),
-            link,
+            spec: spec.clone(),
+            client,
             consumer,
-            line: Arc::new(Line::new(channel)),
+            generation: Arc::new(Generation::new(channel)),
             republisher,
             rotation,
         })
     }
 
-    pub(super) const fn line(&self) -> &Arc<Line> {
-        &self.line
+    pub(super) const fn generation(&self) -> &Arc<Generation> {
+        &self.generation
     }
 
     /// Puts deliveries on the shelf until the subscription ends or `stop` is cancelled. Not cancel safe: a delivery could miss
     /// its turn to be republished.
     pub(super) async fn serve(
         &mut self,
-        shelf: &Shelf,
+        buffer: &DeliveryBuffer,
         queries: &mut BacklogQueries,
         stop: &CancellationToken,
     ) -> End {
-        let mut look = interval(LOOK);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut status_check = interval(STATUS_INTERVAL);
+        status_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // A query, and the broker's answer to it, until the deliveries that preceded that answer are on the shelf.
-        let mut answered: Option<(oneshot::Sender<Backlog>, Backlog)> = None;
+        let mut pending_query: Option<(oneshot::Sender<Backlog>, Backlog)> = None;
         loop {
             let next = tokio::select! {
                 biased;
                 () = stop.cancelled() => return End::Stopped,
                 next = self.consumer.next() => next,
                 () = async {}, if self.republisher.is_pending() => {
-                    self.republisher.publish().await.into_iter().for_each(|item| shelf.put(item));
+                    self.republisher.publish().await.into_iter().for_each(|item| buffer.put(item));
                     continue;
                 }
-                () = async {}, if answered.is_some() => {
-                    if let Some((query, backlog)) = answered.take() {
-                        let is_empty = shelf.is_empty() && !self.republisher.expects_copies();
+                () = async {}, if pending_query.is_some() => {
+                    if let Some((query, backlog)) = pending_query.take() {
+                        let is_empty = buffer.is_empty() && !self.republisher.expects_copies();
                         // The caller may have been cancelled.
                         let _ = query.send(if is_empty { backlog } else { Backlog::Remaining });
                     }
                     continue;
                 }
                 Some(query) = queries.recv() => {
-                    answered = stop.run_until_cancelled(depth::backlog(self)).await.map(|backlog| (query, backlog));
+                    pending_query = stop.run_until_cancelled(depth::backlog(self)).await.map(|backlog| (query, backlog));
                     continue;
                 }
-                _ = look.tick() => {
-                    if self.line.is_ended() {
+                _ = status_check.tick() => {
+                    if self.generation.is_ended() {
                         return End::Lost("the channel has ended".to_owned());
                     }
                     continue;
                 }
             };
             match next {
-                Some(Ok(delivery)) => self.accept(delivery, |item| shelf.put(item)).await,
+                Some(Ok(delivery)) => self.accept(delivery, |item| buffer.put(item)).await,
                 Some(Err(error)) => return End::Lost(error::reason(&error)),
                 None => {
                     let queue = self.consumer.queue();
@@ -180,7 +180,7 @@ impl Session {
     pub(super) async fn accept(&mut self, delivery: Delivery, mut keep: impl FnMut(Item)) {
         let is_redelivered = delivery.redelivered;
         let (item, mark) = self.receive(delivery);
-        let kept = self.republisher.offer(item, mark, is_redelivered, (&self.link, &self.wanted)).await;
+        let kept = self.republisher.offer(item, mark, is_redelivered, (&self.client, &self.spec)).await;
         // A handler can kill the process, so none gets a message while an original and its copy both exist.
         if kept.is_some() || self.republisher.is_full() {
             self.republisher.publish().await.into_iter().chain(kept).for_each(&mut keep);
@@ -190,7 +190,7 @@ impl Session {
     /// Converts a delivery and records it as unacknowledged.
     pub(super) fn receive(&self, mut delivery: Delivery) -> (Item, Option<CopyMark>) {
         let tag = delivery.delivery_tag;
-        let raw = self.link.seen().take_raw(self.line.channel().id(), tag);
+        let raw = self.client.captured().take_raw(self.generation.channel().id(), tag);
         // The filter has validated the table.
         if let Some(Ok((_, table))) = raw.table.as_deref().map(parse_field_table) {
             delivery.properties = delivery.properties.with_headers(table);
@@ -200,7 +200,7 @@ impl Session {
         let mark = headers.and_then(CopyMark::read);
         let redelivered =
             delivery.redelivered || headers.is_some_and(|table| table.contains_key(own::REDELIVERED));
-        (Item::new(incoming(delivery, raw.id), redelivered, tag, Arc::clone(&self.line)), mark)
+        (Item::new(incoming(delivery, raw.id), redelivered, tag, Arc::clone(&self.generation)), mark)
     }
 
     /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
@@ -212,7 +212,7 @@ impl Session {
     }
 
     async fn flush(&mut self) {
-        let (queue, within) = (self.wanted.queue.clone(), self.wanted.config.connect_timeout);
+        let (queue, within) = (self.spec.queue.clone(), self.spec.config.connect_timeout);
         match timeout(within, flush::acknowledgements(self)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%queue, %error, "the last acknowledgements may be lost"),
@@ -226,7 +226,7 @@ impl Session {
     }
 
     pub(super) async fn close(self) {
-        self.link.close(Some(self.line.channel())).await;
+        self.client.close(Some(self.generation.channel())).await;
     }
 }
 

@@ -5,15 +5,15 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::buffer::Shelf;
+use super::buffer::DeliveryBuffer;
 use super::health;
-use super::session::{BacklogQueries, End, Session, Subscribed};
+use super::session::{BacklogQueries, End, Session, SubscriptionSpec};
 use crate::backoff::Backoff;
 
 /// Keeps one subscription alive: generation after generation, for ever.
 pub(super) struct Supervisor {
-    pub(super) wanted: Subscribed,
-    pub(super) shelf: Arc<Shelf>,
+    pub(super) spec: SubscriptionSpec,
+    pub(super) buffer: Arc<DeliveryBuffer>,
     pub(super) signal: Signal,
     pub(super) stop: CancellationToken,
 }
@@ -35,22 +35,22 @@ impl Supervisor {
     /// One generation from up to down; whether another shall follow.
     async fn generation(&self, mut session: Session, queries: &mut BacklogQueries) -> bool {
         self.signal.set_up();
-        info!(queue = %self.wanted.queue(), "subscribed");
-        let line = Arc::clone(session.line());
+        info!(queue = %self.spec.queue(), "subscribed");
+        let generation = Arc::clone(session.generation());
         let end = tokio::select! {
             biased;
-            end = session.serve(&self.shelf, queries, &self.stop) => end,
-            never = health::watch(&self.wanted, line, &self.signal) => match never {},
+            end = session.serve(&self.buffer, queries, &self.stop) => end,
+            never = health::watch(&self.spec, generation, &self.signal) => match never {},
         };
         let reason = match &end {
             End::Stopped => "closed",
             End::Lost(reason) => reason,
         };
         self.signal.set_down(reason);
-        self.shelf.end(session.line());
+        self.buffer.end(session.generation());
         match &end {
             End::Stopped => session.finish().await,
-            End::Lost(reason) => warn!(queue = %self.wanted.queue(), reason, "subscription lost"),
+            End::Lost(reason) => warn!(queue = %self.spec.queue(), reason, "subscription lost"),
         }
         session.close().await;
         matches!(end, End::Lost(_))
@@ -58,15 +58,15 @@ impl Supervisor {
 
     /// Tries until it succeeds; `None` if told to stop.
     async fn reopen(&self, backoff: &mut Backoff) -> Option<Session> {
-        let trying = async {
+        let attempts = async {
             loop {
                 sleep(backoff.pause()).await;
-                match Session::open(&self.wanted).await {
+                match Session::open(&self.spec).await {
                     Ok(session) => return session,
                     Err(error) => self.signal.set_down(error.to_string()),
                 }
             }
         };
-        self.stop.run_until_cancelled(trying).await
+        self.stop.run_until_cancelled(attempts).await
     }
 }

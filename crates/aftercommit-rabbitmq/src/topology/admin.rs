@@ -15,7 +15,7 @@ use crate::config::{Config, Management};
 use crate::error::PRODUCT;
 
 /// How long one request may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Api<'a> {
     management: &'a Management,
@@ -37,7 +37,7 @@ impl<'a> Api<'a> {
             tls = tls.root_certs(RootCerts::new_with_certs(&certificates));
         }
         let agent = Agent::config_builder()
-            .timeout_global(Some(PATIENCE))
+            .timeout_global(Some(REQUEST_TIMEOUT))
             .http_status_as_error(false)
             .tls_config(tls.build())
             .build()
@@ -58,12 +58,12 @@ impl<'a> Api<'a> {
         }
         let Management { user, password, .. } = self.management;
         let login = BASE64_STANDARD.encode(format!("{user}:{}", password.expose()));
-        let answer = self.agent.get(path).header("authorization", format!("Basic {login}")).call();
-        let mut answer =
-            answer.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))?;
-        match answer.status().as_u16() {
+        let response = self.agent.get(path).header("authorization", format!("Basic {login}")).call();
+        let mut response =
+            response.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))?;
+        match response.status().as_u16() {
             200 => {
-                let text = answer.body_mut().read_to_string().map_err(|error| backend(Box::new(error)))?;
+                let text = response.body_mut().read_to_string().map_err(|error| backend(Box::new(error)))?;
                 serde_json::from_str(&text).map(Some).map_err(|error| backend(Box::new(error)))
             }
             404 => Ok(None),
@@ -85,9 +85,9 @@ impl<'a> Api<'a> {
 pub(super) async fn queue_json(config: &Arc<Config>, queue: &str) -> Option<Value> {
     config.management.as_ref()?;
     let (config, queue) = (Arc::clone(config), queue.to_owned());
-    let asking =
+    let request =
         move || Api::new(&config, config.management.as_ref()?).ok()?.get("queues", &[&queue]).ok()?;
-    tokio::task::spawn_blocking(asking).await.ok()?
+    tokio::task::spawn_blocking(request).await.ok()?
 }
 
 fn escaped(name: &str) -> String {

@@ -9,32 +9,34 @@ use lapin::types::FieldTable;
 
 use super::tier::tiers;
 use super::{check_settings, dead_letter_queue, declare_passive, inspect, name};
-use crate::client::Link;
+use crate::client::Client;
 use crate::config::Config;
-use crate::error::{PRODUCT, code, reason, reply_code, touching};
+use crate::error::{PRODUCT, code, operation_failed, reason, reply_code};
 
 pub(crate) async fn check(
     config: &Arc<Config>,
     subscription: &Subscription,
 ) -> Result<Vec<Finding>, BrokerError> {
     check_settings(subscription)?;
-    let link = Link::open(config, "check").await?;
-    let major = link.seen().server_major();
-    let found = over_amqp(config, &link, subscription).await;
-    link.close(None).await;
+    let client = Client::open(config, "check").await?;
+    let major = client.captured().server_major();
+    let found = over_amqp(config, &client, subscription).await;
+    client.close(None).await;
     let mut findings = found?;
     if config.management.is_none() {
-        findings.push(unseen(subscription));
+        findings.push(api_not_configured(subscription));
         return Ok(findings);
     }
-    let looking = tokio::task::spawn_blocking({
+    let inspection = tokio::task::spawn_blocking({
         let (config, subscription) = (Arc::clone(config), subscription.clone());
         move || inspect::inspect(&config, &subscription, major)
     });
-    match looking.await {
-        Ok(Ok(seen)) => findings.extend(seen),
+    match inspection.await {
+        Ok(Ok(inspected)) => findings.extend(inspected),
         // What is seen over AMQP still counts: statistics that are down must stop no consumer.
-        Ok(Err(error @ BrokerError::Unreachable { .. })) => findings.push(unasked(subscription, &error)),
+        Ok(Err(error @ BrokerError::Unreachable { .. })) => {
+            findings.push(api_unavailable(subscription, &error))
+        }
         Ok(Err(error)) => return Err(error),
         Err(error) => {
             let action = "look at the topology";
@@ -45,20 +47,20 @@ pub(crate) async fn check(
 }
 
 /// A binding may be missing, where there are to be some.
-fn not_looked_at(subscription: &Subscription) -> fn(String, String, String) -> Finding {
+fn unchecked(subscription: &Subscription) -> fn(String, String, String) -> Finding {
     if subscription.bindings.is_empty() { Finding::warn } else { Finding::unseen }
 }
 
-fn unasked(subscription: &Subscription, error: &BrokerError) -> Finding {
-    not_looked_at(subscription)(
+fn api_unavailable(subscription: &Subscription, error: &BrokerError) -> Finding {
+    unchecked(subscription)(
         format!("queue {}", subscription.source),
         format!("its bindings, arguments and policies could not be asked for now: {error}"),
         "see to the management API; the check is made again by itself".to_owned(),
     )
 }
 
-fn unseen(subscription: &Subscription) -> Finding {
-    not_looked_at(subscription)(
+fn api_not_configured(subscription: &Subscription) -> Finding {
+    unchecked(subscription)(
         format!("queue {}", subscription.source),
         "its bindings, arguments and policies cannot be seen over AMQP: a missing binding or a limit that \
          drops messages would not be noticed"
@@ -72,7 +74,7 @@ fn unseen(subscription: &Subscription) -> Finding {
 /// What a passive declaration shows: whether it is there.
 async fn over_amqp(
     config: &Config,
-    link: &Link,
+    client: &Client,
     subscription: &Subscription,
 ) -> Result<Vec<Finding>, BrokerError> {
     let mut findings = Vec::new();
@@ -83,11 +85,12 @@ async fn over_amqp(
     ];
     let waiting = "messages that fail have no place to wait for their next attempt and stay in the source";
     queues.extend(tiers.iter().map(|tier| (&tier.queue, waiting)));
-    for (queue, lost) in queues {
+    for (queue, consequence) in queues {
         let name = name(queue, "the queue's name")?;
-        let there = link.on_channel(config, async |channel| declare_passive(channel, &name).await.map(drop));
+        let declared =
+            client.on_channel(config, async |channel| declare_passive(channel, &name).await.map(drop));
         let place = format!("queue {queue}");
-        findings.extend(missing(config, &place, lost, there.await?)?);
+        findings.extend(missing(config, &place, consequence, declared.await?)?);
     }
     let mut exchanges: Vec<_> = subscription.bindings.iter().map(|binding| &binding.from).collect();
     exchanges.sort();
@@ -95,11 +98,11 @@ async fn over_amqp(
     for exchange in exchanges.into_iter().filter(|exchange| !exchange.is_empty()) {
         let name = name(exchange, "an exchange's name")?;
         let options = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
-        let there = link.on_channel(config, async |channel| {
+        let declared = client.on_channel(config, async |channel| {
             channel.exchange_declare(name, ExchangeKind::Topic, options, FieldTable::default()).await
         });
         let place = format!("exchange {exchange}");
-        findings.extend(missing(config, &place, "publishers fail and nothing arrives", there.await?)?);
+        findings.extend(missing(config, &place, "publishers fail and nothing arrives", declared.await?)?);
     }
     Ok(findings)
 }
@@ -107,22 +110,24 @@ async fn over_amqp(
 fn missing(
     config: &Config,
     place: &str,
-    lost: &str,
-    there: Result<(), lapin::Error>,
+    consequence: &str,
+    declared: Result<(), lapin::Error>,
 ) -> Result<Option<Finding>, BrokerError> {
-    match there {
+    match declared {
         Ok(()) => Ok(None),
         Err(error) if reply_code(&error) == Some(code::NOT_FOUND) => Ok(Some(Finding::refuse(
             place,
-            format!("it is missing ({}): {lost}", reason(&error)),
+            format!("it is missing ({}): {consequence}", reason(&error)),
             "declare the subscription, or make it as your operators do",
         ))),
         // Since RabbitMQ 4.2.6 a passive declare needs a permission that consuming does not.
         Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Ok(Some(Finding::warn(
             place,
-            format!("cannot check that it exists ({}); if it is missing, {lost}", reason(&error)),
+            format!("cannot check that it exists ({}); if it is missing, {consequence}", reason(&error)),
             "grant this user the configure permission on it with rabbitmqctl set_permissions",
         ))),
-        Err(error) => Err(touching(&config.address(), || place.to_owned(), "look at the topology", error)),
+        Err(error) => {
+            Err(operation_failed(&config.address(), || place.to_owned(), "look at the topology", error))
+        }
     }
 }

@@ -6,43 +6,47 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, ExchangeKind};
 
 use super::replicas::{GROUP_SIZES, group_size};
-use super::tier::{Tier, tiers, way_back};
+use super::tier::{Tier, return_route, tiers};
 use super::{check_settings, dead_letter_queue, name};
-use crate::client::Link;
+use crate::client::Client;
 use crate::config::{Config, QueueType};
-use crate::error::{code, reply_code, touching};
+use crate::error::{code, operation_failed, reply_code};
 
 /// Makes queue, tiers, dead-letter queue, missing exchanges and bindings.
 pub(crate) async fn declare(config: &Arc<Config>, subscription: &Subscription) -> Result<(), BrokerError> {
     check_settings(subscription)?;
-    let link = Link::open(config, "topology").await?;
-    let made = parts(config, &link, subscription).await;
-    link.close(None).await;
-    made
+    let client = Client::open(config, "topology").await?;
+    let declared = declare_all(config, &client, subscription).await;
+    client.close(None).await;
+    declared
 }
 
-async fn parts(config: &Arc<Config>, link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
-    source_queue(config, link, &subscription.source).await?;
+async fn declare_all(
+    config: &Arc<Config>,
+    client: &Client,
+    subscription: &Subscription,
+) -> Result<(), BrokerError> {
+    source_queue(config, client, &subscription.source).await?;
     let size = group_size(config, &subscription.source).await;
     // Replicated whatever the source is: a dead letter may be the last copy.
-    let dead = with_group_size(&unlimited(link, QueueType::Quorum), size);
-    first_accepted(config, link, &dead_letter_queue(subscription), dead).await?;
+    let dead = with_group_size(&unlimited(client, QueueType::Quorum), size);
+    first_accepted(config, client, &dead_letter_queue(subscription), dead).await?;
     for tier in tiers(subscription)? {
         let arguments = with_group_size(&[tier_arguments(&tier, &subscription.source)], size);
-        first_accepted(config, link, &tier.queue, arguments).await?;
+        first_accepted(config, client, &tier.queue, arguments).await?;
     }
     for binding in &subscription.bindings {
-        exchange(config, link, &binding.from).await?;
-        bind(config, link, &subscription.source, binding).await?;
+        exchange(config, client, &binding.from).await?;
+        bind(config, client, &subscription.source, binding).await?;
     }
     Ok(())
 }
 
-async fn source_queue(config: &Config, link: &Link, source: &str) -> Result<(), BrokerError> {
+async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<(), BrokerError> {
     let Some(limit) = config.delivery_limit else {
-        return first_accepted(config, link, source, unlimited(link, config.queue_type)).await;
+        return first_accepted(config, client, source, unlimited(client, config.queue_type)).await;
     };
-    if limit < 0 && !is_unlimited_by_minus_one(link) {
+    if limit < 0 && !is_unlimited_by_minus_one(client) {
         return Err(BrokerError::Config(ConfigError::Invalid {
             what: "the delivery limit",
             reason: "below RabbitMQ 4, a negative one loses each message at its first return".to_owned(),
@@ -50,20 +54,20 @@ async fn source_queue(config: &Config, link: &Link, source: &str) -> Result<(), 
     }
     let mut arguments = arguments(config.queue_type);
     arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(limit));
-    queue(config, link, source, arguments).await
+    queue(config, client, source, arguments).await
 }
 
 /// RabbitMQ 4 gives quorum queues a delivery limit unless told otherwise.
-fn is_unlimited_by_minus_one(link: &Link) -> bool {
-    link.seen().server_major().is_some_and(|major| major >= 4)
+fn is_unlimited_by_minus_one(client: &Client) -> bool {
+    client.captured().server_major().is_some_and(|major| major >= 4)
 }
 
 /// The arguments of a queue without a delivery limit. One that exists may lack the explicit argument: then a policy sets it,
 /// which the check sees.
-fn unlimited(link: &Link, queue_type: QueueType) -> Vec<FieldTable> {
+fn unlimited(client: &Client, queue_type: QueueType) -> Vec<FieldTable> {
     let mut explicit = arguments(queue_type);
     explicit.insert("x-delivery-limit".into(), AMQPValue::LongInt(-1));
-    let explicit = (queue_type == QueueType::Quorum && is_unlimited_by_minus_one(link)).then_some(explicit);
+    let explicit = (queue_type == QueueType::Quorum && is_unlimited_by_minus_one(client)).then_some(explicit);
     explicit.into_iter().chain([arguments(queue_type)]).collect()
 }
 
@@ -85,14 +89,14 @@ fn with_group_size(variants: &[FieldTable], wanted: Option<i32>) -> Vec<FieldTab
 /// error is that of the fewest arguments, which names the real difference.
 async fn first_accepted(
     config: &Config,
-    link: &Link,
+    client: &Client,
     name: &str,
     variants: Vec<FieldTable>,
 ) -> Result<(), BrokerError> {
     let mut errors = Vec::new();
     for arguments in variants {
         let count = arguments.inner().len();
-        match queue(config, link, name, arguments).await {
+        match queue(config, client, name, arguments).await {
             Err(error @ BrokerError::Topology { .. }) => errors.push((count, error)),
             declared => return declared,
         }
@@ -100,14 +104,14 @@ async fn first_accepted(
     errors.into_iter().min_by_key(|(count, _)| *count).map_or(Ok(()), |(_, error)| Err(error))
 }
 
-async fn bind(config: &Config, link: &Link, queue: &str, binding: &Binding) -> Result<(), BrokerError> {
+async fn bind(config: &Config, client: &Client, queue: &str, binding: &Binding) -> Result<(), BrokerError> {
     let from = name(&binding.from, "an exchange's name")?;
     let (to, key) = (name(queue, "the queue's name")?, name(&binding.key, "a binding's key")?);
-    let bound = link.on_channel(config, async |channel| {
+    let bound = client.on_channel(config, async |channel| {
         channel.queue_bind(to, from, key, QueueBindOptions::default(), FieldTable::default()).await
     });
     let place = || format!("binding of queue {queue} to exchange {}", binding.from);
-    bound.await?.map_err(|error| touching(&config.address(), place, "bind a queue", error))
+    bound.await?.map_err(|error| operation_failed(&config.address(), place, "bind a queue", error))
 }
 
 fn arguments(queue_type: QueueType) -> FieldTable {
@@ -120,23 +124,31 @@ fn arguments(queue_type: QueueType) -> FieldTable {
 fn tier_arguments(tier: &Tier, source: &str) -> FieldTable {
     let mut arguments = arguments(QueueType::Quorum);
     arguments.insert("x-message-ttl".into(), AMQPValue::LongLongInt(tier.ttl.into()));
-    for (key, value, _) in way_back(source) {
+    for (key, value, _) in return_route(source) {
         arguments.insert(format!("x-{key}").into(), AMQPValue::LongString(value.into()));
     }
     arguments
 }
 
-async fn queue(config: &Config, link: &Link, queue: &str, arguments: FieldTable) -> Result<(), BrokerError> {
+async fn queue(
+    config: &Config,
+    client: &Client,
+    queue: &str,
+    arguments: FieldTable,
+) -> Result<(), BrokerError> {
     let name = name(queue, "the queue's name")?;
     let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
     let declared =
-        link.on_channel(config, async |channel| channel.queue_declare(name, options, arguments).await);
+        client.on_channel(config, async |channel| channel.queue_declare(name, options, arguments).await);
     let place = || format!("queue {queue}");
-    declared.await?.map(|_| ()).map_err(|error| touching(&config.address(), place, "declare a queue", error))
+    declared
+        .await?
+        .map(|_| ())
+        .map_err(|error| operation_failed(&config.address(), place, "declare a queue", error))
 }
 
 /// An exchange that is there is taken as it is, whatever its type: it belongs to its publishers.
-async fn exchange(config: &Config, link: &Link, exchange: &str) -> Result<(), BrokerError> {
+async fn exchange(config: &Config, client: &Client, exchange: &str) -> Result<(), BrokerError> {
     let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
     let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
     let name = name(exchange, "an exchange's name")?;
@@ -145,7 +157,7 @@ async fn exchange(config: &Config, link: &Link, exchange: &str) -> Result<(), Br
             let kind = ExchangeKind::Topic;
             channel.exchange_declare(name.clone(), kind, options, FieldTable::default()).await
         };
-        link.on_channel(config, declaring).await
+        client.on_channel(config, declaring).await
     };
     let mut found = declaring(passive).await?;
     match found.as_ref().err().and_then(reply_code) {
@@ -155,5 +167,5 @@ async fn exchange(config: &Config, link: &Link, exchange: &str) -> Result<(), Br
         _ => {}
     }
     let place = || format!("exchange {exchange}");
-    found.map_err(|error| touching(&config.address(), place, "declare an exchange", error))
+    found.map_err(|error| operation_failed(&config.address(), place, "declare an exchange", error))
 }

@@ -30,9 +30,9 @@ pub(super) enum Target {
     /// There is none: what falls out of the queue is gone.
     None,
     /// An exchange without a binding, or a queue that is missing: the same.
-    Nowhere,
+    Unroutable,
     /// To some queue.
-    Leads,
+    Routed,
 }
 
 /// A queue as the management API shows it.
@@ -45,7 +45,7 @@ pub(super) struct Queue<'a> {
 /// A setting and what to do to be rid of it.
 struct Setting {
     value: Value,
-    mend: String,
+    fix: String,
 }
 
 impl<'a> Queue<'a> {
@@ -69,8 +69,9 @@ impl<'a> Queue<'a> {
     /// An argument goes before a policy, except for the overflow of a quorum queue, where the policy does.
     fn text(&self, key: &str) -> Option<String> {
         let settings = self.settings(key);
-        let holds = if key == "overflow" && self.is_quorum() { settings.last() } else { settings.first() };
-        holds.and_then(|setting| setting.value.as_str().map(str::to_owned))
+        let effective =
+            if key == "overflow" && self.is_quorum() { settings.last() } else { settings.first() };
+        effective.and_then(|setting| setting.value.as_str().map(str::to_owned))
     }
 
     /// Of two numbers the lower one holds.
@@ -80,14 +81,14 @@ impl<'a> Queue<'a> {
 
     fn numbers(&self, key: &str) -> impl Iterator<Item = (i64, String)> {
         let settings = self.settings(key).into_iter();
-        settings.filter_map(|setting| Some((setting.value.as_i64()?, setting.mend)))
+        settings.filter_map(|setting| Some((setting.value.as_i64()?, setting.fix)))
     }
 
     /// Since RabbitMQ 4, a negative delivery limit means none, and gives way to one that is set elsewhere.
     fn delivery_limit(&self, since_4: bool) -> Option<(i64, String)> {
         const KEY: &str = "delivery-limit";
-        let gives_way = since_4 && self.numbers(KEY).any(|found| found.0 < 0);
-        if gives_way { self.numbers(KEY).max_by_key(|found| found.0) } else { self.number(KEY) }
+        let is_overridden = since_4 && self.numbers(KEY).any(|found| found.0 < 0);
+        if is_overridden { self.numbers(KEY).max_by_key(|found| found.0) } else { self.number(KEY) }
     }
 
     /// Whether the broker is known to redeliver a message any number of times.
@@ -112,12 +113,12 @@ impl<'a> Queue<'a> {
         let by_policy = &self.json["effective_policy_definition"][key];
         let policies: Vec<_> =
             ["policy", "operator_policy"].iter().filter_map(|kind| self.json[kind].as_str()).collect();
-        let mends = [
+        let fixes = [
             format!("declare the queue anew without {argument}: arguments cannot be changed"),
             format!("take {key} out of the policy {}", policies.join(" or ")),
         ];
-        let found = [by_argument, by_policy].into_iter().zip(mends).filter(|(value, _)| !value.is_null());
-        found.map(|(value, mend)| Setting { value: value.clone(), mend }).collect()
+        let found = [by_argument, by_policy].into_iter().zip(fixes).filter(|(value, _)| !value.is_null());
+        found.map(|(value, fix)| Setting { value: value.clone(), fix }).collect()
     }
 
     fn is(&self, field: &str) -> bool {
@@ -172,7 +173,7 @@ fn unseen_policies(queue: &Queue<'_>) -> Option<Finding> {
 
 fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let refuse = |what, mend| Finding::refuse(queue.place(), what, mend);
+    let refuse = |what, fix| Finding::refuse(queue.place(), what, fix);
     if queue.json["type"] == "stream" {
         findings.push(refuse(
             "it is a stream, which keeps what is acked",
@@ -192,10 +193,10 @@ fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
         let what = "it is exclusive: deleted with its messages when one connection ends";
         findings.push(refuse(what, "declare it without exclusive"));
     }
-    if let Some((after, mend)) = queue.number("expires") {
+    if let Some((after, fix)) = queue.number("expires") {
         let what =
             format!("it is deleted with its messages when unused for {after} ms, as in an outage of ours");
-        findings.push(Finding::refuse(queue.place(), what, mend));
+        findings.push(Finding::refuse(queue.place(), what, fix));
     }
     findings
 }
@@ -203,22 +204,22 @@ fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
 /// Limits by which messages fall out of the queue that nobody has handled.
 fn dropping(queue: &Queue<'_>, target: Target) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut finding = |what: String, mend: String| {
+    let mut finding = |what: String, fix: String| {
         findings.push(match target {
-            Target::Leads => Finding::warn(
+            Target::Routed => Finding::warn(
                 queue.place(),
                 format!("{what} to its dead-letter exchange instead of this consumer"),
-                mend,
+                fix,
             ),
-            Target::None | Target::Nowhere => Finding::refuse(
+            Target::None | Target::Unroutable => Finding::refuse(
                 queue.place(),
                 format!("{what} out of it and are lost, though confirmed"),
-                mend,
+                fix,
             ),
         });
     };
-    if let Some((after, mend)) = queue.number("message-ttl") {
-        finding(format!("messages older than {after} ms go"), mend);
+    if let Some((after, fix)) = queue.number("message-ttl") {
+        finding(format!("messages older than {after} ms go"), fix);
     }
     // A publisher that is told "no" keeps its message; everything else drops one that was taken.
     let overflow = queue.text("overflow");
@@ -231,9 +232,9 @@ fn dropping(queue: &Queue<'_>, target: Target) -> Vec<Finding> {
     };
     if !rejects {
         for (key, unit) in [("max-length", "messages"), ("max-length-bytes", "bytes")] {
-            if let Some((most, mend)) = queue.number(key) {
-                let mend = format!("{mend}, or set overflow to reject-publish");
-                finding(format!("{ignored}the oldest of more than {most} {unit} go"), mend);
+            if let Some((max, fix)) = queue.number(key) {
+                let fix = format!("{fix}, or set overflow to reject-publish");
+                finding(format!("{ignored}the oldest of more than {max} {unit} go"), fix);
             }
         }
     }
@@ -247,19 +248,19 @@ fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u
     }
     let since_4 = major.is_some_and(|major| major >= 4);
     let default = || {
-        let mend = "set the policy delivery-limit = -1, or declare it with x-delivery-limit = -1".to_owned();
-        since_4.then_some((DEFAULT_LIMIT_SINCE_4, mend))
+        let fix = "set the policy delivery-limit = -1, or declare it with x-delivery-limit = -1".to_owned();
+        since_4.then_some((DEFAULT_LIMIT_SINCE_4, fix))
     };
-    let (limit, mend) = queue.delivery_limit(since_4).or_else(default)?;
+    let (limit, fix) = queue.delivery_limit(since_4).or_else(default)?;
     if since_4 && limit < 0 {
         return None;
     }
-    let refuse = |what: String, mend: String| Some(Finding::refuse(queue.place(), what, mend));
-    if target != Target::Leads {
+    let refuse = |what: String, fix: String| Some(Finding::refuse(queue.place(), what, fix));
+    if target != Target::Routed {
         let what = format!(
             "after {limit} deliveries a message is dropped: it has no dead-letter target that leads to a queue"
         );
-        return refuse(what, mend);
+        return refuse(what, fix);
     }
     match role {
         Role::Source { starts, .. } if limit <= i64::from(starts) + 1 => {
@@ -274,14 +275,14 @@ fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u
                 "after {limit} deliveries the broker takes a message away that nobody here has handled: a process that \
                  dies counts for all {prefetch} messages it had"
             );
-            Some(Finding::warn(queue.place(), what, mend))
+            Some(Finding::warn(queue.place(), what, fix))
         }
         Role::Source { .. } => None,
         Role::DeadLetters => {
             let what = format!(
                 "a dead letter goes to its dead-letter exchange after {limit} readers were killed while reading it"
             );
-            Some(Finding::warn(queue.place(), what, mend))
+            Some(Finding::warn(queue.place(), what, fix))
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::source::PREFETCH;
 
 /// Policies are shown with the statistics, which a new queue has after a few seconds. All queues together are waited for
 /// this long.
-const STATISTICS: Duration = Duration::from_secs(15);
+const STATISTICS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Blocking: looks at queues, bindings, exchanges and permissions. What is missing altogether is
 /// told by the check over AMQP.
@@ -35,19 +35,19 @@ pub(super) fn inspect(
         starts: subscription.retry.starts(),
         prefetch: subscription.prefetch.unwrap_or(PREFETCH),
     };
-    let until = Instant::now() + STATISTICS;
-    let source_json = settled(&api, &subscription.source, until)?.unwrap_or_default();
+    let until = Instant::now() + STATISTICS_TIMEOUT;
+    let source_json = queue_with_policies(&api, &subscription.source, until)?.unwrap_or_default();
     let source_queue = Queue::new(&subscription.source, &source_json);
     if !source_json.is_null() {
         findings.extend(findings::findings(&source_queue, source, target(&api, &source_queue)?, major));
     }
-    if let Some(json) = settled(&api, &dead, until)? {
+    if let Some(json) = queue_with_policies(&api, &dead, until)? {
         let queue = Queue::new(&dead, &json);
         findings.extend(findings::findings(&queue, Role::DeadLetters, target(&api, &queue)?, major));
         findings.extend(findings::fewer_replicas(&queue, &source_queue));
     }
     for tier in tiers(subscription)? {
-        let Some(json) = settled(&api, &tier.queue, until)? else { continue };
+        let Some(json) = queue_with_policies(&api, &tier.queue, until)? else { continue };
         let queue = Queue::new(&tier.queue, &json);
         findings.extend(findings::tier_findings(&queue, &tier, &subscription.source));
         findings.extend(findings::fewer_replicas(&queue, &source_queue));
@@ -69,7 +69,7 @@ pub(crate) async fn has_no_delivery_limit(config: &Arc<Config>, queue: &str, maj
 }
 
 /// The queue with its policies.
-fn settled(api: &Api<'_>, name: &str, until: Instant) -> Result<Option<Value>, BrokerError> {
+fn queue_with_policies(api: &Api<'_>, name: &str, until: Instant) -> Result<Option<Value>, BrokerError> {
     loop {
         let Some(json) = api.get("queues", &[name])? else { return Ok(None) };
         if Queue::new(name, &json).shows_policies() || Instant::now() > until {
@@ -82,18 +82,18 @@ fn settled(api: &Api<'_>, name: &str, until: Instant) -> Result<Option<Value>, B
 /// Whether the queue's dead-letter exchange leads anywhere.
 fn target(api: &Api<'_>, queue: &Queue<'_>) -> Result<Target, BrokerError> {
     let Some(exchange) = queue.dead_letter_exchange() else { return Ok(Target::None) };
-    let leads = if exchange.is_empty() {
+    let is_routed = if exchange.is_empty() {
         let key = queue.dead_letter_routing_key().unwrap_or_default();
         api.get("queues", &[&key])?.is_some()
     } else {
         let bound = api.get("exchanges", &[&exchange, "bindings", "source"])?;
         bound.as_ref().and_then(Value::as_array).is_some_and(|bindings| !bindings.is_empty())
     };
-    Ok(if leads { Target::Leads } else { Target::Nowhere })
+    Ok(if is_routed { Target::Routed } else { Target::Unroutable })
 }
 
 /// Whether a binding with this key brings all that one with the other key would.
-fn lets_through(exchange: &Value, found: &str, wanted: &str) -> bool {
+fn routes_all(exchange: &Value, found: &str, wanted: &str) -> bool {
     match exchange["type"].as_str() {
         Some("fanout") => true,
         Some("topic") => covers(found, wanted),
@@ -103,16 +103,18 @@ fn lets_through(exchange: &Value, found: &str, wanted: &str) -> bool {
 
 fn bindings(api: &Api<'_>, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     let queue = &subscription.source;
-    let Some(Value::Array(there)) = api.get("queues", &[queue, "bindings"])? else { return Ok(Vec::new()) };
+    let Some(Value::Array(existing)) = api.get("queues", &[queue, "bindings"])? else {
+        return Ok(Vec::new());
+    };
     let mut findings = Vec::new();
     for binding in &subscription.bindings {
         let (from, key) = (&binding.from, &binding.key);
         let exchange = api.get("exchanges", &[from])?.unwrap_or_default();
         let is_enough = |json: &Value| {
             let (source, found) = (json["source"].as_str(), json["routing_key"].as_str().unwrap_or_default());
-            source == Some(from.as_str()) && (found == key || lets_through(&exchange, found, key))
+            source == Some(from.as_str()) && (found == key || routes_all(&exchange, found, key))
         };
-        if !there.iter().any(is_enough) {
+        if !existing.iter().any(is_enough) {
             findings.push(Finding::refuse(
                 format!("binding of queue {queue} to exchange {from} with key {key:?}"),
                 "it is missing: messages published there do not arrive, and a positive confirm does not show it",

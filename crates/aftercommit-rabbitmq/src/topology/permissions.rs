@@ -43,10 +43,10 @@ fn lacks(permissions: &Value, kind: &str, name: &str) -> bool {
     }
 }
 
-fn finding(config: &Config, (kind, name, lost): (&str, &str, &str)) -> Finding {
+fn finding(config: &Config, (kind, name, consequence): (&str, &str, &str)) -> Finding {
     Finding::refuse(
         format!("permissions of user {}", config.user),
-        format!("no permission to {kind} {name}: {lost}"),
+        format!("no permission to {kind} {name}: {consequence}"),
         format!("let the pattern for {kind} match {name} with rabbitmqctl set_permissions"),
     )
 }

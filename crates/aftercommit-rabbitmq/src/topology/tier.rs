@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_core::{ConfigError, Subscription};
 
 /// What 32 bits hold, 49 days. RabbitMQ 3.10 takes longer times, which nobody has seen pass.
-const LONGEST: u32 = u32::MAX;
+const MAX_TTL: u32 = u32::MAX;
 
 /// The queue of one delay. When a message's time there is up, the broker moves it to the consumer's own queue.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Tier {
 
 /// The queue's name says the delay: its arguments cannot be changed, so another delay is another queue.
 pub(crate) fn tier_queue(subscription: &Subscription, delay: Duration) -> String {
-    format!("{}.{}.retry.{}", subscription.source, subscription.consumer, words(millis(delay)))
+    format!("{}.{}.retry.{}", subscription.source, subscription.consumer, format_delay(millis(delay)))
 }
 
 /// The queues of all tiers that the subscription's policy has.
@@ -28,7 +28,7 @@ pub(super) fn tiers(subscription: &Subscription) -> Result<Vec<Tier>, ConfigErro
         let too_large = |_| ConfigError::TooLarge {
             what: "a retry delay in milliseconds",
             found: usize::try_from(found).unwrap_or(usize::MAX),
-            most: usize::try_from(LONGEST).unwrap_or(usize::MAX),
+            most: usize::try_from(MAX_TTL).unwrap_or(usize::MAX),
         };
         tiers.push(Tier {
             queue: tier_queue(subscription, delay),
@@ -46,7 +46,7 @@ const fn millis(delay: Duration) -> u128 {
 }
 
 /// In the largest unit that leaves no rest, so that each delay has one name: `1500ms`, `30s`, `5min`, `2h`.
-fn words(millis: u128) -> String {
+fn format_delay(millis: u128) -> String {
     let units = [(3_600_000, "h"), (60_000, "min"), (1_000, "s")];
     let unit = units.into_iter().find(|(size, _)| millis.is_multiple_of(*size));
     let (size, unit) = unit.unwrap_or((1, "ms"));
@@ -55,13 +55,13 @@ fn words(millis: u128) -> String {
 
 /// The settings that lead from a tier back to the source: their names in policies (an argument has `x-` before it), their
 /// values, and what happens to messages without them.
-pub(super) const fn way_back(source: &str) -> [(&'static str, &str, &'static str); 4] {
-    const ASTRAY: &str = "messages do not come back to this consumer";
+pub(super) const fn return_route(source: &str) -> [(&'static str, &str, &'static str); 4] {
+    const MISROUTED: &str = "messages do not come back to this consumer";
     const LOST: &str = "a message can be lost on its way back";
     [
         // The default exchange leads to every queue by its name: no other consumer gets them again.
-        ("dead-letter-exchange", "", ASTRAY),
-        ("dead-letter-routing-key", source, ASTRAY),
+        ("dead-letter-exchange", "", MISROUTED),
+        ("dead-letter-routing-key", source, MISROUTED),
         ("dead-letter-strategy", "at-least-once", LOST),
         // With another one, the broker falls back to dead-lettering at most once.
         ("overflow", "reject-publish", LOST),
@@ -108,8 +108,8 @@ mod tests {
 
     #[test]
     fn a_delay_beyond_32_bits_is_an_error_that_says_so() {
-        let longest = Duration::from_millis(LONGEST.into());
-        assert_eq!(tiers(&subscription([longest])).unwrap()[0].ttl, LONGEST);
+        let longest = Duration::from_millis(MAX_TTL.into());
+        assert_eq!(tiers(&subscription([longest])).unwrap()[0].ttl, MAX_TTL);
         for longer in [longest + Duration::from_nanos(1), Duration::MAX] {
             let error = tiers(&subscription([longer])).unwrap_err();
             assert!(matches!(error, ConfigError::TooLarge { most: 4_294_967_295, .. }), "{error:?}");

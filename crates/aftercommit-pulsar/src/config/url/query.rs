@@ -39,7 +39,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
     })
 }
 
-fn wrong(what: &'static str, reason: &str) -> ConfigError {
+fn invalid_value(what: &'static str, reason: &str) -> ConfigError {
     ConfigError::Invalid { what, reason: reason.to_owned() }
 }
 
@@ -49,7 +49,10 @@ fn subscription_type(value: &str) -> Result<SubscriptionType, ConfigError> {
         "key_shared" => Ok(SubscriptionType::KeyShared),
         "failover" => Ok(SubscriptionType::Failover),
         "exclusive" => Ok(SubscriptionType::Exclusive),
-        _ => Err(wrong("subscription_type", "it is none of shared, key_shared, failover and exclusive")),
+        _ => Err(invalid_value(
+            "subscription_type",
+            "it is none of shared, key_shared, failover and exclusive",
+        )),
     }
 }
 
@@ -59,6 +62,6 @@ fn compression(value: &str) -> Result<Compression, ConfigError> {
         "lz4" => Ok(Compression::Lz4),
         "zlib" => Ok(Compression::Zlib),
         "zstd" => Ok(Compression::Zstd),
-        _ => Err(wrong("compression", "it is none of none, lz4, zlib and zstd")),
+        _ => Err(invalid_value("compression", "it is none of none, lz4, zlib and zstd")),
     }
 }

@@ -8,7 +8,7 @@ fn to() -> Destination {
 
 fn not_opened(code: Code) -> PublishError {
     let words = Some("words of the broker\n\tat a.b.C".to_owned());
-    Failure::NotSent(Error::Connection(ConnectionError::PulsarError(Some(code), words))).of(to())
+    Failure::OpenProducer(Error::Connection(ConnectionError::PulsarError(Some(code), words))).into_error(to())
 }
 
 #[test]
@@ -27,19 +27,19 @@ fn refusals_are_told_from_what_is_open() {
                 assert!(reason.contains("words of the broker") && !reason.contains("a.b.C"), "{reason}");
             }
             (PublishError::Unknown { .. }, None) => {}
-            (answer, _) => panic!("{code:?}: {answer:?}"),
+            (response, _) => panic!("{code:?}: {response:?}"),
         }
     }
 }
 
 #[test]
 fn what_may_have_been_kept_is_unknown() {
-    let closed = Failure::Answered(Error::Producer(ProducerError::Closed));
-    for failure in [closed, Failure::Ended, Failure::no_answer(Some("why".to_owned()))] {
-        let answer = failure.of(to());
-        assert!(matches!(answer, PublishError::Unknown { .. }), "{answer:?}");
+    let closed = Failure::Library(Error::Producer(ProducerError::Closed));
+    for failure in [closed, Failure::Ended, Failure::timed_out(Some("why".to_owned()))] {
+        let response = failure.into_error(to());
+        assert!(matches!(response, PublishError::Unknown { .. }), "{response:?}");
     }
-    let why = Failure::no_answer(Some("the broker is away".to_owned())).of(to()).to_string();
+    let why = Failure::timed_out(Some("the broker is away".to_owned())).into_error(to()).to_string();
     assert!(why.contains("(the broker is away)"), "{why}");
 }
 
@@ -47,14 +47,14 @@ fn what_may_have_been_kept_is_unknown() {
 fn a_refusal_that_the_library_writes_out_is_one() {
     let response = |text: &str| {
         let error = ConnectionError::UnexpectedResponse(text.to_owned());
-        Failure::answered(Error::Producer(ProducerError::Connection(error))).of(to())
+        Failure::from_library(Error::Producer(ProducerError::Connection(error))).into_error(to())
     };
     let text = "BaseCommand { type: SendError, send_error: Some(CommandSendError { producer_id: 0, sequence_id: 21, \
                 error: NotAllowedError, message: \"Exceed maximum message size\" }), message: None }";
     for (text, words) in [(text, "Exceed maximum message size (NotAllowedError)"), ("?", "did not keep it")] {
         match response(text) {
             PublishError::Refused { later: true, reason, .. } => assert!(reason.contains(words), "{reason}"),
-            answer => panic!("{answer:?}"),
+            response => panic!("{response:?}"),
         }
     }
 }
@@ -63,7 +63,7 @@ fn a_refusal_that_the_library_writes_out_is_one() {
 fn who_is_not_let_in_is_refused_and_who_finds_nobody_is_not() {
     let (product, address, reason) = ("pulsar", "h".to_owned(), "401".to_owned());
     let denied = BrokerError::Denied { product, address: address.clone(), reason: reason.clone() };
-    assert!(matches!(Failure::NotReached(denied).of(to()), PublishError::Refused { later: true, .. }));
-    let away = BrokerError::Unreachable { product, address, reason, source: None };
-    assert!(matches!(Failure::NotReached(away).of(to()), PublishError::Unknown { .. }));
+    assert!(matches!(Failure::Connect(denied).into_error(to()), PublishError::Refused { later: true, .. }));
+    let unavailable = BrokerError::Unreachable { product, address, reason, source: None };
+    assert!(matches!(Failure::Connect(unavailable).into_error(to()), PublishError::Unknown { .. }));
 }

@@ -18,21 +18,21 @@ fn arrival(member: Member, size: u32, body: &str, due: Option<Instant>) -> Arriv
     Arrival { member, size, message: message(body), due, redelivered: Redelivered::No }
 }
 
-fn shelf(prefetch: usize) -> (Arc<Shelf>, Arc<Line>) {
-    let shelf = Arc::new(Shelf::new(prefetch, Duration::from_secs(60)));
-    let line = shelf.begin();
-    (shelf, line)
+fn buffer(prefetch: usize) -> (Arc<DeliveryBuffer>, Arc<Generation>) {
+    let buffer = Arc::new(DeliveryBuffer::new(prefetch, Duration::from_secs(60)));
+    let generation = buffer.begin();
+    (buffer, generation)
 }
 
 /// Messages of one member each, with these bodies.
-fn fill(shelf: &Shelf, line: &Arc<Line>, bodies: std::ops::Range<u64>) {
+fn fill(buffer: &DeliveryBuffer, generation: &Arc<Generation>, bodies: std::ops::Range<u64>) {
     for number in bodies {
-        shelf.put(line, arrival(member(number, 0), 1, &number.to_string(), None));
+        buffer.put(generation, arrival(member(number, 0), 1, &number.to_string(), None));
     }
 }
 
-fn now(shelf: &Arc<Shelf>, max: usize) -> Option<Vec<Delivery>> {
-    shelf.take(max).now_or_never()
+fn now(buffer: &Arc<DeliveryBuffer>, max: usize) -> Option<Vec<Delivery>> {
+    buffer.take(max).now_or_never()
 }
 
 fn bodies(deliveries: &[Delivery]) -> Vec<&str> {
@@ -42,104 +42,104 @@ fn bodies(deliveries: &[Delivery]) -> Vec<&str> {
 
 #[tokio::test(start_paused = true)]
 async fn no_more_than_the_prefetch_is_out_whatever_lies_here() {
-    let (shelf, line) = shelf(3);
-    fill(&shelf, &line, 0..9);
-    assert!(!shelf.load(&line).has_room);
-    let mut out = now(&shelf, 9).unwrap();
+    let (buffer, generation) = buffer(3);
+    fill(&buffer, &generation, 0..9);
+    assert!(!buffer.load(&generation).has_room);
+    let mut out = now(&buffer, 9).unwrap();
     assert_eq!(bodies(&out), ["0", "1", "2"]);
-    assert!(now(&shelf, 9).is_none());
+    assert!(now(&buffer, 9).is_none());
     let held = out.remove(0).give_back(Redelivery::Now).await.unwrap();
     assert_eq!(held, Settled::Staged);
-    assert_eq!(bodies(&now(&shelf, 9).unwrap()), ["0"], "what is held has its place");
+    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["0"], "what is held has its place");
     let ack = tokio::spawn(out.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
-    assert_eq!(bodies(&now(&shelf, 9).unwrap()), ["3"], "what is settled has none, before the broker knows");
+    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["3"], "what is settled has none, before the broker knows");
     assert!(!ack.is_finished());
-    shelf.settled(&line).remove(0).say(Settled::Confirmed);
+    buffer.settled(&generation).remove(0).respond(Settled::Confirmed);
     assert_eq!(ack.await.unwrap().unwrap(), Settled::Confirmed);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_is_told_once_all_its_members_are_settled() {
-    let (shelf, line) = shelf(10);
+    let (buffer, generation) = buffer(10);
     for index in 0..2 {
-        shelf.put(&line, arrival(member(7, index), 2, "m", None));
+        buffer.put(&generation, arrival(member(7, index), 2, "m", None));
     }
-    let mut out = now(&shelf, 9).unwrap();
+    let mut out = now(&buffer, 9).unwrap();
     assert_eq!(out.remove(0).into_acker().ack().await.unwrap(), Settled::Staged);
-    assert_eq!(shelf.load(&line).settled, 0);
+    assert_eq!(buffer.load(&generation).settled, 0);
     let ack = tokio::spawn(out.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
-    assert_eq!(shelf.load(&line).settled, 2);
-    shelf.stage(&line);
+    assert_eq!(buffer.load(&generation).settled, 2);
+    buffer.stage(&generation);
     assert_eq!(ack.await.unwrap().unwrap(), Settled::Staged);
-    assert_eq!(shelf.settled(&line).len(), 1, "it is told all the same");
+    assert_eq!(buffer.settled(&generation).len(), 1, "it is told all the same");
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_is_in_hand_is_not_laid_down_again() {
-    let (shelf, line) = shelf(10);
-    fill(&shelf, &line, 0..1);
-    let out = now(&shelf, 9).unwrap();
-    fill(&shelf, &line, 0..2);
-    assert_eq!(bodies(&now(&shelf, 9).unwrap()), ["1"]);
+    let (buffer, generation) = buffer(10);
+    fill(&buffer, &generation, 0..1);
+    let out = now(&buffer, 9).unwrap();
+    fill(&buffer, &generation, 0..2);
+    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["1"]);
     drop(out);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_line_that_ends_takes_only_its_own_along() {
-    let (shelf, line) = shelf(4);
-    let other = shelf.begin();
-    fill(&shelf, &line, 0..3);
-    fill(&shelf, &other, 10..12);
-    let mut out = now(&shelf, 2).unwrap();
+    let (buffer, generation) = buffer(4);
+    let other = buffer.begin();
+    fill(&buffer, &generation, 0..3);
+    fill(&buffer, &other, 10..12);
+    let mut out = now(&buffer, 2).unwrap();
     let ack = tokio::spawn(out.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
-    let told = shelf.settled(&line);
-    shelf.end(&line);
-    drop(told);
+    let flushed = buffer.settled(&generation);
+    buffer.end(&generation);
+    drop(flushed);
     assert!(ack.await.unwrap().is_err(), "the broker did not answer");
     assert!(out[0].is_lost());
     assert!(out.remove(0).give_back(Redelivery::Now).await.is_err());
-    assert_eq!(bodies(&now(&shelf, 9).unwrap()), ["10", "11"]);
-    assert!(shelf.load(&other).has_room);
+    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["10", "11"]);
+    assert!(buffer.load(&other).has_room);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_without_room_is_woken_when_there_is_some() {
-    let (shelf, line) = shelf(1);
-    fill(&shelf, &line, 0..1);
-    let mut out = now(&shelf, 1).unwrap();
-    assert!(!shelf.load(&line).has_room);
-    assert!(line.rung().now_or_never().is_none());
+    let (buffer, generation) = buffer(1);
+    fill(&buffer, &generation, 0..1);
+    let mut out = now(&buffer, 1).unwrap();
+    assert!(!buffer.load(&generation).has_room);
+    assert!(generation.woken().now_or_never().is_none());
     let ack = tokio::spawn(out.remove(0).into_acker().ack());
-    line.rung().await;
-    assert!(shelf.load(&line).has_room);
+    generation.woken().await;
+    assert!(buffer.load(&generation).has_room);
     ack.abort();
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_is_given_back_for_later_comes_then() {
-    let (shelf, line) = shelf(2);
-    fill(&shelf, &line, 0..1);
-    let first = now(&shelf, 1).unwrap().remove(0);
+    let (buffer, generation) = buffer(2);
+    fill(&buffer, &generation, 0..1);
+    let first = now(&buffer, 1).unwrap().remove(0);
     assert_eq!(first.redelivered, Redelivered::No);
     first.give_back(Redelivery::After(Duration::from_secs(5))).await.unwrap();
     let began = Instant::now();
-    assert_eq!(shelf.take(1).await[0].redelivered, Redelivered::Yes);
+    assert_eq!(buffer.take(1).await[0].redelivered, Redelivered::Yes);
     assert!(began.elapsed() >= Duration::from_secs(5));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_is_woken_by_the_first_that_is_settled_and_by_the_last_in_hand() {
-    let (shelf, line) = shelf(3);
-    fill(&shelf, &line, 0..3);
+    let (buffer, generation) = buffer(3);
+    fill(&buffer, &generation, 0..3);
     let mut acks = Vec::new();
     let mut wakes = Vec::new();
-    for delivery in now(&shelf, 3).unwrap() {
+    for delivery in now(&buffer, 3).unwrap() {
         acks.push(tokio::spawn(delivery.into_acker().ack()));
         tokio::task::yield_now().await;
-        wakes.push((line.rung().now_or_never().is_some(), shelf.load(&line).has_others));
+        wakes.push((generation.woken().now_or_never().is_some(), buffer.load(&generation).has_others));
     }
     assert_eq!(wakes, [(true, true), (false, true), (true, false)]);
     acks.iter().for_each(|ack| ack.abort());
@@ -147,18 +147,18 @@ async fn a_session_is_woken_by_the_first_that_is_settled_and_by_the_last_in_hand
 
 #[tokio::test(start_paused = true)]
 async fn what_comes_before_its_time_waits_with_a_place_of_the_prefetch() {
-    let (shelf, line) = shelf(2);
+    let (buffer, generation) = buffer(2);
     let began = Instant::now();
     let due = |seconds| Some(began + Duration::from_secs(seconds));
-    shelf.put(&line, arrival(member(0, 0), 1, "later", due(5)));
-    shelf.put(&line, arrival(member(1, 0), 1, "soon", due(2)));
-    fill(&shelf, &line, 2..4);
-    assert!(now(&shelf, 9).is_none(), "both places are taken");
-    assert!(!shelf.load(&line).has_room);
-    let soon = shelf.take(9).await;
+    buffer.put(&generation, arrival(member(0, 0), 1, "later", due(5)));
+    buffer.put(&generation, arrival(member(1, 0), 1, "soon", due(2)));
+    fill(&buffer, &generation, 2..4);
+    assert!(now(&buffer, 9).is_none(), "both places are taken");
+    assert!(!buffer.load(&generation).has_room);
+    let soon = buffer.take(9).await;
     assert_eq!((bodies(&soon), began.elapsed().as_secs()), (vec!["soon"], 2));
     let ack = tokio::spawn(soon.into_iter().next().unwrap().into_acker().ack());
-    assert_eq!(bodies(&shelf.take(9).await), ["2"]);
-    assert_eq!((bodies(&shelf.take(9).await), began.elapsed().as_secs()), (vec!["later"], 5));
+    assert_eq!(bodies(&buffer.take(9).await), ["2"]);
+    assert_eq!((bodies(&buffer.take(9).await), began.elapsed().as_secs()), (vec!["later"], 5));
     ack.abort();
 }

@@ -30,12 +30,12 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
     let mut config = Config::new(&xtask::services::pulsar::url().unwrap()).unwrap();
     (config.connect_timeout, config.request_timeout) = (PATIENCE, PATIENCE);
     let config = Arc::new(config);
-    let client = client::open(&config, Leash::default(), client::NEVER).await.unwrap();
+    let client = client::open(&config, ReconnectGuard::default(), client::NEVER).await.unwrap();
     let mut producer = client.producer().with_topic(&name).build().await.unwrap();
     for number in 0..20 {
         producer.send_non_blocking(number.to_string()).await.unwrap().await.unwrap();
     }
-    let wanted = Subscribed {
+    let spec = SubscriptionSpec {
         topic: Topic::parse(&name, &config).unwrap(),
         config,
         source: name.as_str().into(),
@@ -44,13 +44,13 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
         consumer: "opening".to_owned(),
         permits: 2,
     };
-    let leash = Leash::default();
-    let client = client::open(&wanted.config, leash.clone(), client::NEVER).await.unwrap();
-    let consumer = subscribe(&wanted, &client).await.unwrap();
-    leash.hold();
+    let guard = ReconnectGuard::default();
+    let client = client::open(&spec.config, guard.clone(), client::NEVER).await.unwrap();
+    let consumer = subscribe(&spec, &client).await.unwrap();
+    guard.arm();
     until_full(&name, 4).await;
-    let shelf = Shelf::new(2, Duration::from_secs(1));
-    let session = Session::over(&wanted, consumer, &shelf, Frontier::default()).await.unwrap();
+    let buffer = DeliveryBuffer::new(2, Duration::from_secs(1));
+    let session = Session::from_consumer(&spec, consumer, &buffer, Watermark::default()).await.unwrap();
     assert!(session.arrived >= 4, "{} messages came", session.arrived);
     operate(move |operator| operator.delete_topic(&name)).await;
 }

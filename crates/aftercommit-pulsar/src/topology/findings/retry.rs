@@ -36,13 +36,13 @@ pub(in crate::topology) fn retry(
         _ => found.extend(lifetime(place, settings, "a message that is not read by then")),
     }
     found.extend(expiry(place, settings));
-    found.extend(longest.and_then(|longest| kept_back(place, delays, longest)));
+    found.extend(longest.and_then(|longest| delayed_delivery(place, delays, longest)));
     found
 }
 
 /// What the broker does instead of keeping messages back for so long.
-fn kept_back(place: &str, delays: Delays, longest: Duration) -> Option<Finding> {
-    if !delays.are_kept {
+fn delayed_delivery(place: &str, delays: Delays, longest: Duration) -> Option<Finding> {
+    if !delays.enabled {
         let what = "delayed delivery is switched off: what waits for its next attempt waits in the consumers' memory, with places \
                     of the prefetch";
         return Some(Finding::warn(
@@ -51,10 +51,10 @@ fn kept_back(place: &str, delays: Delays, longest: Duration) -> Option<Finding> 
             "switch it on (delayedDelivery of the topic, or delayedDeliveryEnabled)",
         ));
     }
-    let most = delays.longest.filter(|most| *most < longest)?;
+    let max = delays.longest.filter(|max| *max < longest)?;
     let what = format!(
         "no message is taken that waits longer than {} (maxDeliveryDelayInMillis), and some wait up to {} for their next attempt",
-        time(most),
+        time(max),
         time(longest)
     );
     Some(Finding::refuse(place, what, "set it to 0, or shorter delays in the retry policy"))

@@ -8,16 +8,16 @@
 //! bytes).
 //!
 //! Lengths change in one case. RabbitMQ adds headers such as `x-death` without regard to `frame_max`, and lapin
-//! closes the connection on a frame above it. The header table of such a frame is removed and kept in [`Seen`].
+//! closes the connection on a frame above it. The header table of such a frame is removed and kept in [`Captured`].
 
+mod captured;
 mod content;
 mod cursor;
 mod frame;
-mod seen;
 mod table;
 
+pub(crate) use captured::Captured;
 pub(crate) use frame::Filter;
-pub(crate) use seen::Seen;
 pub(crate) use table::parse_headers;
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use futures_io::{AsyncRead, AsyncWrite};
 use lapin::tcp::{AsyncTcpStream, OwnedTLSConfig};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::filter::{Filter, Seen};
+use super::filter::{Captured, Filter};
 
 type Socket = AsyncTcpStream<<Tokio as Reactor>::TcpStream>;
 
@@ -19,7 +19,7 @@ const CHUNK: usize = 64 << 10;
 /// A TCP or TLS connection whose incoming frames are looked at, and which ends when it is told to.
 pub(crate) struct Wire {
     socket: Socket,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    abort: Pin<Box<WaitForCancellationFutureOwned>>,
     filter: Filter,
     chunk: Box<[u8]>,
 }
@@ -28,8 +28,8 @@ pub(crate) struct Wire {
 pub(crate) async fn open(
     (host, port): (&str, u16),
     tls: Option<&OwnedTLSConfig>,
-    cut: CancellationToken,
-    seen: Arc<Seen>,
+    abort: CancellationToken,
+    captured: Arc<Captured>,
 ) -> io::Result<Wire> {
     let runtime = Runtime::tokio_current();
     let addresses = runtime.to_socket_addrs((host.to_owned(), port));
@@ -42,15 +42,15 @@ pub(crate) async fn open(
     }
     Ok(Wire {
         socket,
-        cut: Box::pin(cut.cancelled_owned()),
-        filter: Filter::new(seen),
+        abort: Box::pin(abort.cancelled_owned()),
+        filter: Filter::new(captured),
         chunk: vec![0; CHUNK].into_boxed_slice(),
     })
 }
 
 impl Wire {
-    fn check_cut(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match self.cut.as_mut().poll(cx) {
+    fn check_aborted(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        match self.abort.as_mut().poll(cx) {
             Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "cut from our side")),
             Poll::Pending => Ok(()),
         }
@@ -60,7 +60,7 @@ impl Wire {
 impl AsyncRead for Wire {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        this.check_cut(cx)?;
+        this.check_aborted(cx)?;
         loop {
             let taken = this.filter.take(buf);
             if taken > 0 || buf.is_empty() {
@@ -78,7 +78,7 @@ impl AsyncRead for Wire {
 
 impl AsyncWrite for Wire {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.check_cut(cx)?;
+        self.check_aborted(cx)?;
         Pin::new(&mut self.socket).poll_write(cx, buf)
     }
 

@@ -9,11 +9,11 @@ use tracing::{error, info, warn};
 
 use super::copier::{Copier, GROUP};
 use super::order::{MAX_REPUBLISHED, Order};
-use crate::client::Link;
+use crate::client::Client;
 use crate::message::{CopyMark, own};
 use crate::source::buffer::Item;
 use crate::source::depth::{Depth, depth};
-use crate::source::session::Subscribed;
+use crate::source::session::SubscriptionSpec;
 
 /// The delivery count at which a message is republished, which is also the lowest limit that loses nothing. At 1, every
 /// restart would republish the backlog.
@@ -69,7 +69,7 @@ impl Republisher {
         item: Item,
         mark: Option<CopyMark>,
         is_redelivered: bool,
-        (link, wanted): (&Link, &Subscribed),
+        (client, spec): (&Client, &SubscriptionSpec),
     ) -> Option<Item> {
         if !self.is_enabled() {
             return Some(item);
@@ -79,7 +79,7 @@ impl Republisher {
             return Some(item);
         }
         if matches!(self.state, State::Unused) {
-            self.activate(link, wanted).await;
+            self.activate(client, spec).await;
         }
         if !self.is_enabled() {
             return Some(item);
@@ -92,7 +92,7 @@ impl Republisher {
         let was_ordered = self.order.is_kept();
         self.order.republish(mark).write(&mut copy.headers);
         if was_ordered && !self.order.is_kept() {
-            warn_of_reordering(wanted);
+            warn_of_reordering(spec);
         }
         // The consumer counts crashes only for messages that it knows to be redelivered.
         if item.redelivered() == Redelivered::Yes {
@@ -101,28 +101,28 @@ impl Republisher {
         self.group.push((item, copy));
         self.count += 1;
         if self.count.is_multiple_of(PROGRESS) {
-            info!(queue = %wanted.queue, count = self.count, "republishing messages to keep their order");
+            info!(queue = %spec.queue, count = self.count, "republishing messages to keep their order");
         }
         None
     }
 
-    async fn activate(&mut self, link: &Link, wanted: &Subscribed) {
-        self.state = match Copier::open(wanted, link.seen().server_major()).await {
+    async fn activate(&mut self, client: &Client, spec: &SubscriptionSpec) {
+        self.state = match Copier::open(spec, client.captured().server_major()).await {
             Ok(Some(copier)) => {
                 warn!(
-                    queue = %wanted.queue,
+                    queue = %spec.queue,
                     "messages were redelivered repeatedly and the queue may have a delivery limit: republishing them and the \
                      messages behind them. To avoid this, remove the limit and configure the management URL"
                 );
-                if matches!(depth(link, wanted).await, Depth::Ready(ready) if ready >= MAX_REPUBLISHED) {
-                    warn_of_reordering(wanted);
+                if matches!(depth(client, spec).await, Depth::Ready(ready) if ready >= MAX_REPUBLISHED) {
+                    warn_of_reordering(spec);
                     self.order.abandon();
                 }
                 State::Active(Arc::new(copier))
             }
             Ok(None) => State::Off,
             Err(error) => {
-                error!(queue = %wanted.queue, %error, "{FAILED}");
+                error!(queue = %spec.queue, %error, "{FAILED}");
                 State::Off
             }
         };
@@ -142,7 +142,7 @@ impl Republisher {
         let failures = task.await.unwrap_or_default();
         self.in_flight = None;
         let Some((_, error)) = failures.first() else { return Vec::new() };
-        error!(queue = %copier.wanted.queue, %error, "{FAILED}");
+        error!(queue = %copier.spec.queue, %error, "{FAILED}");
         self.order.abandon();
         // Any other failure could hold up the queue for the publish timeout at each further attempt.
         if !failures.iter().all(|(_, error)| matches!(error, PublishError::TooLarge { .. })) {
@@ -155,9 +155,9 @@ impl Republisher {
 
 const FAILED: &str = "failed to republish a message; the queue's delivery limit, if it has one, will drop it after more restarts";
 
-fn warn_of_reordering(wanted: &Subscribed) {
+fn warn_of_reordering(spec: &SubscriptionSpec) {
     warn!(
-        queue = %wanted.queue,
+        queue = %spec.queue,
         "more than {MAX_REPUBLISHED} messages would have to be republished to keep the order: newer messages now overtake \
          the republished ones"
     );
@@ -166,7 +166,7 @@ fn warn_of_reordering(wanted: &Subscribed) {
 async fn replace_all(copier: Arc<Copier>, group: Vec<(Item, Message)>) -> Vec<(Item, PublishError)> {
     let copier = &copier;
     let replacing = group.into_iter().map(|(item, copy)| async move {
-        let error = copier.replace(item.line(), item.tag(), copy).await.err()?;
+        let error = copier.replace(item.generation(), item.tag(), copy).await.err()?;
         Some((item, error))
     });
     join_all(replacing).await.into_iter().flatten().collect()

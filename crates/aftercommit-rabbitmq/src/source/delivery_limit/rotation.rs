@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::copier::{Copier, GROUP};
 use crate::source::depth::{Depth, depth};
 use crate::source::flush::fill;
-use crate::source::session::{Session, Subscribed, consume};
+use crate::source::session::{Session, SubscriptionSpec, consume};
 
 /// The maximum number of unread dead letters that are republished only to keep the order.
 const MAX_UNREAD: u32 = 10_000;
@@ -29,10 +29,10 @@ impl Rotation {
     /// # Errors
     /// [`BrokerError::Denied`] if there may be a limit and the user cannot republish.
     pub(in crate::source) async fn open(
-        wanted: &Subscribed,
+        spec: &SubscriptionSpec,
         server_major: Option<u32>,
     ) -> Result<Option<Self>, BrokerError> {
-        let Some(copier) = Copier::open(wanted, server_major).await? else { return Ok(None) };
+        let Some(copier) = Copier::open(spec, server_major).await? else { return Ok(None) };
         copier.check_permission().await?;
         Ok(Some(Self(copier)))
     }
@@ -40,7 +40,7 @@ impl Rotation {
     pub(in crate::source) async fn rotate(&self, session: &mut Session) {
         if let Err(error) = self.try_rotate(session).await {
             warn!(
-                queue = %self.0.wanted.queue, %error,
+                queue = %self.0.spec.queue, %error,
                 "failed to republish the dead letters that were read; this read counts against the queue's delivery limit, if \
                  it has one"
             );
@@ -48,14 +48,14 @@ impl Rotation {
     }
 
     async fn try_rotate(&self, session: &mut Session) -> Result<(), BoxError> {
-        let (queue, within) = (&self.0.wanted.queue, self.0.wanted.config.connect_timeout);
+        let (queue, within) = (&self.0.spec.queue, self.0.spec.config.connect_timeout);
         // A delivery that is in transit when the consumer is cancelled counts against the limit.
         let is_full = timeout(within, fill(session)).await??;
-        if session.line().unacked().is_empty() {
+        if session.generation().unacked().is_empty() {
             return Ok(());
         }
         // A window with room holds the whole queue.
-        let behind = if is_full { depth(&session.link, &session.wanted).await } else { Depth::Ready(0) };
+        let behind = if is_full { depth(&session.client, &session.spec).await } else { Depth::Ready(0) };
         let mut unread = match behind {
             Depth::Ready(unread) if unread <= MAX_UNREAD => unread,
             _ => {
@@ -65,7 +65,7 @@ impl Rotation {
         };
         loop {
             // First, or the copies would be delivered to us.
-            let channel = session.line().channel().clone();
+            let channel = session.generation().channel().clone();
             timeout(within, channel.basic_cancel(session.consumer.tag(), BasicCancelOptions::default()))
                 .await??;
             while let Some(delivery) = timeout(within, session.consumer.next()).await? {
@@ -93,12 +93,12 @@ impl Rotation {
     }
 
     async fn replace_unacked(&self, session: &Session) -> Result<(), BoxError> {
-        let line = session.line();
-        let unacked: Vec<_> = line.unacked().clone().into_iter().collect();
+        let generation = session.generation();
+        let unacked: Vec<_> = generation.unacked().clone().into_iter().collect();
         for group in unacked.chunks(GROUP) {
             let mut copies = Vec::new();
             for (tag, message) in group {
-                copies.push(self.0.replace(line, *tag, Message::clone(message)));
+                copies.push(self.0.replace(generation, *tag, Message::clone(message)));
             }
             // Every copy is awaited: one that is abandoned would be stored beside its original.
             join_all(copies).await.into_iter().collect::<Result<(), _>>()?;

@@ -30,8 +30,8 @@ fn what_drops_confirmed_messages_is_refused_or_leads_elsewhere() {
             queue(&json!({}), &json!({ setting: 5 })),
         ] {
             assert_eq!(worst(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{setting}");
-            assert_eq!(worst(&json, SOURCE, Target::Nowhere, 3), Some(Severity::Refuse), "{setting}");
-            assert_eq!(worst(&json, SOURCE, Target::Leads, 3), Some(Severity::Warn), "{setting}");
+            assert_eq!(worst(&json, SOURCE, Target::Unroutable, 3), Some(Severity::Refuse), "{setting}");
+            assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Warn), "{setting}");
             assert_eq!(worst(&json, Role::DeadLetters, Target::None, 3), Some(Severity::Refuse), "{setting}");
         }
     }
@@ -99,7 +99,7 @@ fn queues_that_end_by_themselves_are_refused() {
         assert_eq!(worst(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{field}");
     }
     let json = queue(&json!({}), &json!({ "expires": 60_000 }));
-    assert_eq!(worst(&json, SOURCE, Target::Leads, 3), Some(Severity::Refuse));
+    assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
     let mut stream = queue(&json!({}), &json!({}));
     stream["type"] = "stream".into();
     assert_eq!(worst(&stream, SOURCE, Target::None, 3), Some(Severity::Refuse));
@@ -109,19 +109,19 @@ fn queues_that_end_by_themselves_are_refused() {
 #[test]
 fn a_delivery_limit_needs_room_and_a_target() {
     let limit = |n: i64| queue(&json!({ "x-delivery-limit": n }), &json!({}));
-    assert_eq!(worst(&limit(4), SOURCE, Target::Leads, 3), Some(Severity::Refuse), "three starts and one");
-    assert_eq!(worst(&limit(5), SOURCE, Target::Leads, 3), None);
+    assert_eq!(worst(&limit(4), SOURCE, Target::Routed, 3), Some(Severity::Refuse), "three starts and one");
+    assert_eq!(worst(&limit(5), SOURCE, Target::Routed, 3), None);
     assert_eq!(worst(&limit(50), SOURCE, Target::None, 3), Some(Severity::Refuse));
-    assert_eq!(worst(&limit(50), SOURCE, Target::Nowhere, 3), Some(Severity::Refuse));
-    assert_eq!(worst(&limit(50), Role::DeadLetters, Target::Leads, 3), Some(Severity::Warn));
+    assert_eq!(worst(&limit(50), SOURCE, Target::Unroutable, 3), Some(Severity::Refuse));
+    assert_eq!(worst(&limit(50), Role::DeadLetters, Target::Routed, 3), Some(Severity::Warn));
     // The lower of argument and policy holds.
     let json = queue(&json!({ "x-delivery-limit": 50 }), &json!({ "delivery-limit": 2 }));
-    assert_eq!(worst(&json, SOURCE, Target::Leads, 3), Some(Severity::Refuse));
+    assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
     // A process that dies counts for all that it had: four times for each that may kill it.
     let many = Role::Source { starts: 3, prefetch: 10 };
-    assert_eq!(worst(&limit(4), many, Target::Leads, 3), Some(Severity::Refuse));
-    assert_eq!(worst(&limit(39), many, Target::Leads, 3), Some(Severity::Warn));
-    assert_eq!(worst(&limit(40), many, Target::Leads, 3), None);
+    assert_eq!(worst(&limit(4), many, Target::Routed, 3), Some(Severity::Refuse));
+    assert_eq!(worst(&limit(39), many, Target::Routed, 3), Some(Severity::Warn));
+    assert_eq!(worst(&limit(40), many, Target::Routed, 3), None);
     let mut classic = limit(1);
     classic["type"] = "classic".into();
     assert_eq!(worst(&classic, SOURCE, Target::None, 3), None, "classic queues do not count");
@@ -135,14 +135,14 @@ fn minus_one_is_no_limit_since_4_and_loses_at_once_before() {
     for (argument, policy) in [(-1, 2), (2, -1)] {
         let json = queue(&json!({ "x-delivery-limit": argument }), &json!({ "delivery-limit": policy }));
         assert_eq!(
-            worst(&json, SOURCE, Target::Leads, 4),
+            worst(&json, SOURCE, Target::Routed, 4),
             Some(Severity::Refuse),
             "a limit goes before none"
         );
     }
     let plain = queue(&json!({}), &json!({}));
     assert_eq!(worst(&plain, SOURCE, Target::None, 4), Some(Severity::Refuse), "20 by default");
-    assert_eq!(worst(&plain, SOURCE, Target::Leads, 4), None, "20 is enough room");
+    assert_eq!(worst(&plain, SOURCE, Target::Routed, 4), None, "20 is enough room");
 }
 
 #[test]

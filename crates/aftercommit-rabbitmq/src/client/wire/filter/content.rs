@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use super::cursor::{Cursor, mend_text};
-use super::table::mend_headers;
+use super::cursor::{Cursor, sanitise_text};
+use super::table::sanitise_headers;
 use crate::message::own;
 
 const BASIC: u16 = 60;
@@ -46,7 +46,7 @@ const PROPERTIES: [Kind; 14] = [
 ];
 
 /// Mends a content header. `None` if it is not one that lapin could read.
-pub(super) fn mend(payload: &mut [u8]) -> Option<Content> {
+pub(super) fn sanitise(payload: &mut [u8]) -> Option<Content> {
     let mut content = Content::default();
     let mut cursor = Cursor::new(payload);
     if cursor.u16()? != BASIC {
@@ -61,21 +61,21 @@ pub(super) fn mend(payload: &mut [u8]) -> Option<Content> {
         match kind {
             Kind::Fixed(len) => cursor.take(len).map(|_| ())?,
             Kind::Text => {
-                mend_text(cursor.short()?);
+                sanitise_text(cursor.short()?);
             }
             Kind::Table => {
                 let start = cursor.position();
-                mend_headers(cursor.long()?, own::NONCE, &mut content.nonce)?;
+                sanitise_headers(cursor.long()?, own::NONCE, &mut content.nonce)?;
                 content.table = Some(start..cursor.position());
             }
-            Kind::Id => content.raw_id = mend_id(cursor.short()?),
+            Kind::Id => content.raw_id = sanitise_id(cursor.short()?),
         }
     }
     Some(content)
 }
 
-fn mend_id(id: &mut [u8]) -> Option<Vec<u8>> {
+fn sanitise_id(id: &mut [u8]) -> Option<Vec<u8>> {
     let raw = std::str::from_utf8(id).is_err().then(|| id.to_vec());
-    mend_text(id);
+    sanitise_text(id);
     raw
 }

@@ -61,14 +61,14 @@ impl<'a> Cursor<'a> {
 }
 
 /// Puts `?` in place of every byte that is not UTF-8 and tells whether there was one.
-pub(super) fn mend_text(mut text: &mut [u8]) -> bool {
-    let mut mended = false;
+pub(super) fn sanitise_text(mut text: &mut [u8]) -> bool {
+    let mut sanitised = false;
     while let Err(error) = std::str::from_utf8(text) {
         let from = error.valid_up_to();
         let to = error.error_len().map_or(text.len(), |len| from + len);
         text[from..to].fill(b'?');
         text = &mut text[to..];
-        mended = true;
+        sanitised = true;
     }
-    mended
+    sanitised
 }

@@ -3,10 +3,10 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::captured::{Captured, Raw};
 use super::content;
-use super::cursor::{Cursor, mend_text};
-use super::seen::{Raw, Seen};
-use super::table::mend_headers;
+use super::cursor::{Cursor, sanitise_text};
+use super::table::sanitise_headers;
 
 /// Type, channel and size before a frame's payload; one byte ends it.
 const PREFIX: usize = 7;
@@ -24,7 +24,7 @@ enum Expected {
 
 /// Takes what the socket gave in any pieces and hands it on in order, mended.
 pub(crate) struct Filter {
-    seen: Arc<Seen>,
+    captured: Arc<Captured>,
     /// The start of a frame that is to be looked at and is not whole yet.
     partial: Vec<u8>,
     /// How many bytes of the current frame pass without a look.
@@ -39,9 +39,9 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    pub(crate) fn new(seen: Arc<Seen>) -> Self {
+    pub(crate) fn new(captured: Arc<Captured>) -> Self {
         Self {
-            seen,
+            captured,
             partial: Vec::new(),
             passing: 0,
             foreign: false,
@@ -116,7 +116,7 @@ impl Filter {
         let channel = channel(&self.partial);
         let end = self.partial.len() - 1;
         match method(&mut self.partial[PREFIX..end]) {
-            Some(Method::Start { version: Some(version) }) => self.seen.note_version(&version),
+            Some(Method::Start { version: Some(version) }) => self.captured.record_version(&version),
             // Zero means no limit.
             Some(Method::Tune { frame_max }) if frame_max > 0 => self.frame_max = frame_max,
             Some(Method::Content(expected)) => {
@@ -129,16 +129,16 @@ impl Filter {
     fn header(&mut self) -> io::Result<()> {
         let channel = channel(&self.partial);
         let end = self.partial.len() - 1;
-        let content = content::mend(&mut self.partial[PREFIX..end]).unwrap_or_default();
+        let content = content::sanitise(&mut self.partial[PREFIX..end]).unwrap_or_default();
         let is_oversized = self.partial.len() > self.frame_max;
         let table = content.table.filter(|_| is_oversized).map(|range| self.remove_table(range));
         match (self.expected.remove(&channel), content.nonce) {
-            (Some(Expected::Return), Some(nonce)) => self.seen.note_returned(nonce),
+            (Some(Expected::Return), Some(nonce)) => self.captured.record_returned(nonce),
             (Some(Expected::Return), None) => {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a returned message has no nonce"));
             }
             (Some(Expected::Delivery { tag }), _) if content.raw_id.is_some() || table.is_some() => {
-                self.seen.note_raw(channel, tag, Raw { id: content.raw_id.map(Into::into), table });
+                self.captured.record_raw(channel, tag, Raw { id: content.raw_id.map(Into::into), table });
             }
             _ => {}
         }
@@ -177,7 +177,7 @@ fn method(payload: &mut [u8]) -> Option<Method> {
         (10, 10) => {
             cursor.take(2)?; // the protocol's version
             let mut version = None;
-            mend_headers(cursor.long()?, "version", &mut version)?;
+            sanitise_headers(cursor.long()?, "version", &mut version)?;
             Some(Method::Start { version })
         }
         (10, 30) => {
@@ -189,8 +189,8 @@ fn method(payload: &mut [u8]) -> Option<Method> {
             cursor.short()?; // the consumer tag, which is ours
             let tag = cursor.u64()?;
             cursor.u8()?; // redelivered
-            mend_text(cursor.short()?); // exchange
-            mend_text(cursor.short()?); // routing key
+            sanitise_text(cursor.short()?); // exchange
+            sanitise_text(cursor.short()?); // routing key
             Some(Method::Content(Expected::Delivery { tag }))
         }
         (60, 50) => Some(Method::Content(Expected::Return)),

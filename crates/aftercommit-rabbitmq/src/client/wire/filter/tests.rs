@@ -40,9 +40,9 @@ const HEADERS: u16 = 1 << 13;
 const MESSAGE_ID: u16 = 1 << 7;
 
 /// What comes out when it goes in as pieces of this size.
-fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Seen>) {
-    let seen = Arc::new(Seen::default());
-    let mut filter = Filter::new(Arc::clone(&seen));
+fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Captured>) {
+    let captured = Arc::new(Captured::default());
+    let mut filter = Filter::new(Arc::clone(&captured));
     let mut out = Vec::new();
     let mut buf = [0; 7];
     for piece in bytes.chunks(piece) {
@@ -54,7 +54,7 @@ fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Seen>) {
             }
         }
     }
-    (out, seen)
+    (out, captured)
 }
 
 #[test]
@@ -87,12 +87,12 @@ fn texts_are_mended_and_the_id_is_kept() {
         frame(2, 1, &content(HEADERS | MESSAGE_ID, &[headers, short(b"id\xc3")].concat())),
     ]
     .concat();
-    let (out, seen) = through(&bytes, 5);
-    let mended: Vec<u8> =
+    let (out, captured) = through(&bytes, 5);
+    let sanitised: Vec<u8> =
         bytes.iter().map(|byte| if matches!(byte, 0xff | 0xc3) { b'?' } else { *byte }).collect();
-    assert_eq!(out, mended);
-    assert_eq!(seen.take_raw(1, 9).id.as_deref(), Some(&b"id\xc3"[..]));
-    assert_eq!(seen.take_raw(1, 9).id, None);
+    assert_eq!(out, sanitised);
+    assert_eq!(captured.take_raw(1, 9).id.as_deref(), Some(&b"id\xc3"[..]));
+    assert_eq!(captured.take_raw(1, 9).id, None);
 }
 
 #[test]
@@ -121,10 +121,12 @@ fn a_return_is_known_by_its_nonce_only() {
         frame(2, 1, &content(HEADERS, &headers(b"n-2"))),
     ]
     .concat();
-    let (out, seen) = through(&bytes, 64);
+    let (out, captured) = through(&bytes, 64);
     assert_eq!(out, bytes);
-    assert!(seen.take_returned("n-1"));
-    assert!(!seen.take_returned("n-1") && !seen.take_returned("n-2") && !seen.take_returned("forged"));
+    assert!(captured.take_returned("n-1"));
+    assert!(
+        !captured.take_returned("n-1") && !captured.take_returned("n-2") && !captured.take_returned("forged")
+    );
 }
 
 #[test]
@@ -139,9 +141,9 @@ fn the_server_says_its_version_first() {
     ];
     let start =
         [&[0, 10, 0, 10, 0, 9][..], &long(&properties.concat()), &long(b"PLAIN"), &long(b"en_US")].concat();
-    let (_, seen) = through(&frame(1, 0, &start), 3);
-    assert_eq!(seen.server_major(), Some(3));
-    assert_eq!(Seen::default().server_major(), None);
+    let (_, captured) = through(&frame(1, 0, &start), 3);
+    assert_eq!(captured.server_major(), Some(3));
+    assert_eq!(Captured::default().server_major(), None);
 }
 
 #[test]
@@ -165,14 +167,14 @@ fn nested(depth: usize, array: bool) -> Vec<u8> {
 #[test]
 fn nesting_beyond_reason_becomes_bytes() {
     for array in [false, true] {
-        for (depth, mended) in [(5, false), (63, false), (64, true), (20_000, true)] {
+        for (depth, sanitised) in [(5, false), (63, false), (64, true), (20_000, true)] {
             let bytes =
                 [frame(1, 1, &deliver(1, b"rk")), frame(2, 1, &content(HEADERS, &nested(depth, array)))]
                     .concat();
             let (out, _) = through(&bytes, 1000);
             let changed: Vec<_> = out.iter().zip(&bytes).filter(|(out, sent)| out != sent).collect();
             assert_eq!(out.len(), bytes.len());
-            assert_eq!(changed.len(), usize::from(mended), "depth {depth}");
+            assert_eq!(changed.len(), usize::from(sanitised), "depth {depth}");
             assert!(changed.iter().all(|(out, _)| **out == b'x'));
         }
     }

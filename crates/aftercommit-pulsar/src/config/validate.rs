@@ -4,7 +4,7 @@ use aftercommit_core::ConfigError;
 
 use super::Config;
 
-pub(super) fn access(config: &Config) -> Result<(), ConfigError> {
+pub(super) fn consistency(config: &Config) -> Result<(), ConfigError> {
     let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
     if config.token.is_some() && config.token_file.is_some() {
         return invalid("the token", "there is a file for it, too");

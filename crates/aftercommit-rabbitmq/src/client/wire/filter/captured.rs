@@ -14,13 +14,13 @@ pub(crate) struct Raw {
 
 /// What the filter of one connection took from its frames.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Captured {
     returned: Mutex<HashSet<Vec<u8>>>,
     raw: Mutex<HashMap<(u16, u64), Raw>>,
     server_version: OnceLock<String>,
 }
 
-impl Seen {
+impl Captured {
     /// Whether the publish with this nonce was returned. Asked once per confirm: the broker sends the
     /// return first, and the filter notes it before lapin is given any later byte.
     pub(crate) fn take_returned(&self, nonce: &str) -> bool {
@@ -36,16 +36,16 @@ impl Seen {
         self.server_version.get()?.split('.').next()?.parse().ok()
     }
 
-    pub(super) fn note_version(&self, version: &[u8]) {
+    pub(super) fn record_version(&self, version: &[u8]) {
         // A connection has one first frame.
         let _ = self.server_version.set(String::from_utf8_lossy(version).into_owned());
     }
 
-    pub(super) fn note_returned(&self, nonce: Vec<u8>) {
+    pub(super) fn record_returned(&self, nonce: Vec<u8>) {
         lock(&self.returned).insert(nonce);
     }
 
-    pub(super) fn note_raw(&self, channel: u16, tag: u64, raw: Raw) {
+    pub(super) fn record_raw(&self, channel: u16, tag: u64, raw: Raw) {
         lock(&self.raw).insert((channel, tag), raw);
     }
 }
