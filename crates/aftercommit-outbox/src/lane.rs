@@ -29,6 +29,16 @@ const MAX_IN_FLIGHT_BATCHES: usize = 20;
 /// What takes no longer than this is not slow, however short the deadline is.
 const MIN_SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 
+/// Which events a lane claims. Retries have their own lane so that many of them cannot delay fresh events.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LaneKind {
+    /// Events that were never refused.
+    Fresh,
+    /// Events that were refused before.
+    Retry,
+    All,
+}
+
 pub(crate) struct Lane<S> {
     pub(crate) store: RetryingStore<S>,
     pub(crate) sender: Arc<Sender>,
@@ -39,8 +49,7 @@ pub(crate) struct Lane<S> {
     pub(crate) routes: Option<Signal>,
     pub(crate) claims: u64,
     pub(crate) scan: ScanWindow,
-    /// Whether it is for events that were refused before, or for all others. Many that nobody takes would hold up those.
-    pub(crate) refused: Option<bool>,
+    pub(crate) kind: LaneKind,
     /// When it last heard of such events, which come again within the longest delay.
     pub(crate) last_active: Instant,
     /// Told of each event that is refused.
@@ -81,7 +90,7 @@ impl<S: OutboxStore> Lane<S> {
 
     /// Until the next poll, or until somebody says that there is something.
     async fn wait_for_work(&mut self) {
-        let is_idle = self.refused == Some(true) && self.last_active.elapsed() > self.settings.max_delay;
+        let is_idle = self.kind == LaneKind::Retry && self.last_active.elapsed() > self.settings.max_delay;
         let interval = if is_idle { self.settings.check_every } else { self.settings.poll_every };
         let woken = tokio::time::timeout(interval, self.wake.notified());
         if matches!(self.store.stop.run_until_cancelled(woken).await, Some(Ok(()))) {
@@ -106,7 +115,7 @@ impl<S: OutboxStore> Lane<S> {
         let events = self.claim(&token, limit, newer_than).await?;
         if events.is_empty() {
             if newer_than.is_none() {
-                sender.nothing_is_due(&permit, self.refused);
+                sender.nothing_is_due(&permit, self.kind);
             }
             return Ok(0);
         }
@@ -120,7 +129,7 @@ impl<S: OutboxStore> Lane<S> {
             lease,
             events,
             rescan: self.scan.rescan.clone(),
-            refused: self.refused,
+            kind: self.kind,
             refusals: Arc::clone(&self.refusals),
         };
         let answered = self.batches.send(batch, permit).await;

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::RelayError;
-use crate::lane::Lane;
 use crate::lane::batch::InFlightBatches;
 use crate::lane::record::{Failed, OnFailed};
 use crate::lane::scan::{RescanSignal, ScanWindow};
 use crate::lane::stalled::StalledLane;
+use crate::lane::{Lane, LaneKind};
 use crate::metrics::Metrics;
 use crate::order::Orders;
 use crate::relay::maintenance::Maintenance;
@@ -203,7 +203,7 @@ impl<S: OutboxStore> Relay<S> {
             tasks.spawn(route_check.run());
         }
         let (rescan, refusals) = (RescanSignal::default(), Arc::new(Notify::new()));
-        let lane = |index: usize, refused: Option<bool>| Lane {
+        let lane = |index: usize, kind: LaneKind| Lane {
             store: store.clone(),
             sender: Arc::clone(&sender),
             settings: Arc::clone(&settings),
@@ -211,7 +211,7 @@ impl<S: OutboxStore> Relay<S> {
             routes: routes.clone(),
             claims: 0,
             scan: ScanWindow::new(rescan.clone()),
-            refused,
+            kind,
             last_active: Instant::now(),
             refusals: Arc::clone(&refusals),
             stalled: Vec::new(),
@@ -221,9 +221,9 @@ impl<S: OutboxStore> Relay<S> {
             batches: InFlightBatches::default(),
         };
         for index in 0..=settings.lanes {
-            let is_for_refused = index == settings.lanes;
-            let mut lane = lane(index, Some(is_for_refused));
-            if is_for_refused {
+            let kind = if index == settings.lanes { LaneKind::Retry } else { LaneKind::Fresh };
+            let mut lane = lane(index, kind);
+            if kind == LaneKind::Retry {
                 lane.wake = Arc::clone(&refusals);
             }
             tasks.spawn(async move {
@@ -231,7 +231,7 @@ impl<S: OutboxStore> Relay<S> {
                 lane.finish().await;
             });
         }
-        let mut stalled_lane = lane(settings.lanes + 1, None);
+        let mut stalled_lane = lane(settings.lanes + 1, LaneKind::All);
         // Whoever wakes the relay means the others.
         stalled_lane.wake = Arc::default();
         tasks.spawn(StalledLane { broker, sender: Arc::clone(&sender), lane: stalled_lane }.run());

@@ -21,6 +21,7 @@ use aftercommit_core::{Publisher, Signal};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore};
 use tokio::time::Instant;
 
+use crate::lane::LaneKind;
 use crate::sender::log_throttle::LogThrottle;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::stalled::StalledDestinations;
@@ -185,13 +186,13 @@ impl Sender {
     }
 
     /// Where nothing is due any more somebody else has what was in doubt. `refused`: what was looked for.
-    pub(crate) fn nothing_is_due(&self, permit: &SendPermit, refused: Option<bool>) {
+    pub(crate) fn nothing_is_due(&self, permit: &SendPermit, kind: LaneKind) {
         let mut isolation = self.isolation();
         if !permit.is_isolated() || isolation.consecutive_failures > 0 {
             return;
         }
-        let [never, before] = isolation.nothing_is_due;
-        isolation.nothing_is_due = [never || refused != Some(true), before || refused != Some(false)];
+        let [fresh, retry] = isolation.nothing_is_due;
+        isolation.nothing_is_due = [fresh || kind != LaneKind::Retry, retry || kind != LaneKind::Fresh];
         if isolation.nothing_is_due == [true; 2] {
             isolation.remaining = 0;
         }

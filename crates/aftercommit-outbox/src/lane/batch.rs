@@ -13,6 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::lane::LaneKind;
 use crate::lane::lease::{Lease, Renewal};
 use crate::lane::record::OnFailed;
 use crate::lane::scan::RescanSignal;
@@ -35,8 +36,7 @@ pub(crate) struct InFlightBatch<S> {
     pub(crate) lease: Lease,
     pub(crate) events: Vec<Claimed>,
     pub(crate) rescan: RescanSignal,
-    /// What its lane is for.
-    pub(crate) refused: Option<bool>,
+    pub(crate) kind: LaneKind,
     pub(crate) refusals: Arc<Notify>,
 }
 
@@ -46,7 +46,7 @@ impl<S: OutboxStore> InFlightBatch<S> {
     pub(crate) async fn run(self, permit: SendPermit, resume: oneshot::Sender<usize>) {
         let runs = runs(&self.events, &self.settings.orders);
         let mut progress = Progress::new(permit.is_isolated(), self.store.stop.clone());
-        progress.is_retry = self.refused == Some(true);
+        progress.is_retry = self.kind == LaneKind::Retry;
         let done = CancellationToken::new();
         let sending = async {
             let _done = done.clone().drop_guard();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_core::StoreError;
 use tokio::time::Instant;
 
-use crate::lane::Lane;
+use crate::lane::{Lane, LaneKind};
 use crate::store::{Claimed, Destinations, OutboxStore, Token, Wanted};
 
 impl<S: OutboxStore> Lane<S> {
@@ -57,7 +57,12 @@ impl<S: OutboxStore> Lane<S> {
         destinations: Destinations<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let mut wanted = Wanted::new(limit, &self.settings.orders);
-        (wanted.newer_than, wanted.destinations, wanted.refused) = (newer_than, destinations, self.refused);
+        (wanted.newer_than, wanted.destinations) = (newer_than, destinations);
+        wanted.refused = match self.kind {
+            LaneKind::Fresh => Some(false),
+            LaneKind::Retry => Some(true),
+            LaneKind::All => None,
+        };
         self.store.observe(self.store.inner.claim(token, self.settings.lease, &wanted).await)
     }
 }
