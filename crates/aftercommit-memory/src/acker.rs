@@ -6,21 +6,21 @@ use async_trait::async_trait;
 
 use aftercommit_core::{Acker, Delay, Redelivery, SettleError, Settled};
 
-use crate::server::Shared;
+use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::State;
 use crate::server::subscriber::Handle;
 
 pub(crate) struct MemoryAcker {
-    shared: Arc<Shared>,
+    server: Arc<Server>,
     handle: Handle,
     used: bool,
 }
 
 impl MemoryAcker {
-    pub(crate) const fn new(shared: Arc<Shared>, handle: Handle) -> Self {
-        Self { shared, handle, used: false }
+    pub(crate) const fn new(server: Arc<Server>, handle: Handle) -> Self {
+        Self { server, handle, used: false }
     }
 }
 
@@ -28,44 +28,44 @@ impl MemoryAcker {
 impl Acker for MemoryAcker {
     async fn ack(mut self: Box<Self>) -> Result<Settled, SettleError> {
         self.used = true;
-        self.shared.change(|state| state.ack(&self.handle))
+        self.server.update(|state| state.ack(&self.handle))
     }
 
     async fn give_back(mut self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
         self.used = true;
-        self.shared.change(|state| state.give_back(&self.handle, when))
+        self.server.update(|state| state.give_back(&self.handle, when))
     }
 
     fn is_lost(&self) -> bool {
-        let state = self.shared.lock();
-        state.is(Broken::IsLostLies) || !state.is_ours(&self.handle)
+        let state = self.server.lock();
+        state.is(Broken::IsLostLies) || !state.is_current(&self.handle)
     }
 }
 
 impl Drop for MemoryAcker {
     fn drop(&mut self) {
-        if !self.used && self.shared.lock().is(Broken::DropSettles) {
+        if !self.used && self.server.lock().is(Broken::DropSettles) {
             // Broken on purpose, and whether it was still ours makes no difference here.
-            let _ = self.shared.change(|state| state.ack(&self.handle));
+            let _ = self.server.update(|state| state.ack(&self.handle));
         }
     }
 }
 
 impl State {
-    fn is_ours(&self, handle: &Handle) -> bool {
+    fn is_current(&self, handle: &Handle) -> bool {
         self.subscribers
             .get(&handle.subscriber)
             .is_some_and(|subscriber| subscriber.attached && subscriber.epoch == handle.epoch)
     }
 
     /// Why a settlement cannot be made, or what it answers instead with a switch on.
-    fn not_ours(&mut self, handle: &Handle) -> Option<Result<Settled, SettleError>> {
+    fn stale_result(&mut self, handle: &Handle) -> Option<Result<Settled, SettleError>> {
         let closed = !self.subscribers.contains_key(&handle.subscriber);
-        if self.is_ours(handle) {
+        if self.is_current(handle) {
             return None;
         }
-        let lying = if closed { Broken::ClosedSaysConfirmed } else { Broken::StaleSaysConfirmed };
-        if self.is(lying) {
+        let false_confirm = if closed { Broken::ClosedSaysConfirmed } else { Broken::StaleSaysConfirmed };
+        if self.is(false_confirm) {
             return Some(Ok(Settled::Confirmed));
         }
         self.events.push(Event::Lost { queue: handle.queue.clone() });
@@ -74,27 +74,27 @@ impl State {
     }
 
     fn ack(&mut self, handle: &Handle) -> Result<Settled, SettleError> {
-        if let Some(answer) = self.not_ours(handle) {
+        if let Some(result) = self.stale_result(handle) {
             if self.is(Broken::StaleAckSettles) {
-                for position in self.take_out(handle, Broken::AckTakesAllBefore) {
+                for position in self.take_unsettled(handle, Broken::AckTakesAllBefore) {
                     self.settle(&handle.queue, position);
                 }
             }
-            return answer;
+            return result;
         }
         if self.is(Broken::AckForgets) {
             return Ok(Settled::Confirmed);
         }
-        let honest = self.is(Broken::CloseForgetsStaged);
-        let staged = honest || self.is(Broken::AckOnlyStaged);
-        for position in self.take_out(handle, Broken::AckTakesAllBefore) {
+        let reports_staged = self.is(Broken::CloseForgetsStaged);
+        let staged = reports_staged || self.is(Broken::AckOnlyStaged);
+        for position in self.take_unsettled(handle, Broken::AckTakesAllBefore) {
             if staged && let Some(subscriber) = self.subscribers.get_mut(&handle.subscriber) {
                 subscriber.staged.push(position);
             } else {
                 self.settle(&handle.queue, position);
             }
         }
-        Ok(if honest { Settled::Staged } else { Settled::Confirmed })
+        Ok(if reports_staged { Settled::Staged } else { Settled::Confirmed })
     }
 
     fn settle(&mut self, queue: &str, position: Position) {
@@ -105,14 +105,14 @@ impl State {
         }
     }
 
-    fn take_out(&mut self, handle: &Handle, all_before: Broken) -> Vec<Position> {
+    fn take_unsettled(&mut self, handle: &Handle, all_before: Broken) -> Vec<Position> {
         let all = self.is(all_before);
         let Some(subscriber) = self.subscribers.get_mut(&handle.subscriber) else { return Vec::new() };
         if !all {
-            return subscriber.out.remove(&handle.tag).into_iter().collect();
+            return subscriber.unsettled.remove(&handle.tag).into_iter().collect();
         }
-        let rest = subscriber.out.split_off(&(handle.tag + 1));
-        std::mem::replace(&mut subscriber.out, rest).into_values().collect()
+        let rest = subscriber.unsettled.split_off(&(handle.tag + 1));
+        std::mem::replace(&mut subscriber.unsettled, rest).into_values().collect()
     }
 
     /// Settles what is only staged; done when the source is closed.
@@ -128,13 +128,13 @@ impl State {
     }
 
     fn give_back(&mut self, handle: &Handle, when: Redelivery) -> Result<Settled, SettleError> {
-        if let Some(answer) = self.not_ours(handle) {
+        if let Some(result) = self.stale_result(handle) {
             if self.is(Broken::StaleGiveBackActs) {
-                for position in self.take_out(handle, Broken::GiveBackTakesAllBefore) {
+                for position in self.take_unsettled(handle, Broken::GiveBackTakesAllBefore) {
                     self.return_one(handle, position, when);
                 }
             }
-            return answer;
+            return result;
         }
         let longest = self.settings.delay.longest();
         let when = match when {
@@ -150,23 +150,23 @@ impl State {
         if self.is(Broken::GiveBackForgets) {
             return Ok(Settled::Confirmed);
         }
-        for position in self.take_out(handle, Broken::GiveBackTakesAllBefore) {
+        for position in self.take_unsettled(handle, Broken::GiveBackTakesAllBefore) {
             self.return_one(handle, position, when);
         }
         Ok(Settled::Confirmed)
     }
 
     fn return_one(&mut self, handle: &Handle, position: Position, when: Redelivery) {
-        let (losing, never) = (self.is(Broken::GiveBackLoses), self.is(Broken::AfterNeverComes));
+        let (discard, never) = (self.is(Broken::GiveBackLoses), self.is(Broken::AfterNeverComes));
         let limited = self.is(Broken::GiveBackSpendsLimit);
         let held = matches!(self.settings.delay, Delay::Held { .. });
         let Some(queue) = self.queues.get_mut(&handle.queue) else { return };
         let Some(entry) = queue.entries.get_mut(&position) else { return };
         entry.given_back += 1;
-        let losing = losing || (limited && entry.given_back > 20);
+        let discard = discard || (limited && entry.given_back > 20);
         let id = entry.message.id.clone();
         match (when, self.subscribers.get_mut(&handle.subscriber)) {
-            _ if losing => {
+            _ if discard => {
                 queue.remove(position);
             }
             (Redelivery::Now, _) => queue.put_back(position),

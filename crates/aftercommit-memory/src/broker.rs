@@ -13,7 +13,7 @@ use aftercommit_core::{
 
 use crate::config::Settings;
 use crate::publisher::MemoryPublisher;
-use crate::server::Shared;
+use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::queue::Queue;
 use crate::server::state::State;
@@ -39,7 +39,7 @@ pub async fn connect(settings: Settings) -> Result<MemoryBroker, BrokerError> {
 /// The methods beside [`Broker`] act from outside, as an operator, a network or a test does.
 #[derive(Clone, Debug)]
 pub struct MemoryBroker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) server: Arc<Server>,
     pub(crate) connection: u64,
 }
 
@@ -61,22 +61,22 @@ impl MemoryBroker {
     pub fn with_settings(settings: Settings) -> Self {
         let mut state = State::new(settings);
         let connection = state.connect();
-        Self { shared: Arc::new(Shared::new(state)), connection }
+        Self { server: Arc::new(Server::new(state)), connection }
     }
 
     /// Another connection to the same broker.
     #[must_use]
     pub fn connect(&self) -> Self {
-        let connection = self.shared.change(State::connect);
-        Self { shared: Arc::clone(&self.shared), connection }
+        let connection = self.server.update(State::connect);
+        Self { server: Arc::clone(&self.server), connection }
     }
 
     /// The connection's epoch, if the broker can be reached.
-    async fn reach(&self) -> Result<u64, BrokerError> {
-        if self.shared.lock().is(Broken::OpenHangs) {
-            return Ok(self.shared.until(|state| state.connected(self.connection)).await);
+    async fn require_connection(&self) -> Result<u64, BrokerError> {
+        if self.server.lock().is(Broken::OpenHangs) {
+            return Ok(self.server.until(|state| state.connected(self.connection)).await);
         }
-        let state = self.shared.lock();
+        let state = self.server.lock();
         state.connected(self.connection).ok_or_else(|| {
             let reason = "the broker is away".to_owned();
             if state.is(Broken::AwayIsFinal) {
@@ -87,9 +87,9 @@ impl MemoryBroker {
     }
 
     async fn open(&self, queue: &str, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.reach().await?;
+        self.require_connection().await?;
         let prefetch = {
-            let mut state = self.shared.lock();
+            let mut state = self.server.lock();
             if !state.queues.contains_key(queue) {
                 if !state.is(Broken::OpenDeclares) {
                     return Err(BrokerError::Topology {
@@ -108,12 +108,12 @@ impl MemoryBroker {
             }
             subscription.prefetch.unwrap_or(state.settings.prefetch)
         };
-        let shared = Arc::clone(&self.shared);
-        Ok(Box::new(MemorySource::open(shared, self.connection, queue, prefetch.into())))
+        let server = Arc::clone(&self.server);
+        Ok(Box::new(MemorySource::open(server, self.connection, queue, prefetch.into())))
     }
 
     fn dead_letter_queue(&self, subscription: &Subscription) -> String {
-        dead_letters(subscription, self.shared.lock().is(Broken::DeadLettersMixed))
+        dead_letters(subscription, self.server.lock().is(Broken::DeadLettersMixed))
     }
 }
 
@@ -124,16 +124,16 @@ impl Broker for MemoryBroker {
     }
 
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
-        self.reach().await?;
-        self.shared.change(|state| state.declare(subscription))
+        self.require_connection().await?;
+        self.server.update(|state| state.declare(subscription))
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        self.reach().await?;
-        let findings = self.shared.lock().check(subscription);
-        if self.shared.lock().is(Broken::CheckDeclares) {
+        self.require_connection().await?;
+        let findings = self.server.lock().check(subscription);
+        if self.server.lock().is(Broken::CheckDeclares) {
             // What it cannot make stays a finding.
-            let _ = self.shared.change(|state| state.declare(subscription));
+            let _ = self.server.update(|state| state.declare(subscription));
         }
         Ok(findings)
     }
@@ -143,12 +143,12 @@ impl Broker for MemoryBroker {
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        let epoch = self.reach().await?;
-        Ok(Box::new(MemoryPublisher::new(Arc::clone(&self.shared), self.connection, epoch)))
+        let epoch = self.require_connection().await?;
+        Ok(Box::new(MemoryPublisher::new(Arc::clone(&self.server), self.connection, epoch)))
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        let state = self.shared.lock();
+        let state = self.server.lock();
         let everybody = subscription.bindings.first().filter(|_| state.is(Broken::AgainToEverybody));
         // The default exchange leads to every queue by its name.
         let to = match (state.settings.delay, everybody) {

@@ -10,7 +10,7 @@ use crate::server::state::State;
 
 impl State {
     /// The message as a queue keeps it: all but the origin and the commands, which are not sent.
-    pub(crate) fn as_kept(&self, sent: &Outgoing, queue: &str, position: Position) -> Message {
+    pub(crate) fn as_stored(&self, sent: &Outgoing, queue: &str, position: Position) -> Message {
         let mut message = sent.message.clone();
         let destination = if self.is(Broken::OriginIsQueue) { queue } else { &sent.destination.name };
         message.origin = Origin {

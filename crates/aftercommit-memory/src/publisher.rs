@@ -9,60 +9,60 @@ use async_trait::async_trait;
 
 use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 
-use crate::server::Shared;
+use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::State;
 
 /// What the broker says to one publish.
 #[derive(Clone, Debug)]
-pub(crate) enum Answer {
-    Kept(Position),
+pub(crate) enum Outcome {
+    Stored(Position),
     NoRoute,
     Refused(&'static str),
     TooLarge(String),
-    None(&'static str),
+    Unknown(&'static str),
 }
 
 pub(crate) struct MemoryPublisher {
-    shared: Arc<Shared>,
+    server: Arc<Server>,
     connection: u64,
     opened_in: u64,
-    spoiled: AtomicBool,
+    poisoned: AtomicBool,
 }
 
 impl MemoryPublisher {
-    pub(crate) const fn new(shared: Arc<Shared>, connection: u64, epoch: u64) -> Self {
-        Self { shared, connection, opened_in: epoch, spoiled: AtomicBool::new(false) }
+    pub(crate) const fn new(server: Arc<Server>, connection: u64, epoch: u64) -> Self {
+        Self { server, connection, opened_in: epoch, poisoned: AtomicBool::new(false) }
     }
 
     /// Waits while the broker answers nobody: until it does, the connection ends or the deadline
     /// passes. The message was taken before; only the answer is missing.
-    async fn wait_for_answer(&self, answer: Answer) -> Answer {
+    async fn wait_for_confirm(&self, outcome: Outcome) -> Outcome {
         let (epoch, deadline) = {
-            let state = self.shared.lock();
+            let state = self.server.lock();
             (state.connected(self.connection), state.now + state.settings.publish_deadline)
         };
-        let mut answer = Some(answer);
-        self.shared
+        let mut outcome = Some(outcome);
+        self.server
             .until_or_at(deadline, |state| {
                 if state.connected(self.connection) != epoch {
-                    return Some(Answer::None("the connection ended"));
+                    return Some(Outcome::Unknown("the connection ended"));
                 }
                 if state.now >= deadline && !state.is(Broken::PublishNeverEnds) {
-                    return Some(Answer::None("the deadline passed"));
+                    return Some(Outcome::Unknown("the deadline passed"));
                 }
-                if state.stalled { None } else { answer.take() }
+                if state.stalled { None } else { outcome.take() }
             })
             .await
     }
 
     /// With [`Broken::AnswersSwapped`]: whoever looks first gets the newest answer.
-    async fn swap(&self, answer: Answer) -> Answer {
-        if !self.shared.lock().is(Broken::AnswersSwapped) {
-            return answer;
+    async fn swap(&self, outcome: Outcome) -> Outcome {
+        if !self.server.lock().is(Broken::AnswersSwapped) {
+            return outcome;
         }
-        self.shared.change(|state| state.answers.push(answer.clone()));
+        self.server.update(|state| state.pending_outcomes.push(outcome.clone()));
         let mut waited = false;
         poll_fn(|context| {
             if std::mem::replace(&mut waited, true) {
@@ -72,59 +72,59 @@ impl MemoryPublisher {
             Poll::Pending
         })
         .await;
-        self.shared.lock().answers.pop().unwrap_or(answer)
+        self.server.lock().pending_outcomes.pop().unwrap_or(outcome)
     }
 }
 
 #[async_trait]
 impl Publisher for MemoryPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
-        let answer = self.shared.change(|state| {
+        let outcome = self.server.update(|state| {
             let cut = state.connected(self.connection) != Some(self.opened_in);
-            if self.spoiled.load(Ordering::Relaxed) || (cut && state.is(Broken::CutEndsPublisher)) {
-                return Answer::None("the publisher is broken");
+            if self.poisoned.load(Ordering::Relaxed) || (cut && state.is(Broken::CutEndsPublisher)) {
+                return Outcome::Unknown("the publisher is broken");
             }
-            state.take_in(self.connection, &message)
+            state.accept(self.connection, &message)
         });
-        let answer = self.wait_for_answer(answer).await;
-        let answer = self.swap(answer).await;
-        self.shared.change(|state| {
-            let answer = state.bend(answer, self.connection, &message);
-            let bad = !matches!(answer, Answer::Kept(_) | Answer::None(_));
+        let outcome = self.wait_for_confirm(outcome).await;
+        let outcome = self.swap(outcome).await;
+        self.server.update(|state| {
+            let outcome = state.apply_faults(outcome, self.connection, &message);
+            let bad = !matches!(outcome, Outcome::Stored(_) | Outcome::Unknown(_));
             if bad && state.is(Broken::BadPublishBreaksPublisher) {
-                self.spoiled.store(true, Ordering::Relaxed);
+                self.poisoned.store(true, Ordering::Relaxed);
             }
-            state.tell(answer, message.destination)
+            state.report(outcome, message.destination)
         })
     }
 }
 
 impl State {
-    fn take_in(&mut self, connection: u64, sent: &Outgoing) -> Answer {
+    fn accept(&mut self, connection: u64, sent: &Outgoing) -> Outcome {
         if self.connected(connection).is_none() {
-            return Answer::None("there is no connection");
+            return Outcome::Unknown("there is no connection");
         }
         let size = sent.message.body.as_ref().map_or(0, bytes::Bytes::len);
-        let most = self.settings.max_size;
-        if size > most {
-            return Answer::TooLarge(format!("{size} bytes, the most is {most}"));
+        let max = self.settings.max_size;
+        if size > max {
+            return Outcome::TooLarge(format!("{size} bytes, the most is {max}"));
         }
         let Some(queues) = self.route(&sent.destination) else {
-            return Answer::Refused("there is no such exchange");
+            return Outcome::Refused("there is no such exchange");
         };
         if queues.is_empty() {
-            return Answer::NoRoute;
+            return Outcome::NoRoute;
         }
         if queues.iter().any(|queue| self.queues.get(queue).is_some_and(crate::server::queue::Queue::is_full))
         {
-            return Answer::Refused("the queue is full");
+            return Outcome::Refused("the queue is full");
         }
-        let position = self.keep(sent, queues);
-        if self.answers_to_lose == 0 {
-            return Answer::Kept(position);
+        let position = self.store(sent, queues);
+        if self.confirms_to_lose == 0 {
+            return Outcome::Stored(position);
         }
-        self.answers_to_lose -= 1;
-        Answer::None("the answer was lost")
+        self.confirms_to_lose -= 1;
+        Outcome::Unknown("the answer was lost")
     }
 
     /// The queues that a destination leads to; `None` when it does not exist.
@@ -149,7 +149,7 @@ impl State {
         Some(queues)
     }
 
-    fn keep(&mut self, sent: &Outgoing, queues: Vec<String>) -> Position {
+    fn store(&mut self, sent: &Outgoing, queues: Vec<String>) -> Position {
         let position = self.number();
         for name in &queues {
             if self.is(Broken::PublishForgets)
@@ -157,7 +157,7 @@ impl State {
             {
                 continue;
             }
-            let message = self.as_kept(sent, name, position);
+            let message = self.as_stored(sent, name, position);
             for copy in 0..self.copies(name) {
                 let position = if copy == 0 { position } else { self.number() };
                 let now = self.now;
@@ -181,34 +181,36 @@ impl State {
     }
 
     /// What the switches make of an answer.
-    fn bend(&mut self, answer: Answer, connection: u64, sent: &Outgoing) -> Answer {
-        match answer {
-            Answer::NoRoute if self.is(Broken::UnroutableSaysOk) => Answer::Kept(0),
-            Answer::Refused(_) if self.is(Broken::RefusedSaysOk) => Answer::Kept(0),
-            Answer::TooLarge(_) if self.is(Broken::TooLargeSaysOk) => Answer::Kept(0),
-            Answer::TooLarge(_) if self.is(Broken::TooLargeSaysUnknown) => Answer::None("the channel ended"),
-            Answer::None(_) if self.is(Broken::UnknownSaysOk) => Answer::Kept(0),
-            Answer::None(reason) if self.is(Broken::HiddenRetry) => {
-                self.take_in(connection, sent);
-                Answer::None(reason)
+    fn apply_faults(&mut self, outcome: Outcome, connection: u64, sent: &Outgoing) -> Outcome {
+        match outcome {
+            Outcome::NoRoute if self.is(Broken::UnroutableSaysOk) => Outcome::Stored(0),
+            Outcome::Refused(_) if self.is(Broken::RefusedSaysOk) => Outcome::Stored(0),
+            Outcome::TooLarge(_) if self.is(Broken::TooLargeSaysOk) => Outcome::Stored(0),
+            Outcome::TooLarge(_) if self.is(Broken::TooLargeSaysUnknown) => {
+                Outcome::Unknown("the channel ended")
             }
-            answer => answer,
+            Outcome::Unknown(_) if self.is(Broken::UnknownSaysOk) => Outcome::Stored(0),
+            Outcome::Unknown(reason) if self.is(Broken::HiddenRetry) => {
+                self.accept(connection, sent);
+                Outcome::Unknown(reason)
+            }
+            outcome => outcome,
         }
     }
 
-    fn tell(&mut self, answer: Answer, destination: Destination) -> Result<Receipt, PublishError> {
-        Err(match answer {
-            Answer::Kept(position) => {
+    fn report(&mut self, outcome: Outcome, destination: Destination) -> Result<Receipt, PublishError> {
+        Err(match outcome {
+            Outcome::Stored(position) => {
                 self.events.push(Event::Confirmed { position });
                 return Ok(Receipt::new(destination, Some(position.to_string())));
             }
-            Answer::NoRoute => PublishError::Unroutable { destination },
-            Answer::Refused(reason) => {
+            Outcome::NoRoute => PublishError::Unroutable { destination },
+            Outcome::Refused(reason) => {
                 let later = !self.is(Broken::RefusedForGood);
                 PublishError::Refused { destination, reason: reason.into(), later }
             }
-            Answer::TooLarge(reason) => PublishError::TooLarge { destination, reason },
-            Answer::None(reason) => {
+            Outcome::TooLarge(reason) => PublishError::TooLarge { destination, reason },
+            Outcome::Unknown(reason) => {
                 PublishError::Unknown { destination, reason: reason.into(), source: None }
             }
         })

@@ -15,38 +15,38 @@ use tokio::time::timeout;
 
 use crate::server::state::State;
 
-pub(crate) struct Shared {
+pub(crate) struct Server {
     state: Mutex<State>,
     changed: Notify,
 }
 
-impl Shared {
+impl Server {
     pub(crate) fn new(state: State) -> Self {
         Self { state: Mutex::new(state), changed: Notify::new() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.look_at_the_clock();
+        state.sync_clock();
         state
     }
 
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let answer = change(&mut self.lock());
+    pub(crate) fn update<T>(&self, update: impl FnOnce(&mut State) -> T) -> T {
+        let result = update(&mut self.lock());
         self.changed.notify_waiters();
-        answer
+        result
     }
 
-    /// Looks at each change until `look` answers something. Looks once before it waits.
-    pub(crate) async fn until<T>(&self, look: impl FnMut(&mut State) -> Option<T> + Send) -> T {
-        self.until_or_at(Duration::MAX, look).await
+    /// Looks at each change until `poll` answers something. Looks once before it waits.
+    pub(crate) async fn until<T>(&self, poll: impl FnMut(&mut State) -> Option<T> + Send) -> T {
+        self.until_or_at(Duration::MAX, poll).await
     }
 
     /// The same, which looks at this time on the broker's clock too.
     pub(crate) async fn until_or_at<T>(
         &self,
         deadline: Duration,
-        mut look: impl FnMut(&mut State) -> Option<T> + Send,
+        mut poll: impl FnMut(&mut State) -> Option<T> + Send,
     ) -> T {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -54,7 +54,7 @@ impl Shared {
             changed.as_mut().enable();
             let (found, wait) = {
                 let mut state = self.lock();
-                (look(&mut state), state.real_time_until_next(deadline))
+                (poll(&mut state), state.real_time_until_next(deadline))
             };
             match (found, wait) {
                 (Some(found), _) => return found,
@@ -66,7 +66,7 @@ impl Shared {
     }
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for Server {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared").finish_non_exhaustive()
     }

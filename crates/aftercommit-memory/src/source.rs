@@ -11,38 +11,38 @@ use aftercommit_core::{
 };
 
 use crate::acker::MemoryAcker;
-use crate::server::Shared;
+use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::State;
 use crate::server::subscriber::Handle;
 
 /// One hand-out: what the acker needs, the message, and whether it was handed out before.
-struct Handed {
+struct Dispatched {
     handle: Handle,
     message: Message,
     again: bool,
 }
 
 pub(crate) struct MemorySource {
-    shared: Arc<Shared>,
+    server: Arc<Server>,
     subscriber: u64,
     prefetch: usize,
     health: Signal,
 }
 
 impl MemorySource {
-    pub(crate) fn open(shared: Arc<Shared>, connection: u64, queue: &str, prefetch: usize) -> Self {
+    pub(crate) fn open(server: Arc<Server>, connection: u64, queue: &str, prefetch: usize) -> Self {
         let health = Signal::new("source", "not subscribed yet");
-        let subscriber = shared.change(|state| state.subscribe(connection, queue, prefetch, health.clone()));
-        Self { shared, subscriber, prefetch, health }
+        let subscriber = server.update(|state| state.subscribe(connection, queue, prefetch, health.clone()));
+        Self { server, subscriber, prefetch, health }
     }
 
-    fn deliver(&self, handed: Vec<Handed>) -> Option<Batch> {
-        let deliveries = handed.into_iter().map(|handed| {
-            let redelivered = if handed.again { Redelivered::Yes } else { Redelivered::No };
-            let acker = MemoryAcker::new(Arc::clone(&self.shared), handed.handle);
-            Delivery::new(Arc::new(handed.message), redelivered, Box::new(acker))
+    fn deliver(&self, dispatched: Vec<Dispatched>) -> Option<Batch> {
+        let deliveries = dispatched.into_iter().map(|dispatched| {
+            let redelivered = if dispatched.again { Redelivered::Yes } else { Redelivered::No };
+            let acker = MemoryAcker::new(Arc::clone(&self.server), dispatched.handle);
+            Delivery::new(Arc::new(dispatched.message), redelivered, Box::new(acker))
         });
         Batch::new(deliveries.collect())
     }
@@ -51,7 +51,7 @@ impl MemorySource {
 #[async_trait]
 impl Source for MemorySource {
     fn capabilities(&self) -> Capabilities {
-        let state = self.shared.lock();
+        let state = self.server.lock();
         let wrong = usize::from(state.is(Broken::PrefetchFigureWrong));
         let product = if state.is(Broken::NamesDiffer) { "in-memory" } else { crate::broker::PRODUCT };
         let mut capabilities = Capabilities::new(product, self.prefetch + wrong);
@@ -69,22 +69,23 @@ impl Source for MemorySource {
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         loop {
-            let handed = self.shared.until(|state| state.hand_out(self.subscriber, max).transpose()).await?;
-            if self.shared.lock().is(Broken::RecvNotCancelSafe) {
+            let dispatched =
+                self.server.until(|state| state.dispatch(self.subscriber, max).transpose()).await?;
+            if self.server.lock().is(Broken::RecvNotCancelSafe) {
                 yield_once().await;
             }
-            if let Some(batch) = self.deliver(handed) {
+            if let Some(batch) = self.deliver(dispatched) {
                 return Ok(batch);
             }
         }
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
-        if self.shared.lock().is(Broken::CloseWaitsForAckers) {
+        if self.server.lock().is(Broken::CloseWaitsForAckers) {
             let number = self.subscriber;
-            self.shared.until(|state| state.nothing_is_out(number).then_some(())).await;
+            self.server.until(|state| state.has_no_unsettled(number).then_some(())).await;
         }
-        self.shared.change(|state| {
+        self.server.update(|state| {
             state.flush(self.subscriber);
             state.unsubscribe(self.subscriber);
         });
@@ -94,7 +95,7 @@ impl Source for MemorySource {
 
 impl Drop for MemorySource {
     fn drop(&mut self) {
-        self.shared.change(|state| state.unsubscribe(self.subscriber));
+        self.server.update(|state| state.unsubscribe(self.subscriber));
     }
 }
 
@@ -112,7 +113,7 @@ async fn yield_once() {
 
 impl State {
     /// What can be handed out now; `None` when that is nothing.
-    fn hand_out(&mut self, number: u64, max: usize) -> Result<Option<Vec<Handed>>, SourceError> {
+    fn dispatch(&mut self, number: u64, max: usize) -> Result<Option<Vec<Dispatched>>, SourceError> {
         let subscriber = self.subscribers.get(&number).ok_or(SourceError::Closed)?;
         if self.connections.get(&subscriber.connection).is_none_or(|connection| !connection.alive) {
             return Err(SourceError::Closed);
@@ -132,34 +133,34 @@ impl State {
         if self.is(Broken::RecvWaitsToFill) && self.queues.get(&name).is_some_and(|q| q.depth().ready < max) {
             return Ok(None);
         }
-        let mut handed = Vec::new();
-        while handed.len() < max
-            && let Some(next) = self.hand_out_one(number, &name)
+        let mut dispatched = Vec::new();
+        while dispatched.len() < max
+            && let Some(next) = self.dispatch_one(number, &name)
         {
-            handed.push(next);
+            dispatched.push(next);
         }
-        Ok((!handed.is_empty()).then_some(handed))
+        Ok((!dispatched.is_empty()).then_some(dispatched))
     }
 
-    fn hand_out_one(&mut self, number: u64, name: &str) -> Option<Handed> {
+    fn dispatch_one(&mut self, number: u64, name: &str) -> Option<Dispatched> {
         let position = self.next_for(number, name)?;
         let subscriber = self.subscribers.get_mut(&number)?;
-        let tag = subscriber.hand_out(position);
+        let tag = subscriber.dispatch(position);
         let handle = Handle { subscriber: number, epoch: subscriber.epoch, tag, queue: name.to_owned() };
         let queue = self.queues.get_mut(name)?;
         let entry = queue.entries.get_mut(&position)?;
-        let handed_before = std::mem::replace(&mut entry.again, true);
+        let delivered_before = std::mem::replace(&mut entry.again, true);
         let message = entry.message.clone();
         if self.broken.contains(&Broken::DeadLettersLeave) && crate::topology::is_dead_letters(name) {
             queue.remove(position);
         }
-        let again = match handed_before {
+        let again = match delivered_before {
             true => !self.is(Broken::AgainSaysFirst),
             false => self.is(Broken::FirstSaysAgain),
         };
         let id = message.id.clone();
-        self.events.push(Event::Delivered { queue: name.to_owned(), id, position, again: handed_before });
-        Some(Handed { handle, message, again })
+        self.events.push(Event::Delivered { queue: name.to_owned(), id, position, again: delivered_before });
+        Some(Dispatched { handle, message, again })
     }
 
     fn next_for(&mut self, number: u64, name: &str) -> Option<Position> {
@@ -169,10 +170,10 @@ impl State {
         if let Some(due) = subscriber.take_due(self.now) {
             return Some(due);
         }
-        self.leave_tiers(name);
+        self.drain_tiers(name);
         let subscriber = self.subscribers.get_mut(&number)?;
         let held = if uncounted { 0 } else { subscriber.held.len() };
-        if subscriber.out.len() + held >= subscriber.prefetch && !unbounded {
+        if subscriber.unsettled.len() + held >= subscriber.prefetch && !unbounded {
             return None;
         }
         let queue = self.queues.get_mut(name)?;
@@ -184,7 +185,7 @@ impl State {
         queue.take(newest)
     }
 
-    fn nothing_is_out(&self, number: u64) -> bool {
-        self.subscribers.get(&number).is_none_or(|subscriber| subscriber.out.is_empty())
+    fn has_no_unsettled(&self, number: u64) -> bool {
+        self.subscribers.get(&number).is_none_or(|subscriber| subscriber.unsettled.is_empty())
     }
 }

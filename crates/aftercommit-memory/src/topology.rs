@@ -37,11 +37,11 @@ impl State {
     }
 
     /// Moves what has waited in tiers for long enough to the queue that they lead to.
-    pub(crate) fn leave_tiers(&mut self, queue: &str) {
+    pub(crate) fn drain_tiers(&mut self, queue: &str) {
         let now = self.now;
         let due: Vec<_> = self.queues.values_mut().flat_map(|tier| tier.take_due(queue, now)).collect();
         for message in due {
-            for name in self.led_to(queue) {
+            for name in self.tier_targets(queue) {
                 let position = self.number();
                 if let Some(queue) = self.queues.get_mut(&name) {
                     queue.push(position, message.clone(), now);
@@ -51,11 +51,11 @@ impl State {
     }
 
     /// The queue alone; with [`Broken::AgainToEverybody`] all that have a route from the same exchange.
-    fn led_to(&self, queue: &str) -> Vec<String> {
+    fn tier_targets(&self, queue: &str) -> Vec<String> {
         let mut names = vec![queue.to_owned()];
         if self.is(Broken::AgainToEverybody) {
-            let shared = self.exchanges.values().filter(|routes| routes.iter().any(|it| it.queue == queue));
-            let others = shared.flatten().map(|route| route.queue.clone()).filter(|name| name != queue);
+            let common = self.exchanges.values().filter(|routes| routes.iter().any(|it| it.queue == queue));
+            let others = common.flatten().map(|route| route.queue.clone()).filter(|name| name != queue);
             names.extend(others);
         }
         names

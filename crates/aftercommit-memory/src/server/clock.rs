@@ -3,27 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::server::Shared;
+use crate::server::Server;
 
 /// The broker's clock. With [`Time::Virtual`](crate::Time::Virtual) it stands still until somebody moves it.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    shared: Arc<Shared>,
+    server: Arc<Server>,
 }
 
 impl Clock {
-    pub(crate) const fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
+    pub(crate) const fn new(server: Arc<Server>) -> Self {
+        Self { server }
     }
 
     /// How much time has passed since the broker was made.
     #[must_use]
     pub fn now(&self) -> Duration {
-        self.shared.lock().now
+        self.server.lock().now
     }
 
     /// Moves the clock and wakes everybody for whom something became due.
     pub fn advance(&self, by: Duration) {
-        self.shared.change(|state| state.now += by);
+        self.server.update(|state| state.now += by);
     }
 }

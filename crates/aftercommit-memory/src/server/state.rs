@@ -32,52 +32,52 @@ pub(crate) struct State {
     pub(crate) broken: BTreeSet<Broken>,
     pub(crate) now: Duration,
     /// When the world's clock was last looked at; [`Time::Virtual`] never does.
-    looked: Option<Instant>,
+    last_sync: Option<Instant>,
     pub(crate) queues: BTreeMap<String, Queue>,
     pub(crate) exchanges: BTreeMap<String, Vec<Route>>,
     pub(crate) subscribers: BTreeMap<u64, Subscriber>,
     pub(crate) connections: BTreeMap<u64, Connection>,
     pub(crate) reachable: bool,
     pub(crate) stalled: bool,
-    pub(crate) answers_to_lose: usize,
+    pub(crate) confirms_to_lose: usize,
     /// Answers in flight, for [`Broken::AnswersSwapped`] alone.
-    pub(crate) answers: Vec<crate::publisher::Answer>,
+    pub(crate) pending_outcomes: Vec<crate::publisher::Outcome>,
     pub(crate) events: Vec<Event>,
     last: u64,
 }
 
 impl State {
     pub(crate) fn new(settings: Settings) -> Self {
-        let looked = (settings.time == Time::Real).then(Instant::now);
+        let last_sync = (settings.time == Time::Real).then(Instant::now);
         Self {
             settings,
             broken: BTreeSet::new(),
             now: Duration::ZERO,
-            looked,
+            last_sync,
             queues: BTreeMap::new(),
             exchanges: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             connections: BTreeMap::new(),
             reachable: true,
             stalled: false,
-            answers_to_lose: 0,
-            answers: Vec::new(),
+            confirms_to_lose: 0,
+            pending_outcomes: Vec::new(),
             events: Vec::new(),
             last: 0,
         }
     }
 
-    pub(crate) fn look_at_the_clock(&mut self) {
-        if let Some(looked) = &mut self.looked {
+    pub(crate) fn sync_clock(&mut self) {
+        if let Some(last_sync) = &mut self.last_sync {
             let now = Instant::now();
-            self.now += now.saturating_duration_since(*looked);
-            *looked = now;
+            self.now += now.saturating_duration_since(*last_sync);
+            *last_sync = now;
         }
     }
 
     /// How long until something becomes due, the deadline with it. What is due already waits for a change, not for time.
     pub(crate) fn real_time_until_next(&self, deadline: Duration) -> Option<Duration> {
-        self.looked?;
+        self.last_sync?;
         let held = self.subscribers.values().flat_map(|subscriber| subscriber.held.iter());
         let waiting = self.queues.values().flat_map(Queue::waiting);
         let due = held.chain(waiting).map(|(due, _)| *due).chain([deadline]);
@@ -132,29 +132,29 @@ impl State {
     }
 
     fn attach(&mut self, number: u64, again: bool) {
-        let silent = again && self.is(Broken::HealthStaysDown);
+        let stays_down = again && self.is(Broken::HealthStaysDown);
         let Some(subscriber) = self.subscribers.get_mut(&number) else { return };
         subscriber.attached = true;
-        if !silent {
+        if !stays_down {
             subscriber.health.set_up();
         }
     }
 
     fn detach(&mut self, number: u64, reason: &str) {
-        let (lying, losing) = (self.is(Broken::HealthUpWhileDown), self.is(Broken::CutLosesUnsettled));
+        let (stays_up, discard) = (self.is(Broken::HealthUpWhileDown), self.is(Broken::CutLosesUnsettled));
         let Some(subscriber) = self.subscribers.get_mut(&number) else { return };
         subscriber.attached = false;
-        if !lying {
+        if !stays_up {
             subscriber.health.set_down(reason);
         }
         let (queue, unsettled) = (subscriber.queue.clone(), subscriber.end_epoch());
-        self.return_all(&queue, unsettled, losing);
+        self.return_all(&queue, unsettled, discard);
     }
 
-    fn return_all(&mut self, queue: &str, positions: Vec<Position>, losing: bool) {
+    fn return_all(&mut self, queue: &str, positions: Vec<Position>, discard: bool) {
         let Some(queue) = self.queues.get_mut(queue) else { return };
         for position in positions {
-            if losing {
+            if discard {
                 queue.remove(position);
             } else {
                 queue.put_back(position);
@@ -170,7 +170,7 @@ impl State {
                 connection.epoch += 1;
             }
         }
-        let hit: Vec<_> = self
+        let affected: Vec<_> = self
             .subscribers
             .iter()
             .filter(|(_, subscriber)| {
@@ -178,7 +178,7 @@ impl State {
             })
             .map(|(number, _)| *number)
             .collect();
-        for number in hit {
+        for number in affected {
             self.detach(number, "the connection was cut");
         }
         self.attach_all();
@@ -196,8 +196,8 @@ impl State {
         }
         subscriber.health.set_down("closed");
         let unsettled = subscriber.end_epoch();
-        let losing = self.is(Broken::CloseLosesUnsettled);
-        self.return_all(&subscriber.queue, unsettled, losing);
+        let discard = self.is(Broken::CloseLosesUnsettled);
+        self.return_all(&subscriber.queue, unsettled, discard);
         self.events.push(Event::Closed { queue: subscriber.queue });
     }
 

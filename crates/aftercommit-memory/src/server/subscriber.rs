@@ -25,7 +25,7 @@ pub(crate) struct Subscriber {
     pub(crate) epoch: u64,
     pub(crate) attached: bool,
     pub(crate) health: Signal,
-    pub(crate) out: BTreeMap<u64, Position>,
+    pub(crate) unsettled: BTreeMap<u64, Position>,
     pub(crate) held: BTreeSet<(Duration, Position)>,
     pub(crate) staged: Vec<Position>,
     /// In the client and not handed out: empty, except with a switch on.
@@ -42,7 +42,7 @@ impl Subscriber {
             epoch: 0,
             attached: false,
             health,
-            out: BTreeMap::new(),
+            unsettled: BTreeMap::new(),
             held: BTreeSet::new(),
             staged: Vec::new(),
             buffered: VecDeque::new(),
@@ -50,10 +50,10 @@ impl Subscriber {
         }
     }
 
-    pub(crate) fn hand_out(&mut self, position: Position) -> u64 {
+    pub(crate) fn dispatch(&mut self, position: Position) -> u64 {
         let tag = self.next_tag;
         self.next_tag += 1;
-        self.out.insert(tag, position);
+        self.unsettled.insert(tag, position);
         tag
     }
 
@@ -71,8 +71,8 @@ impl Subscriber {
         self.next_tag = 1;
         let staged = std::mem::take(&mut self.staged);
         let buffered = std::mem::take(&mut self.buffered);
-        let out = std::mem::take(&mut self.out).into_values();
+        let unsettled = std::mem::take(&mut self.unsettled).into_values();
         let held = std::mem::take(&mut self.held).into_iter().map(|(_, position)| position);
-        out.chain(held).chain(staged).chain(buffered).collect()
+        unsettled.chain(held).chain(staged).chain(buffered).collect()
     }
 }
