@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod acker;
-mod backoff;
 mod broker;
 mod client;
 mod config;

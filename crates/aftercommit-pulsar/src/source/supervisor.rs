@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
-use tokio::time::sleep;
+use aftercommit_core::backoff::ReconnectBackoff;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -9,7 +10,6 @@ use super::health::SourceHealth;
 use super::session::{End, Session, SubscriptionSpec};
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
-use crate::backoff::Backoff;
 
 /// Keeps the subscription to one partition alive: generation after generation, for ever.
 pub(super) struct Supervisor {
@@ -34,7 +34,7 @@ impl Supervisor {
     }
 
     async fn generations(&self, first: Option<Session>, unreadable: &Unreadable) -> Result<(), String> {
-        let mut backoff = Backoff::new();
+        let mut backoff = ReconnectBackoff::default();
         let mut session = first;
         let mut watermark = Watermark::default();
         loop {
@@ -45,10 +45,11 @@ impl Supervisor {
                     None => return Ok(()),
                 },
             };
-            backoff.opened();
+            let opened = Instant::now();
             if let Some(last) = self.generation(&mut open, unreadable).await {
                 return last;
             }
+            backoff.disconnected(opened.elapsed());
             watermark = open.watermark();
         }
     }
@@ -75,10 +76,10 @@ impl Supervisor {
     }
 
     /// Tries until it succeeds; `None` if told to stop.
-    async fn open(&self, backoff: &mut Backoff, watermark: Watermark) -> Option<Session> {
+    async fn open(&self, backoff: &mut ReconnectBackoff, watermark: Watermark) -> Option<Session> {
         let attempts = async {
             loop {
-                sleep(backoff.pause()).await;
+                sleep(backoff.next_delay()).await;
                 match Session::open(&self.spec, &self.buffer, watermark).await {
                     Ok(session) => return session,
                     Err(error) => self.health.set_down(&self.spec.topic, error.to_string()),

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use aftercommit_core::backoff::ReconnectBackoff;
 use aftercommit_core::{BrokerError, Destination, PublishError, Receipt, Signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 use super::lane::Lane;
-use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::message::Prepared;
 
@@ -53,14 +53,15 @@ impl Supervisor {
     /// Serves until the last publisher is dropped, on one lane after the other.
     pub(super) async fn run(self, mut commands: mpsc::Receiver<Command>) {
         let Self { config, state, mut lane } = self;
-        let mut backoff = Backoff::new();
+        let mut backoff = ReconnectBackoff::default();
         loop {
-            backoff.opened();
+            let opened = Instant::now();
             let end = serve(&mut lane, &mut commands, &config, &state).await;
             lane.end().await;
             let End::Lost(reason) = end else { return };
             warn!(reason, "publisher lost its channel");
             state.set_down(reason);
+            backoff.disconnected(opened.elapsed());
             let Some(next) = reopen(&config, &state, &commands, &mut backoff).await else { return };
             lane = next;
             state.set_up();
@@ -73,10 +74,10 @@ async fn reopen(
     config: &Arc<Config>,
     state: &Signal,
     commands: &mpsc::Receiver<Command>,
-    backoff: &mut Backoff,
+    backoff: &mut ReconnectBackoff,
 ) -> Option<Lane> {
     loop {
-        sleep(backoff.pause()).await;
+        sleep(backoff.next_delay()).await;
         if commands.is_closed() && commands.is_empty() {
             return None;
         }

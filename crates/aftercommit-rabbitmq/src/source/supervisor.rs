@@ -1,14 +1,14 @@
 use std::sync::Arc;
 
 use aftercommit_core::Signal;
-use tokio::time::sleep;
+use aftercommit_core::backoff::ReconnectBackoff;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::buffer::DeliveryBuffer;
 use super::health;
 use super::session::{BacklogQueries, End, Session, SubscriptionSpec};
-use crate::backoff::Backoff;
 
 /// Keeps one subscription alive: generation after generation, for ever.
 pub(super) struct Supervisor {
@@ -20,13 +20,14 @@ pub(super) struct Supervisor {
 
 impl Supervisor {
     pub(super) async fn run(self, first: Session, mut queries: BacklogQueries) {
-        let mut backoff = Backoff::new();
+        let mut backoff = ReconnectBackoff::default();
         let mut session = Some(first);
         while let Some(open) = session {
-            backoff.opened();
+            let opened = Instant::now();
             if !self.generation(open, &mut queries).await {
                 return;
             }
+            backoff.disconnected(opened.elapsed());
             session = self.reopen(&mut backoff).await;
         }
         self.signal.set_down("closed");
@@ -57,10 +58,10 @@ impl Supervisor {
     }
 
     /// Tries until it succeeds; `None` if told to stop.
-    async fn reopen(&self, backoff: &mut Backoff) -> Option<Session> {
+    async fn reopen(&self, backoff: &mut ReconnectBackoff) -> Option<Session> {
         let attempts = async {
             loop {
-                sleep(backoff.pause()).await;
+                sleep(backoff.next_delay()).await;
                 match Session::open(&self.spec).await {
                     Ok(session) => return session,
                     Err(error) => self.signal.set_down(error.to_string()),
