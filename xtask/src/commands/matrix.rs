@@ -1,8 +1,8 @@
 //! `cargo xtask matrix`: every promise of docs/guarantees.md on every product with every database.
 
-mod promises;
+mod guarantees;
+mod page;
 mod results;
-mod table;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,12 +42,12 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     setup::run(&[])?;
     let file = root().join(GUARANTEES);
     let text = fs::read_to_string(&file).map_err(|e| Error::new(format!("reading {GUARANTEES}: {e}")))?;
-    let promises = promises::read(&text);
+    let promises = guarantees::read(&text);
     if promises.is_empty() {
         return Err(Error::new(format!("{GUARANTEES} has no table of promises with trials")));
     }
     let found = find_out()?;
-    let (page, good) = table::write(&promises, &found);
+    let (page, good) = page::write(&promises, &found);
     fs::write(root().join(MATRIX), page).map_err(|e| Error::new(format!("writing {MATRIX}: {e}")))?;
     println!(
         "matrix: {MATRIX} is written; {}",
@@ -112,7 +112,7 @@ fn crash(product: &str, database: &str) -> Result<String> {
     if database == "postgres" {
         pass("--database", "AFTERCOMMIT_POSTGRES_URL");
     }
-    table::figures(&output(&mut lab)?)
+    page::figures(&output(&mut lab)?)
 }
 
 fn urls(command: &Command) -> BTreeMap<String, String> {

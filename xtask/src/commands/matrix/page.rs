@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::Value;
 use xtask::{Error, Result};
 
-use super::promises::Promise;
+use super::guarantees::Promise;
 use super::results::{Outcome, Results};
 use super::{DATABASES, Found, PRODUCTS};
 
