@@ -45,4 +45,6 @@ pub mod relay;
 #[cfg(feature = "suites")]
 pub mod store;
 #[cfg(feature = "suites")]
+mod support;
+#[cfg(feature = "suites")]
 pub mod trial;

@@ -13,19 +13,11 @@ use aftercommit_core::{
 
 use super::stage::{Depth, Stage};
 use crate::poll::Pacer;
+pub(crate) use crate::support::{TestResult, ensure, pause, until};
+use crate::support::within;
 
 /// How soon a source that cannot make progress must report itself unhealthy.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
-
-/// Fails the test unless the condition holds.
-macro_rules! ensure {
-    ($condition:expr, $($text:tt)+) => {
-        if !$condition {
-            return Err(format!($($text)+).into());
-        }
-    };
-}
-pub(crate) use ensure;
 
 /// A declared subscription and a publisher on one connection.
 pub(crate) struct TestContext {
@@ -56,17 +48,8 @@ impl TestContext {
         Ok(source)
     }
 
-    /// Awaits `future`, failing after [`Stage::patience`].
-    pub(crate) async fn within<T>(
-        &self,
-        what: &str,
-        future: impl Future<Output = T> + Send,
-    ) -> Result<T, BoxError> {
-        let patience = self.stage.patience();
-        match tokio::time::timeout(patience, future).await {
-            Ok(found) => Ok(found),
-            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
-        }
+    pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
+        within(self.stage.patience(), what, future).await
     }
 
     pub(crate) async fn send(&self, message: Message) -> Result<Receipt, BoxError> {
@@ -75,7 +58,7 @@ impl TestContext {
     }
 
     /// Publishes each number as a body, sequentially.
-    pub(crate) async fn send_numbers(&self, numbers: std::ops::Range<u32>) -> Result<(), BoxError> {
+    pub(crate) async fn send_numbers(&self, numbers: std::ops::Range<u32>) -> TestResult {
         for number in numbers {
             self.send(Message::new(number.to_string())).await?;
         }
@@ -139,7 +122,7 @@ impl TestContext {
         &self,
         source: &mut Box<dyn Source>,
         bodies: &mut BTreeSet<String>,
-    ) -> Result<(), BoxError> {
+    ) -> TestResult {
         while let Ok(batch) = tokio::time::timeout(self.stage.quiet(), source.recv(5)).await {
             for delivery in batch? {
                 bodies.insert(body(&delivery));
@@ -153,7 +136,7 @@ impl TestContext {
     }
 
     /// Fails if a delivery arrives within [`Stage::quiet`].
-    pub(crate) async fn expect_no_delivery(&self, source: &mut Box<dyn Source>) -> Result<(), BoxError> {
+    pub(crate) async fn expect_no_delivery(&self, source: &mut Box<dyn Source>) -> TestResult {
         match tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
             Err(_) => Ok(()),
             Ok(Ok(batch)) => {
@@ -169,17 +152,17 @@ impl TestContext {
     }
 
     /// Waits until the source's depth is `total`.
-    pub(crate) async fn until_total(&self, total: u64) -> Result<(), BoxError> {
+    pub(crate) async fn until_total(&self, total: u64) -> TestResult {
         self.until_within(total..=total).await
     }
 
     /// Waits until the source's depth is within [`Stage::left`].
-    pub(crate) async fn until_left(&self, open: u64, settled: u64) -> Result<(), BoxError> {
+    pub(crate) async fn until_left(&self, open: u64, settled: u64) -> TestResult {
         self.until_within(self.stage.left(open, settled)).await
     }
 
     /// Waits until the broker has requeued every unsettled delivery.
-    pub(crate) async fn until_released(&self) -> Result<(), BoxError> {
+    pub(crate) async fn until_released(&self) -> TestResult {
         let waiting = async {
             let mut pacer = Pacer::start();
             while self.depth().await?.unsettled > 0 {
@@ -191,7 +174,7 @@ impl TestContext {
         self.within("unsettled deliveries to be requeued", waiting).await?
     }
 
-    async fn until_within(&self, total: RangeInclusive<u64>) -> Result<(), BoxError> {
+    async fn until_within(&self, total: RangeInclusive<u64>) -> TestResult {
         let mut last = Depth::default();
         let reached = tokio::time::timeout(self.stage.patience(), async {
             let mut pacer = Pacer::start();
@@ -214,7 +197,7 @@ impl TestContext {
         &self,
         open: &[&str],
         acked: &BTreeMap<String, Settled>,
-    ) -> Result<(), BoxError> {
+    ) -> TestResult {
         let mut source = self.source().await?;
         let mut came = BTreeSet::new();
         while !open.iter().all(|wanted| came.contains(*wanted)) {
@@ -239,42 +222,30 @@ impl TestContext {
         source: Box<dyn Source>,
         open: u64,
         settled: u64,
-    ) -> Result<(), BoxError> {
+    ) -> TestResult {
         self.close(source).await?;
         self.until_left(open, settled).await
     }
 
     /// Closes the source and waits until its depth is `total`.
-    pub(crate) async fn close_with(&self, source: Box<dyn Source>, total: u64) -> Result<(), BoxError> {
+    pub(crate) async fn close_with(&self, source: Box<dyn Source>, total: u64) -> TestResult {
         self.close(source).await?;
         self.until_total(total).await
     }
 
-    pub(crate) async fn close(&self, source: Box<dyn Source>) -> Result<(), BoxError> {
+    pub(crate) async fn close(&self, source: Box<dyn Source>) -> TestResult {
         Ok(self.within("the source to close", source.close()).await??)
     }
 
-    pub(crate) async fn until_up(&self, health: &Signal) -> Result<(), BoxError> {
+    pub(crate) async fn until_up(&self, health: &Signal) -> TestResult {
         self.within("the source to be healthy", until(|| health.is_up())).await
     }
 
-    pub(crate) async fn until_down(&self, health: &Signal) -> Result<(), BoxError> {
+    pub(crate) async fn until_down(&self, health: &Signal) -> TestResult {
         let is_down = tokio::time::timeout(NOT_READY_WITHIN, until(|| !health.is_up())).await.is_ok();
         ensure!(is_down, "the source is still healthy after {NOT_READY_WITHIN:?}");
         Ok(())
     }
-}
-
-/// Polls until the condition holds. The caller sets the timeout.
-pub(crate) async fn until(holds: impl Fn() -> bool + Send) {
-    while !holds() {
-        pause().await;
-    }
-}
-
-/// Sleeps for one poll interval.
-pub(crate) async fn pause() {
-    tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 /// The first 40 bytes of the body, as text.

@@ -21,18 +21,8 @@ use super::recorder::TestRecorder;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
-
-/// Fails the test unless the condition holds.
-macro_rules! ensure {
-    ($condition:expr, $($text:tt)+) => {
-        if !$condition {
-            return Err(format!($($text)+).into());
-        }
-    };
-}
-pub(crate) use ensure;
-
-pub(crate) type TestResult = Result<(), BoxError>;
+pub(crate) use crate::support::{TestResult, ensure, pause, until};
+use crate::support::within;
 
 /// The default consumer name.
 pub(crate) const CONSUMER: &str = "billing";
@@ -141,13 +131,8 @@ impl<S: InboxStore> TestContext<S> {
         Ok(self.within("the consumer to stop", consumer.running.ended()).await??)
     }
 
-    /// Awaits `future`, failing after [`Stage::patience`].
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
-        let patience = self.stage.patience();
-        match tokio::time::timeout(patience, future).await {
-            Ok(found) => Ok(found),
-            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
-        }
+        within(self.stage.patience(), what, future).await
     }
 
     pub(crate) async fn send(&self, message: Message) -> TestResult {
@@ -354,18 +339,6 @@ pub(crate) fn ids(range: Range<usize>) -> Vec<String> {
 /// A message whose id and body are both `id`.
 pub(crate) fn message(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
-}
-
-/// Polls until the condition holds. The caller sets the timeout.
-pub(crate) async fn until(holds: impl Fn() -> bool) {
-    while !holds() {
-        pause().await;
-    }
-}
-
-/// Sleeps for one poll interval.
-pub(crate) async fn pause() {
-    tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 #[expect(clippy::disallowed_methods, reason = "the suite consumes the dead letters")]

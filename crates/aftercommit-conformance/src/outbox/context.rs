@@ -8,10 +8,8 @@ use aftercommit_core::{BoxError, Destination, Message};
 use aftercommit_outbox::{Claimed, Event, Orders, OutboxStore, Token, Unsent, Verdict, Wanted};
 
 use super::stage::OutboxStage;
+pub(crate) use crate::support::{TestResult, ensure};
 
-pub(crate) use crate::inbox::ensure;
-
-pub(crate) type TestResult = Result<(), BoxError>;
 
 /// The lease duration of every claim.
 pub(crate) const LEASE: Duration = Duration::from_secs(300);

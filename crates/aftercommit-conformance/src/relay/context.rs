@@ -9,12 +9,11 @@ use aftercommit_outbox::{Event, OutboxStore, Relay, Running};
 use tokio::task::JoinHandle;
 
 use crate::broker::Stage;
-pub(crate) use crate::inbox::ensure;
 use crate::inbox::{TestRecorder, id, tick};
 use crate::outbox::{OutboxStage, Row};
 use crate::poll::Pacer;
-
-pub(crate) type TestResult = Result<(), BoxError>;
+pub(crate) use crate::support::{TestResult, ensure};
+use crate::support::within;
 
 /// The default lease duration of test relays.
 pub(crate) const LEASE: Duration = Duration::from_secs(40);
@@ -82,11 +81,7 @@ impl<S: OutboxStore> TestContext<S> {
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
-        let patience = self.stage.patience();
-        match tokio::time::timeout(patience, future).await {
-            Ok(found) => Ok(found),
-            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
-        }
+        within(self.stage.patience(), what, future).await
     }
 
     /// Waits until every outbox row satisfies `holds`.

@@ -9,18 +9,8 @@ use aftercommit_core::{BoxError, ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, InboxStore, Session, StoreError};
 
 use super::stage::{Act, StoreStage};
-
-/// Fails the test unless the condition holds.
-macro_rules! ensure {
-    ($condition:expr, $($text:tt)+) => {
-        if !$condition {
-            return Err(format!($($text)+).into());
-        }
-    };
-}
-pub(crate) use ensure;
-
-pub(crate) type TestResult = Result<(), BoxError>;
+pub(crate) use crate::support::{TestResult, ensure};
+use crate::support::within;
 
 pub(crate) const CONSUMER: &str = "billing";
 
@@ -95,17 +85,8 @@ impl<S: InboxStore> TestContext<S> {
         Ok(new.0.len())
     }
 
-    /// Awaits `future`, failing after [`StoreStage::patience`].
-    pub(crate) async fn within<T>(
-        &self,
-        what: &str,
-        future: impl Future<Output = T> + Send,
-    ) -> Result<T, BoxError> {
-        let patience = self.stage.patience();
-        match tokio::time::timeout(patience, future).await {
-            Ok(found) => Ok(found),
-            Err(_) => Err(format!("timed out after {patience:?} waiting for {what}").into()),
-        }
+    pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
+        within(self.stage.patience(), what, future).await
     }
 
     /// Waits until the stage's stores have no open transaction.

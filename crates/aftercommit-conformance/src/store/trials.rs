@@ -18,11 +18,13 @@ use futures_util::future::BoxFuture;
 use super::fixture::Ability;
 use super::stage::StoreStage;
 
+type Stage<S> = Arc<dyn StoreStage<S>>;
+
 /// A test that is not yet bound to a fixture.
 pub(crate) struct Case<S: InboxStore> {
     pub(crate) name: &'static str,
     pub(crate) needs: &'static [Ability],
-    pub(crate) run: fn(Arc<dyn StoreStage<S>>) -> BoxFuture<'static, Result<(), BoxError>>,
+    pub(crate) run: fn(Stage<S>) -> BoxFuture<'static, Result<(), BoxError>>,
 }
 
 /// Lists a topic's tests: `name` or `name [Ability, …]`.

@@ -8,15 +8,13 @@ use aftercommit_core::{BoxError, Message, RetryPolicy, Source, Subscription};
 use super::cases;
 use super::message::{every_type, same};
 use super::settle::due;
-use crate::broker::context::{TestContext, ack, ensure};
+use crate::broker::context::{TestContext, TestResult, ack, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "again":
     at_once_it_comes_to_its_consumer_alone [Copies],
     through_a_tier_it_comes_in_time_to_its_consumer_alone [Copies],
 }
-
-type TestResult = Result<(), BoxError>;
 
 async fn at_once_it_comes_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestResult {
     comes_again(stage, Duration::ZERO).await

@@ -10,7 +10,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Message, Outgoing, Redelivery, SettleError, Settled, Settlement};
 
 use super::cases;
-use crate::broker::context::{TestContext, ack, body, ensure, numbers, pause};
+use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers, pause};
 use crate::broker::stage::{Part, Stage};
 
 cases! { "connection":
@@ -27,8 +27,6 @@ cases! { "connection":
     closing_beside_ackers_hangs_nothing,
     a_dead_process_loses_nothing,
 }
-
-type TestResult = Result<(), BoxError>;
 
 const STREAM: u32 = 200;
 

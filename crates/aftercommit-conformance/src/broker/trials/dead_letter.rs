@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{Backlog, BoxError, Diagnostics, FailureClass, Message, Outgoing, Redelivery};
+use aftercommit_core::{Backlog, Diagnostics, FailureClass, Message, Outgoing, Redelivery};
 
 use super::cases;
 use super::message::{every_type, same};
-use crate::broker::context::{TestContext, ack, body, ensure};
+use crate::broker::context::{TestContext, TestResult, ack, body, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "dead_letter":
@@ -17,8 +17,6 @@ cases! { "dead_letter":
     the_backlog_is_drained_only_after_the_last_dead_letter,
     two_consumers_have_their_own [Copies],
 }
-
-type TestResult = Result<(), BoxError>;
 
 fn letter(ctx: &TestContext, message: &Message) -> Outgoing {
     let diagnostics = Diagnostics::new(ctx.subscription.consumer.clone(), FailureClass::Poison, "broken");

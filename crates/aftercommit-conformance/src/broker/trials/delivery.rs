@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Delay, Message, Order, Redelivery};
 
 use super::cases;
-use crate::broker::context::{TestContext, ack, body, ensure, numbers};
+use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "delivery":
@@ -18,8 +18,6 @@ cases! { "delivery":
     two_processes_share_a_source [SharedSource],
     two_consumers_each_get_a_copy [Copies],
 }
-
-type TestResult = Result<(), BoxError>;
 
 /// Duplicates count as errors: without a failure there must be none.
 async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use time::OffsetDateTime;
 
 use super::cases;
-use crate::broker::context::{TestContext, ack, ensure};
+use crate::broker::context::{TestContext, TestResult, ack, ensure};
 use crate::broker::stage::Stage;
 
 cases! { "message":
@@ -23,8 +23,6 @@ cases! { "message":
     commands_are_not_sent,
     the_origin_is_true,
 }
-
-type TestResult = Result<(), BoxError>;
 
 /// Publishes a message and returns it as delivered.
 async fn round_trip(ctx: &TestContext, message: Message) -> Result<Arc<Message>, BoxError> {

@@ -6,7 +6,7 @@ use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, R
 use futures_util::future::{join, join_all};
 
 use super::cases;
-use crate::broker::context::{TestContext, ensure, numbers, pause};
+use crate::broker::context::{TestContext, TestResult, ensure, numbers, pause};
 use crate::broker::stage::Stage;
 
 cases! { "publish":
@@ -24,7 +24,6 @@ cases! { "publish":
     what_is_confirmed_survives_a_restart [Restart],
 }
 
-type TestResult = Result<(), BoxError>;
 type Answer = Result<Receipt, PublishError>;
 
 async fn publish(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Message, Order, Outgoing};
 
 use super::cases;
-use crate::broker::context::{TestContext, ack, body, ensure, numbers};
+use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "reopen":
@@ -13,8 +13,6 @@ cases! { "reopen":
     crashes_lose_and_reorder_nothing,
     reading_dead_letters_destroys_none,
 }
-
-type TestResult = Result<(), BoxError>;
 
 const STARTS: usize = 5;
 /// More than the prefetch, so that some wait at the broker.

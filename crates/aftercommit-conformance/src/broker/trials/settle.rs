@@ -9,7 +9,7 @@ use aftercommit_core::{
 };
 
 use super::cases;
-use crate::broker::context::{TestContext, ack, body, ensure, numbers};
+use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 
 cases! { "settle":
@@ -25,8 +25,6 @@ cases! { "settle":
     an_acker_is_lost_with_what_it_came_over [Cut],
     an_acker_is_lost_after_a_close,
 }
-
-type TestResult = Result<(), BoxError>;
 
 /// The bodies that a new source delivers, left unsettled.
 async fn left(ctx: &TestContext, count: usize) -> Result<BTreeSet<String>, BoxError> {

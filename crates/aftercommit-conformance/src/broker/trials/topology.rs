@@ -8,7 +8,7 @@ use aftercommit_core::{
 };
 
 use super::cases;
-use crate::broker::context::{TestContext, ensure};
+use crate::broker::context::{TestContext, TestResult, ensure};
 use crate::broker::stage::{Part, Stage};
 
 cases! { "topology":
@@ -23,8 +23,6 @@ cases! { "topology":
     retries_and_dead_letters_accept_what_the_source_accepts,
     the_product_is_named_alike,
 }
-
-type TestResult = Result<(), BoxError>;
 
 async fn declaring_again_keeps_everything(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

@@ -70,7 +70,7 @@ async fn a_relay_that_stood_still_past_its_lease_changes_nothing<S: OutboxStore>
     script.release();
     // Some events of the claim may have been completed before the freeze.
     let sees = || zombie.metrics.count(metric::TAKEN_OVER, "") >= 1;
-    ctx.within("the relay to notice the takeover", crate::inbox::until(sees)).await?;
+    ctx.within("the relay to notice the takeover", crate::support::until(sees)).await?;
     ctx.stop(zombie).await?;
     ensure!(ctx.database.rows().await? == before, "the stale relay changed the table");
     held.release();

@@ -8,7 +8,8 @@ use aftercommit_outbox::{OutboxStore, metric};
 use super::cases;
 use super::order::{left_in_order, write};
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
-use crate::inbox::{id, until};
+use crate::inbox::id;
+use crate::support::until;
 use crate::outbox::Row;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 

@@ -1,14 +1,13 @@
 //! Each id is claimed once per consumer, compared byte by byte, even under concurrency.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{CONSUMER, Handled, Ids, TestContext, TestResult, ensure, ids, numbers};
-use crate::store::stage::{Act, StoreStage};
+use crate::store::stage::Act;
 
 cases! { "claim":
     the_second_claim_is_a_duplicate,
@@ -22,8 +21,6 @@ cases! { "claim":
     h05_a_waiting_claim_takes_over_after_a_rollback,
     same_ids_in_parallel_end_once_each,
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn the_second_claim_is_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

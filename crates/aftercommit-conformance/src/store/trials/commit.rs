@@ -4,17 +4,15 @@ use std::sync::Arc;
 
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{Ids, TestContext, TestResult, ensure, expect_fault, ids};
-use crate::store::stage::{Act, Lost, StoreStage};
+use crate::store::stage::{Act, Lost};
 
 cases! { "commit":
     a_refusal_is_said_and_leaves_nothing [DeferredConstraints],
     a_lost_request_is_unknown_and_claimed_again [LostAnswers],
     a_lost_answer_is_unknown_and_a_duplicate [LostAnswers],
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn a_refusal_is_said_and_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

@@ -1,13 +1,11 @@
 //! Failure and start counters, which commit independently of the handler's transaction.
 
-use std::sync::Arc;
-
 use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{CONSUMER, TestContext, TestResult, ensure, id, ids};
-use crate::store::stage::{Attempts, StoreStage};
+use crate::store::stage::Attempts;
 
 cases! { "counter":
     failures_are_counted_with_their_times,
@@ -20,8 +18,6 @@ cases! { "counter":
     what_is_forgotten_begins_anew,
     h12_any_error_text_can_be_stored,
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

@@ -2,14 +2,13 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
 
 use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{Ids, TestContext, TestResult, ensure, fault, ids};
-use crate::store::stage::{Act, StoreStage};
+use crate::store::stage::Act;
 
 cases! { "fault":
     what_is_behind_an_error_counts,
@@ -18,8 +17,6 @@ cases! { "fault":
     h07_a_conflict_in_any_language_is_one [RaisedCodes],
     an_ended_connection_is_unavailable [Kill],
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 /// An application error that wraps another.
 #[derive(Debug)]

@@ -1,14 +1,12 @@
 //! The proof before COMMIT detects anything a handler did to break the transaction.
 
-use std::sync::Arc;
-
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{
     CONSUMER, Ids, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
 };
-use crate::store::stage::{Act, StoreStage};
+use crate::store::stage::Act;
 
 cases! { "proof":
     what_is_held_is_proved,
@@ -27,8 +25,6 @@ cases! { "proof":
     a_commit_needs_the_proof,
     an_unsafe_transaction_is_found [UnsafeTransactions],
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn what_is_held_is_proved<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

@@ -1,13 +1,11 @@
 //! Sessions clean up when dropped and do not exhaust the pool.
 
-use std::sync::Arc;
-
 use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{Ids, TestContext, TestResult, ensure, expect_fault, ids};
-use crate::store::stage::{Act, StoreStage};
+use crate::store::stage::Act;
 
 cases! { "session":
     dropped_at_any_step_it_leaves_nothing,
@@ -18,8 +16,6 @@ cases! { "session":
     some_connections_are_left_for_others,
     calls_out_of_order_are_refused,
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn dropped_at_any_step_it_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 2).await?;

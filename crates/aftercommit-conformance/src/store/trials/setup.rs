@@ -1,13 +1,10 @@
 //! Migrations and the startup check.
 
-use std::sync::Arc;
-
 use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{TestContext, TestResult, ensure, expect_fault, ids};
-use crate::store::stage::StoreStage;
 
 cases! { "setup":
     a_migrated_store_passes_its_check,
@@ -17,8 +14,6 @@ cases! { "setup":
     newer_tables_are_refused,
     a_commit_that_can_vanish_is_refused,
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn a_migrated_store_passes_its_check<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

@@ -1,12 +1,10 @@
 //! Claims and the handler's writes commit or roll back together.
 
-use std::sync::Arc;
-
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::cases;
+use super::{Stage, cases};
 use crate::store::context::{TestContext, TestResult, ensure, expect_fault, ids};
-use crate::store::stage::{Act, StoreStage};
+use crate::store::stage::Act;
 
 cases! { "transaction":
     a_commit_keeps_claim_and_effect,
@@ -18,8 +16,6 @@ cases! { "transaction":
     only_own_claims_can_be_given_up,
     one_session_serves_many_transactions,
 }
-
-type Stage<S> = Arc<dyn StoreStage<S>>;
 
 async fn a_commit_keeps_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;

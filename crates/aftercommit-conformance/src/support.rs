@@ -1,0 +1,35 @@
+//! Assertions and waiting shared by all suites.
+
+use std::time::Duration;
+
+use aftercommit_core::BoxError;
+
+pub(crate) type TestResult = Result<(), BoxError>;
+
+/// Fails the test unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $($text:tt)+) => {
+        if !$condition {
+            return Err(format!($($text)+).into());
+        }
+    };
+}
+pub(crate) use ensure;
+
+/// Awaits `future`, failing after `patience`. `what` completes "waiting for".
+pub(crate) async fn within<T>(patience: Duration, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
+    let result = tokio::time::timeout(patience, future).await;
+    result.map_err(|_| format!("timed out after {patience:?} waiting for {what}").into())
+}
+
+/// Polls until the condition holds. The caller sets the timeout.
+pub(crate) async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        pause().await;
+    }
+}
+
+/// Sleeps for one poll interval.
+pub(crate) async fn pause() {
+    tokio::time::sleep(Duration::from_millis(5)).await;
+}
