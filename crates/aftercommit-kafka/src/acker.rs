@@ -6,48 +6,48 @@ use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
 use crate::error::PRODUCT;
-use crate::source::buffer::Shelf;
+use crate::source::buffer::DeliveryBuffer;
 use crate::source::partition::Item;
-use crate::source::partition::assignment::Assigned;
+use crate::source::partition::assignment::Assignment;
 
 /// The right to settle one delivery.
 pub(crate) struct KafkaAcker {
     item: Item,
-    out: Out,
+    in_flight: InFlight,
 }
 
 /// A delivery in somebody's hands: a partition that leaves waits for it.
-struct Out {
-    assigned: Arc<Assigned>,
-    shelf: Arc<Shelf>,
+struct InFlight {
+    assignment: Arc<Assignment>,
+    buffer: Arc<DeliveryBuffer>,
 }
 
-impl Drop for Out {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        self.shelf.returned(&self.assigned);
+        self.buffer.returned(&self.assignment);
     }
 }
 
 impl KafkaAcker {
-    pub(crate) fn new(item: Item, shelf: Arc<Shelf>) -> Self {
-        let out = Out { assigned: Arc::clone(item.assigned()), shelf };
-        Self { item, out }
+    pub(crate) fn new(item: Item, buffer: Arc<DeliveryBuffer>) -> Self {
+        let in_flight = InFlight { assignment: Arc::clone(item.assignment()), buffer };
+        Self { item, in_flight }
     }
 }
 
 #[async_trait]
 impl Acker for KafkaAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        let Self { item, out } = *self;
-        if !out.shelf.settle(&item)? {
+        let Self { item, in_flight } = *self;
+        if !in_flight.buffer.settle(&item)? {
             // An earlier message of its partition is open: the position cannot pass it yet.
             return Ok(Settled::Staged);
         }
         // The settlement is noted: what waits for it to leave our hands need not wait for the answer.
-        drop(out);
-        let (assigned, offset) = (Arc::clone(item.assigned()), item.offset());
+        drop(in_flight);
+        let (assignment, offset) = (Arc::clone(item.assignment()), item.offset());
         drop(item);
-        if assigned.covered(offset).await {
+        if assignment.covered(offset).await {
             Ok(Settled::Confirmed)
         } else {
             Err(SettleError::lost("its partition left this member before the commit was answered"))
@@ -55,18 +55,18 @@ impl Acker for KafkaAcker {
     }
 
     async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
-        let longest = self.out.shelf.longest();
+        let longest_hold = self.in_flight.buffer.longest_hold();
         match when {
-            Redelivery::After(delay) if delay > longest => Err(SettleError::Unsupported {
+            Redelivery::After(delay) if delay > longest_hold => Err(SettleError::Unsupported {
                 product: PRODUCT,
-                request: format!("hold a delivery for {delay:?}, the longest is {longest:?}"),
+                request: format!("hold a delivery for {delay:?}, the longest is {longest_hold:?}"),
             }),
-            _ => self.out.shelf.give_back(self.item, when),
+            _ => self.in_flight.buffer.give_back(self.item, when),
         }
     }
 
     fn is_lost(&self) -> bool {
         // A partition that leaves lets what runs finish; what did not begin is for its next owner.
-        self.item.assigned().is_leaving()
+        self.item.assignment().is_revoked()
     }
 }

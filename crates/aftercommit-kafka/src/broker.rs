@@ -64,7 +64,7 @@ impl Broker for Kafka {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         topology::check_names(subscription)?;
-        let retries = topology::exist(&self.config, subscription).await?;
+        let retries = topology::require_all(&self.config, subscription).await?;
         let (topics, group) =
             (Topics::new(&*subscription.source, retries), topology::group(&self.config, subscription));
         Ok(Box::new(KafkaSource::open(&self.config, topics, &group, subscription.prefetch)?))

@@ -21,7 +21,7 @@ use tracing::{debug, trace, warn};
 use crate::config::{Config, Sasl};
 use crate::error::{self, Kind};
 
-/// How often a client that lives long tells what it knows, for its [`Memory`] and for health.
+/// How often a client that lives long tells what it knows, for its [`KnownBrokers`] and for health.
 pub(crate) const STATISTICS: (&str, &str) = ("statistics.interval.ms", "1000");
 
 /// The settings that producers, consumers and admin clients share.
@@ -39,7 +39,7 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
         .set("allow.auto.create.topics", "false")
         .set("topic.metadata.refresh.interval.ms", millis(config.metadata_refresh))
         .set("socket.timeout.ms", millis(config.request_timeout))
-        .set("socket.connection.setup.timeout.ms", millis(config.request_timeout.max(SHORTEST_SETUP)))
+        .set("socket.connection.setup.timeout.ms", millis(config.request_timeout.max(MIN_SETUP_TIMEOUT)))
         .set("socket.keepalive.enable", "true")
         .set("socket.nagle.disable", "true")
         .set("reconnect.backoff.ms", "50")
@@ -65,7 +65,7 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
 }
 
 /// The library takes no less.
-const SHORTEST_SETUP: Duration = Duration::from_secs(1);
+const MIN_SETUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const fn protocol(config: &Config) -> &'static str {
     match (config.tls, config.user.is_some()) {
@@ -107,18 +107,18 @@ pub(crate) fn log(level: RDKafkaLogLevel, fac: &str, message: &str) {
 
 /// Hears what a client says of its connections, because a request only says that it got no answer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Watch {
-    heard: Arc<Mutex<Heard>>,
-    memory: Arc<Memory>,
+pub(crate) struct ClientEvents {
+    errors: Arc<Mutex<ConnectionErrors>>,
+    known_brokers: Arc<KnownBrokers>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct ConnectionErrors {
     /// Why access was refused, if it was.
     pub(crate) denied: Option<String>,
     /// The last trouble of a connection.
-    pub(crate) trouble: Option<(Instant, String)>,
-    /// Whether all brokers were reported down since [`Watch::take_all_down`].
+    pub(crate) last_error: Option<(Instant, String)>,
+    /// Whether all brokers were reported down since [`ClientEvents::take_all_down`].
     all_down: bool,
 }
 
@@ -126,15 +126,15 @@ pub(crate) struct Heard {
 /// forgets those that it knew, those of its settings with them, and takes the latter back only if its threads end in the
 /// right order (librdkafka's issue 5301). One that has none sends nothing any more, and says nothing of it.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct KnownBrokers {
     /// How many statistics in a row named no broker.
     empty: AtomicU32,
-    gone: Notify,
+    lost: Notify,
 }
 
-impl Memory {
+impl KnownBrokers {
     /// In this many statistics one after the other: where the library takes them back, it does so at once.
-    const GONE: u32 = 3;
+    const MAX_EMPTY: u32 = 3;
 
     /// Answers whether it is found to be gone by these.
     pub(crate) fn note(&self, statistics: &Statistics) -> bool {
@@ -143,96 +143,96 @@ impl Memory {
             self.empty.store(0, Ordering::Relaxed);
             return false;
         }
-        let is_gone = self.empty.fetch_add(1, Ordering::Relaxed) + 1 == Self::GONE;
-        if is_gone {
-            self.gone.notify_waiters();
+        let is_lost = self.empty.fetch_add(1, Ordering::Relaxed) + 1 == Self::MAX_EMPTY;
+        if is_lost {
+            self.lost.notify_waiters();
         }
-        is_gone
+        is_lost
     }
 
-    pub(crate) fn is_gone(&self) -> bool {
-        self.empty.load(Ordering::Relaxed) >= Self::GONE
+    pub(crate) fn is_lost(&self) -> bool {
+        self.empty.load(Ordering::Relaxed) >= Self::MAX_EMPTY
     }
 
     /// Waits until it is gone.
-    async fn ends(&self) {
+    async fn wait_lost(&self) {
         loop {
             // Made before looking, so that nothing is missed in between.
-            let told = self.gone.notified();
-            if self.is_gone() {
+            let notified = self.lost.notified();
+            if self.is_lost() {
                 return;
             }
-            told.await;
+            notified.await;
         }
     }
 }
 
-impl Watch {
-    pub(crate) fn heard(&self) -> Heard {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).clone()
+impl ClientEvents {
+    pub(crate) fn errors(&self) -> ConnectionErrors {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether all brokers were reported down since the last call. The client repeats the report while it holds.
     pub(crate) fn take_all_down(&self) -> bool {
-        std::mem::take(&mut self.heard.lock().unwrap_or_else(PoisonError::into_inner).all_down)
+        std::mem::take(&mut self.errors.lock().unwrap_or_else(PoisonError::into_inner).all_down)
     }
 
     /// The last trouble, unless it is older.
-    pub(crate) fn trouble_since(&self, since: Instant) -> Option<String> {
-        self.heard().trouble.filter(|(at, _)| *at >= since).map(|(_, reason)| reason)
+    pub(crate) fn error_since(&self, since: Instant) -> Option<String> {
+        self.errors().last_error.filter(|(at, _)| *at >= since).map(|(_, reason)| reason)
     }
 
     /// Whether the client speaks to nobody any more.
-    pub(crate) fn has_forgotten(&self) -> bool {
-        self.memory.is_gone()
+    pub(crate) fn has_lost_brokers(&self) -> bool {
+        self.known_brokers.is_lost()
     }
 
     /// Waits until the client speaks to nobody any more.
-    pub(crate) async fn forgets(&self) {
-        self.memory.ends().await;
+    pub(crate) async fn brokers_lost(&self) {
+        self.known_brokers.wait_lost().await;
     }
 
-    fn hear(&self, error: &KafkaError, reason: &str) {
+    fn record_error(&self, error: &KafkaError, reason: &str) {
         let Some(code) = error::code(error) else { return };
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
         if code == Code::AllBrokersDown {
             // It says how many they are, and nothing of why.
-            heard.all_down = true;
+            errors.all_down = true;
             return;
         }
-        heard.trouble = Some((Instant::now(), reason.to_owned()));
+        errors.last_error = Some((Instant::now(), reason.to_owned()));
         if error::kind(code) == Kind::Denied {
-            heard.denied = Some(reason.to_owned());
+            errors.denied = Some(reason.to_owned());
         }
     }
 }
 
-impl ClientContext for Watch {
+impl ClientContext for ClientEvents {
     fn log(&self, level: RDKafkaLogLevel, fac: &str, message: &str) {
         log(level, fac, message);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
         debug!(%error, reason, "librdkafka");
-        self.hear(&error, reason);
+        self.record_error(&error, reason);
     }
 
     fn stats(&self, statistics: Statistics) {
-        if self.memory.note(&statistics) {
+        if self.known_brokers.note(&statistics) {
             warn!("a client has forgotten all brokers, since they named none for a moment: it is replaced");
         }
     }
 }
 
 /// For clients that only ask.
-impl ProducerContext for Watch {
+impl ProducerContext for ClientEvents {
     type DeliveryOpaque = ();
 
     fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}
 }
 
 /// As a member of no group.
-impl ConsumerContext for Watch {}
+impl ConsumerContext for ClientEvents {}
 
 #[cfg(test)]
 mod tests {
@@ -246,29 +246,29 @@ mod tests {
 
     #[test]
     fn a_client_without_brokers_for_some_time_has_forgotten_them() {
-        let (memory, none) = (Memory::default(), knowing(&["logical", "internal"]));
-        assert!(!memory.note(&none) && !memory.note(&none));
-        assert!(!memory.note(&knowing(&["configured"])), "they are back");
-        assert!(!memory.note(&none) && !memory.note(&none) && !memory.is_gone());
-        assert!(memory.note(&none) && memory.is_gone());
-        assert!(!memory.note(&none), "said once");
-        assert!(!memory.note(&knowing(&["learned", "logical"])) && !memory.is_gone());
+        let (known_brokers, none) = (KnownBrokers::default(), knowing(&["logical", "internal"]));
+        assert!(!known_brokers.note(&none) && !known_brokers.note(&none));
+        assert!(!known_brokers.note(&knowing(&["configured"])), "they are back");
+        assert!(!known_brokers.note(&none) && !known_brokers.note(&none) && !known_brokers.is_lost());
+        assert!(known_brokers.note(&none) && known_brokers.is_lost());
+        assert!(!known_brokers.note(&none), "said once");
+        assert!(!known_brokers.note(&knowing(&["learned", "logical"])) && !known_brokers.is_lost());
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_waits_for_an_answer_hears_that_none_will_come() {
-        let (watch, none) = (Watch::default(), knowing(&["internal"]));
+        let (events, none) = (ClientEvents::default(), knowing(&["internal"]));
         let waiting = tokio::spawn({
-            let watch = watch.clone();
-            async move { watch.forgets().await }
+            let events = events.clone();
+            async move { events.brokers_lost().await }
         });
-        for _ in 0..Memory::GONE {
+        for _ in 0..KnownBrokers::MAX_EMPTY {
             tokio::task::yield_now().await;
             assert!(!waiting.is_finished());
-            watch.memory.note(&none);
+            events.known_brokers.note(&none);
         }
         waiting.await.unwrap();
         // Also who comes later.
-        watch.forgets().await;
+        events.brokers_lost().await;
     }
 }

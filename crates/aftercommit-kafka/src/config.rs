@@ -164,7 +164,7 @@ impl Config {
 
     /// Fails where settings contradict each other. Each of them was looked at when it was set.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        validate::times(self)?;
+        validate::timeouts(self)?;
         validate::access(self)
     }
 }

@@ -51,7 +51,7 @@ impl Snapshot {
             return Ok(false);
         }
         let (topic, mut partitions) = (self.topic.clone(), self.partitions.clone());
-        let asked = with_link(&self.config, move |link| {
+        let result = with_link(&self.config, move |link| {
             let inspector = Inspector::open(link.config(), &topic, Isolation::Committed)?;
             for progress in &mut partitions {
                 if progress.has_remaining(&inspector)? {
@@ -60,7 +60,7 @@ impl Snapshot {
             }
             Ok(partitions)
         });
-        self.partitions = asked.await?;
+        self.partitions = result.await?;
         Ok(!self.partitions.iter().all(Progress::is_drained))
     }
 }

@@ -71,23 +71,28 @@ pub(crate) fn reason(error: &KafkaError) -> String {
     match (error, code(error)) {
         (KafkaError::ClientConfig(_, _, key, _), _) => format!("the client does not take the setting {key}"),
         (KafkaError::ClientCreation(reason), _) => reason.clone(),
-        (_, Some(code)) => words(code),
+        (_, Some(code)) => code_text(code),
         (error, None) => error.to_string(),
     }
 }
 
 /// A code in the words of its library: `Broker: …` where the broker sent it, `Local: …` where the client found out.
-pub(crate) fn words(code: Code) -> String {
+pub(crate) fn code_text(code: Code) -> String {
     let text = code.to_string();
     // "Name (words)"
-    match text.split_once(" (").map(|(_, words)| words) {
-        Some(words) => words.strip_suffix(')').unwrap_or(words).to_owned(),
+    match text.split_once(" (").map(|(_, code_text)| code_text) {
+        Some(code_text) => code_text.strip_suffix(')').unwrap_or(code_text).to_owned(),
         None => text,
     }
 }
 
 /// Why something could not be done with a topic.
-pub(crate) fn touching(address: &str, place: &str, action: &'static str, error: KafkaError) -> BrokerError {
+pub(crate) fn broker_error(
+    address: &str,
+    place: &str,
+    action: &'static str,
+    error: KafkaError,
+) -> BrokerError {
     let found = code(&error);
     let reason = reason(&error);
     let address = || address.to_owned();
@@ -105,7 +110,7 @@ pub(crate) fn touching(address: &str, place: &str, action: &'static str, error: 
 }
 
 /// Why a client could not be made: always a setting. The library's error may hold a value, and is not kept.
-pub(crate) fn creating(error: &KafkaError) -> BrokerError {
+pub(crate) fn config_error(error: &KafkaError) -> BrokerError {
     BrokerError::Config(ConfigError::Invalid { what: "the Kafka client", reason: reason(error) })
 }
 

@@ -14,28 +14,28 @@ use crate::client::link::with_link;
 use crate::config::Config;
 use crate::message::prepare;
 use crate::topology::is_retry_or_dead_letter;
-use lane::{Batches, Lane};
+use lane::{Batching, Lane};
 use outcome::Failure;
 
 /// Three producers, each created when it is first needed.
 pub(crate) struct KafkaPublisher {
     config: Arc<Config>,
     /// Sends messages as they come, many in one batch.
-    together: Lane,
+    shared: Lane,
     /// Sends each message in a batch of its own: brokers refuse a batch as a whole for one bad message in it, or because
     /// messages that each would fit are too large together.
-    alone: Lane,
-    /// The last attempt for a retry or dead letter, whose original may have been compressed better than `alone` does it.
+    single: Lane,
+    /// The last attempt for a retry or dead letter, whose original may have been compressed better than `single` does it.
     densest: Lane,
 }
 
 impl KafkaPublisher {
     pub(crate) async fn open(config: Arc<Config>) -> Result<Self, BrokerError> {
         with_link(&config, |link| link.metadata(None).map(drop)).await?;
-        let together = Lane::new(&config, Batches::AsTheyCome);
-        let alone = Lane::new(&config, Batches::OfOne);
-        let densest = Lane::new(&config, Batches::Densest);
-        Ok(Self { config, together, alone, densest })
+        let shared = Lane::new(&config, Batching::Shared);
+        let single = Lane::new(&config, Batching::Single);
+        let densest = Lane::new(&config, Batching::Densest);
+        Ok(Self { config, shared, single, densest })
     }
 }
 
@@ -51,25 +51,25 @@ impl Publisher for KafkaPublisher {
             }
         };
         let destination = message.destination;
-        let (found, most) = (prepared.len(), self.config.max_message_size);
+        let (found, max) = (prepared.len(), self.config.max_message_size);
         // The source topic accepted the original, and a copy that is not sent blocks its partition: only the broker may refuse it.
         let is_copy = is_retry_or_dead_letter(&prepared.topic);
-        if found > most && !is_copy {
-            let reason = format!("key, headers and body have {found} bytes, the most is {most}");
+        if found > max && !is_copy {
+            let reason = format!("key, headers and body have {found} bytes, the most is {max}");
             return Err(PublishError::TooLarge { destination, reason });
         }
-        let fits = found <= most;
-        let first = if fits { &self.together } else { &self.alone };
+        let fits = found <= max;
+        let first = if fits { &self.shared } else { &self.single };
         let mut answer = first.send(&prepared, deadline).await;
-        if fits && answer.as_ref().is_err_and(Failure::is_of_the_batch) {
-            answer = self.alone.send(&prepared, deadline).await;
+        if fits && answer.as_ref().is_err_and(Failure::is_batch_error) {
+            answer = self.single.send(&prepared, deadline).await;
         }
         if is_copy && answer.as_ref().is_err_and(Failure::is_too_large) {
             answer = self.densest.send(&prepared, deadline).await;
         }
         match answer {
             Ok(sent) => Ok(Receipt::new(destination, Some(format!("{}/{}", sent.partition, sent.offset)))),
-            Err(failure) => Err(failure.of(destination)),
+            Err(failure) => Err(failure.into_error(destination)),
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::config::Config;
 use crate::error::PRODUCT;
 use buffer::End;
-use group::membership::{Membership, Terms};
+use group::membership::{Membership, SourceSettings};
 use group::rejoin;
 use topics::Topics;
 
@@ -26,7 +26,7 @@ const PREFETCH: u16 = 200;
 
 /// The deliveries of one subscription to one member of a group.
 pub(crate) struct KafkaSource {
-    terms: Terms,
+    settings: SourceSettings,
     signal: Signal,
     state: State,
 }
@@ -34,14 +34,14 @@ pub(crate) struct KafkaSource {
 enum State {
     Member(Membership),
     /// Its client is being replaced.
-    Away(Returning),
-    Over(String),
+    Rejoining(RejoinTask),
+    Ended(String),
 }
 
 /// Looks for a way back into the group, until it is dropped.
-struct Returning(JoinHandle<Result<Membership, String>>);
+struct RejoinTask(JoinHandle<Result<Membership, String>>);
 
-impl Drop for Returning {
+impl Drop for RejoinTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -56,57 +56,59 @@ impl KafkaSource {
         prefetch: Option<u16>,
     ) -> Result<Self, BrokerError> {
         let (config, prefetch) = (config.clone(), prefetch.unwrap_or(PREFETCH));
-        let terms = Terms { config, topics, group: group.to_owned(), prefetch };
+        let settings = SourceSettings { config, topics, group: group.to_owned(), prefetch };
         let signal = Signal::new("source", "joining the group");
-        let state = State::Member(Membership::open(&terms, signal.clone())?);
-        Ok(Self { terms, signal, state })
+        let state = State::Member(Membership::open(&settings, signal.clone())?);
+        Ok(Self { settings, signal, state })
     }
 
     /// Cancel safe: the state changes after the last wait.
-    async fn turn(&mut self, max: usize) -> Result<Option<Batch>, SourceError> {
+    async fn step(&mut self, max: usize) -> Result<Option<Batch>, SourceError> {
         match &mut self.state {
             State::Member(member) => match member.take(max).await {
                 // The shelf answers with at least one.
                 Ok(deliveries) => Ok(Some(Batch::new(deliveries).ok_or(SourceError::Closed)?)),
                 Err(End::Closed) => Err(SourceError::Closed),
                 Err(End::Failed(what)) => Err(SourceError::Backend { what, source: None }),
-                Err(end @ (End::Fenced(_) | End::Stuck(_) | End::Mute(_))) => {
-                    self.look_for_a_way_back(end);
+                Err(end @ (End::Fenced(_) | End::Stuck(_) | End::BrokersLost(_))) => {
+                    self.start_rejoin(end);
                     Ok(None)
                 }
             },
-            State::Away(returning) => {
-                let returned = (&mut returning.0).await;
-                self.state = match returned {
+            State::Rejoining(task) => {
+                let result = (&mut task.0).await;
+                self.state = match result {
                     Ok(Ok(member)) => State::Member(member),
-                    Ok(Err(what)) => State::Over(what),
+                    Ok(Err(what)) => State::Ended(what),
                     // The runtime ends.
-                    Err(ended) => State::Over(format!("nobody joins again: {ended}")),
+                    Err(ended) => State::Ended(format!("nobody joins again: {ended}")),
                 };
                 Ok(None)
             }
-            State::Over(what) => Err(SourceError::Backend { what: what.clone(), source: None }),
+            State::Ended(what) => Err(SourceError::Backend { what: what.clone(), source: None }),
         }
     }
 
-    fn look_for_a_way_back(&mut self, end: End) {
-        let (terms, signal) = (self.terms.clone(), self.signal.clone());
-        let before = std::mem::replace(&mut self.state, State::Over("it has ended".to_owned()));
-        let State::Member(before) = before else { return };
-        self.state = match (end, terms.config.instance.clone()) {
-            (End::Fenced(what), Some(instance)) => {
-                State::Away(Returning(tokio::spawn(rejoin::again(before, terms, instance, signal, what))))
-            }
-            (End::Stuck(_), _) => State::Away(Returning(tokio::spawn(async {
-                Ok(rejoin::instead(before, terms, signal).await)
+    fn start_rejoin(&mut self, end: End) {
+        let (settings, signal) = (self.settings.clone(), self.signal.clone());
+        let previous = std::mem::replace(&mut self.state, State::Ended("it has ended".to_owned()));
+        let State::Member(previous) = previous else { return };
+        self.state = match (end, settings.config.instance.clone()) {
+            (End::Fenced(what), Some(instance)) => State::Rejoining(RejoinTask(tokio::spawn(
+                rejoin::after_fencing(previous, settings, instance, signal, what),
+            ))),
+            (End::Stuck(_), _) => State::Rejoining(RejoinTask(tokio::spawn(async {
+                Ok(rejoin::replace_client(previous, settings, signal).await)
             }))),
-            (End::Mute(_), _) => {
-                before.forget();
-                State::Away(Returning(tokio::spawn(async move { Ok(rejoin::anew(&terms, &signal).await) })))
+            (End::BrokersLost(_), _) => {
+                previous.forget();
+                State::Rejoining(RejoinTask(tokio::spawn(async move {
+                    Ok(rejoin::join(&settings, &signal).await)
+                })))
             }
             // Who has no name is not fenced.
-            (End::Fenced(what) | End::Failed(what), _) => State::Over(what),
-            (End::Closed, _) => State::Over("it is closed".to_owned()),
+            (End::Fenced(what) | End::Failed(what), _) => State::Ended(what),
+            (End::Closed, _) => State::Ended("it is closed".to_owned()),
         };
     }
 }
@@ -114,12 +116,12 @@ impl KafkaSource {
 #[async_trait]
 impl Source for KafkaSource {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::new(PRODUCT, self.terms.prefetch.into());
+        let mut capabilities = Capabilities::new(PRODUCT, self.settings.prefetch.into());
         capabilities.settled = Settled::Confirmed;
         capabilities.settlement = Settlement::UpTo;
         capabilities.order = Order::PerKey;
         capabilities.hint = Hint::FirstTime;
-        capabilities.delay = Delay::Held { longest: self.terms.config.longest_hold };
+        capabilities.delay = Delay::Held { longest: self.settings.config.longest_hold };
         capabilities
     }
 
@@ -129,7 +131,7 @@ impl Source for KafkaSource {
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         loop {
-            if let Some(batch) = self.turn(max.max(1)).await? {
+            if let Some(batch) = self.step(max.max(1)).await? {
                 return Ok(batch);
             }
         }
@@ -139,11 +141,11 @@ impl Source for KafkaSource {
         match self.state {
             State::Member(member) => member.close().await,
             // Nothing of it is to be committed: whoever has the partitions reads them again.
-            State::Away(_) => {
+            State::Rejoining(_) => {
                 self.signal.set_down("the source is closed");
                 Ok(())
             }
-            State::Over(_) => Ok(()),
+            State::Ended(_) => Ok(()),
         }
     }
 }

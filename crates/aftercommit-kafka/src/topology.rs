@@ -16,18 +16,18 @@ use crate::config::Config;
 pub(crate) use admin::Admin;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
-pub(crate) use inspect::{exist, exists};
+pub(crate) use inspect::{exists, require_all};
 pub(crate) use retries::{Retry, retry};
 
 /// Kafka's limit for the names of topics.
-const LONGEST_NAME: usize = 249;
+const MAX_NAME_LEN: usize = 249;
 
 /// Whether Kafka takes this as a topic's name.
 pub(crate) fn is_topic(name: &str) -> bool {
-    (1..=LONGEST_NAME).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_of_a_topic)
+    (1..=MAX_NAME_LEN).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_topic_byte)
 }
 
-const fn is_of_a_topic(byte: u8) -> bool {
+const fn is_topic_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
 
@@ -61,14 +61,14 @@ pub(crate) fn check_names(subscription: &Subscription) -> Result<(), BrokerError
         let reason = "a topic has 1 to 249 of the letters a-z, A-Z, 0-9, . _ -".to_owned();
         return Err(ConfigError::Invalid { what: "the topic's name", reason }.into());
     }
-    if dead.len() > LONGEST_NAME {
+    if dead.len() > MAX_NAME_LEN {
         let what = "the dead-letter topic's name";
-        return Err(ConfigError::TooLarge { what, found: dead.len(), most: LONGEST_NAME }.into());
+        return Err(ConfigError::TooLarge { what, found: dead.len(), most: MAX_NAME_LEN }.into());
     }
     let longest = retries::retries(subscription).into_iter().map(|retry| retry.topic.len()).max();
-    if let Some(found) = longest.filter(|length| *length > LONGEST_NAME) {
+    if let Some(found) = longest.filter(|length| *length > MAX_NAME_LEN) {
         let what = "the longest name of a retry topic";
-        return Err(ConfigError::TooLarge { what, found, most: LONGEST_NAME }.into());
+        return Err(ConfigError::TooLarge { what, found, most: MAX_NAME_LEN }.into());
     }
     if !subscription.bindings.is_empty() {
         let reason = "Kafka has no routes: who publishes names the topic".to_owned();

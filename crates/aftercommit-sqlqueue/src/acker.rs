@@ -9,7 +9,7 @@ use crate::client::File;
 use crate::client::clock::millis;
 use crate::client::table::{Ack, GiveBack};
 use crate::error::PRODUCT;
-use crate::source::{Held, LONGEST_DELAY, Shelf};
+use crate::source::{Held, LONGEST_DELAY, Leases};
 
 const LOST: &str = "its lease has ended";
 const CLOSED: &str = "its source was closed";
@@ -18,17 +18,17 @@ const CLOSED: &str = "its source was closed";
 /// message comes again.
 pub(crate) struct QueueAcker {
     held: Held,
-    shelf: Arc<Shelf>,
+    leases: Arc<Leases>,
     file: Arc<File>,
 }
 
 impl QueueAcker {
-    pub(crate) const fn new(held: Held, shelf: Arc<Shelf>, file: Arc<File>) -> Self {
-        Self { held, shelf, file }
+    pub(crate) const fn new(held: Held, leases: Arc<Leases>, file: Arc<File>) -> Self {
+        Self { held, leases, file }
     }
 
     fn is_ours(&self) -> Result<(), SettleError> {
-        if self.shelf.is_closed() {
+        if self.leases.is_closed() {
             return Err(SettleError::lost(CLOSED));
         }
         if self.held.is_lost() { Err(SettleError::lost(LOST)) } else { Ok(()) }
@@ -36,7 +36,7 @@ impl QueueAcker {
 
     /// The table decides, whatever this process believes: a lease that has ended and that nobody took is still ours.
     fn settled(&self, ours: bool) -> Result<Settled, SettleError> {
-        self.shelf.remove(self.held.lease());
+        self.leases.remove(self.held.lease());
         if ours { Ok(Settled::Confirmed) } else { Err(SettleError::lost(LOST)) }
     }
 }
@@ -74,6 +74,6 @@ impl Acker for QueueAcker {
 impl Drop for QueueAcker {
     fn drop(&mut self) {
         // Does nothing for what was settled.
-        self.shelf.abandon(self.held.lease());
+        self.leases.abandon(self.held.lease());
     }
 }

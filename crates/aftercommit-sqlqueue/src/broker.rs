@@ -67,9 +67,9 @@ impl SqlQueue {
 
     async fn open(&self, queue: &str, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let name = queue.to_owned();
-        let sight =
-            self.file.read(move |conn| Box::pin(async move { table::look(conn, &name).await })).await?;
-        sight.ok_or_else(|| missing(queue))?;
+        let status =
+            self.file.read(move |conn| Box::pin(async move { table::status(conn, &name).await })).await?;
+        status.ok_or_else(|| missing(queue))?;
         let (file, config) = (Arc::clone(&self.file), &self.config);
         Ok(Box::new(QueueSource::open(file, config, queue, subscription.prefetch)))
     }
@@ -101,7 +101,7 @@ impl Broker for SqlQueue {
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         let wanted = subscription.clone();
         let found =
-            self.file.read(move |conn| Box::pin(async move { table::found(conn, &wanted).await })).await?;
+            self.file.read(move |conn| Box::pin(async move { table::inspect(conn, &wanted).await })).await?;
         Ok(topology::findings(subscription, &found))
     }
 

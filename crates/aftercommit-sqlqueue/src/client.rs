@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::error::FileError;
-use slot::Seat;
+use slot::ConnectionSlot;
 
 pub(crate) use open::BoxFuture;
 pub(crate) use write::Write;
@@ -27,8 +27,8 @@ pub(crate) struct File {
     path: PathBuf,
     busy: Duration,
     waiting: Mutex<VecDeque<Box<dyn write::Job>>>,
-    writer: tokio::sync::Mutex<Seat>,
-    reader: tokio::sync::Mutex<Seat>,
+    writer: tokio::sync::Mutex<ConnectionSlot>,
+    reader: tokio::sync::Mutex<ConnectionSlot>,
     /// Raised whenever this process may have made a message visible.
     changes: watch::Sender<u64>,
 }
@@ -40,7 +40,7 @@ impl File {
     pub(crate) async fn open(config: &Config) -> Result<Arc<Self>, FileError> {
         open::prepare(&config.path, config.busy_timeout).await?;
         let path = config.path.canonicalize();
-        let path = path.map_err(|_| FileError::new(&config.path, crate::error::Trouble::Gone))?;
+        let path = path.map_err(|_| FileError::new(&config.path, crate::error::FileFault::Gone))?;
         Ok(Self::shared(path, config.busy_timeout))
     }
 
@@ -76,11 +76,11 @@ impl File {
         &self,
         query: impl for<'c> FnOnce(&'c mut SqliteConnection) -> BoxFuture<'c, Result<T, sqlx::Error>> + Send,
     ) -> Result<T, FileError> {
-        let mut seat = self.reader.lock().await;
-        let mut conn = seat.take(self).await?;
+        let mut slot = self.reader.lock().await;
+        let mut conn = slot.take(self).await?;
         match query(&mut conn).await {
             Ok(found) => {
-                seat.put_back(self, conn)?;
+                slot.put_back(self, conn)?;
                 Ok(found)
             }
             Err(error) => {

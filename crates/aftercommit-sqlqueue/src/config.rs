@@ -107,10 +107,10 @@ impl Config {
     /// [`ConfigError`] for 0 and above 512 MiB, which SQLite could not keep.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the largest message in bytes";
-        const MOST: usize = 512 << 20;
+        const MAX: usize = 512 << 20;
         match bytes {
             0 => return Err(ConfigError::Zero { what: WHAT }),
-            found if found > MOST => return Err(ConfigError::TooLarge { what: WHAT, found, most: MOST }),
+            found if found > MAX => return Err(ConfigError::TooLarge { what: WHAT, found, most: MAX }),
             _ => self.max_message_size = bytes,
         }
         Ok(self)

@@ -11,7 +11,7 @@ pub(crate) const PRODUCT: &str = "sqlqueue";
 
 /// What is wrong with the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum FileFault {
     Gone,
     Locked,
     Full,
@@ -22,12 +22,12 @@ pub(crate) enum Trouble {
     NoTables,
     Foreign,
     Newer,
-    NoLog,
+    NoWal,
     Interrupted,
     Other,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for FileFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Gone => "it is gone; put it back, or start anew to begin with an empty one",
@@ -48,7 +48,7 @@ impl fmt::Display for Trouble {
                 "its tables are not as this queue makes them; restore them, or give the queue a file of its own"
             }
             Self::Newer => "its tables are of a newer version; run a newer program",
-            Self::NoLog => "it cannot have a write-ahead log there; use a local disk",
+            Self::NoWal => "it cannot have a write-ahead log there; use a local disk",
             Self::Interrupted => "the process is ending and the answer was not waited for",
             Self::Other => "SQLite failed",
         })
@@ -57,22 +57,22 @@ impl fmt::Display for Trouble {
 
 /// An error with the file's name. Cheap to clone: one failed transaction may answer many.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("the queue file {}: {trouble}", path.display())]
+#[error("the queue file {}: {fault}", path.display())]
 pub(crate) struct FileError {
     path: PathBuf,
-    pub(crate) trouble: Trouble,
+    pub(crate) fault: FileFault,
     #[source]
     source: Option<Arc<sqlx::Error>>,
 }
 
 impl FileError {
-    pub(crate) fn new(path: &Path, trouble: Trouble) -> Self {
-        Self { path: path.to_owned(), trouble, source: None }
+    pub(crate) fn new(path: &Path, fault: FileFault) -> Self {
+        Self { path: path.to_owned(), fault, source: None }
     }
 
     pub(crate) fn of(path: &Path, source: sqlx::Error) -> Self {
-        let trouble = judge(&source);
-        Self { path: path.to_owned(), trouble, source: Some(Arc::new(source)) }
+        let fault = classify(&source);
+        Self { path: path.to_owned(), fault, source: Some(Arc::new(source)) }
     }
 
     /// For an address beside a product's name.
@@ -83,17 +83,19 @@ impl FileError {
 
 impl From<FileError> for BrokerError {
     fn from(error: FileError) -> Self {
-        let (address, reason) = (error.address(), error.trouble.to_string());
-        match error.trouble {
-            Trouble::ReadOnly => Self::Denied { product: PRODUCT, address, reason },
-            Trouble::Damaged | Trouble::NoTables | Trouble::Foreign | Trouble::Newer | Trouble::NoLog => {
-                Self::Topology {
-                    place: format!("the queue file {address}"),
-                    reason,
-                    source: Some(Box::new(error)),
-                }
-            }
-            Trouble::Other | Trouble::Interrupted => {
+        let (address, reason) = (error.address(), error.fault.to_string());
+        match error.fault {
+            FileFault::ReadOnly => Self::Denied { product: PRODUCT, address, reason },
+            FileFault::Damaged
+            | FileFault::NoTables
+            | FileFault::Foreign
+            | FileFault::Newer
+            | FileFault::NoWal => Self::Topology {
+                place: format!("the queue file {address}"),
+                reason,
+                source: Some(Box::new(error)),
+            },
+            FileFault::Other | FileFault::Interrupted => {
                 Self::Backend { product: PRODUCT, action: "use the queue file", source: Box::new(error) }
             }
             _ => Self::Unreachable { product: PRODUCT, address, reason, source: Some(Box::new(error)) },
@@ -108,28 +110,28 @@ impl From<FileError> for SettleError {
 }
 
 /// What is wrong with the file may be over soon and says nothing of the message: it may be sent again.
-pub(crate) fn unanswered(destination: Destination, error: FileError) -> PublishError {
+pub(crate) fn publish_error(destination: Destination, error: FileError) -> PublishError {
     PublishError::Unknown { destination, reason: error.to_string(), source: Some(Box::new(error)) }
 }
 
 /// Primary result codes of SQLite: the low byte of an extended one.
-fn judge(error: &sqlx::Error) -> Trouble {
+fn classify(error: &sqlx::Error) -> FileFault {
     let Some(code) = code(error) else {
         return match error {
-            sqlx::Error::Io(_) => Trouble::Disk,
-            _ => Trouble::Other,
+            sqlx::Error::Io(_) => FileFault::Disk,
+            _ => FileFault::Other,
         };
     };
     match code & 0xff {
         // No such table or column: our statements are right where our tables are.
-        1 | 17 => Trouble::Foreign,
-        5 | 6 => Trouble::Locked,
-        3 | 8 => Trouble::ReadOnly,
-        10 => Trouble::Disk,
-        11 | 26 => Trouble::Damaged,
-        13 => Trouble::Full,
-        14 => Trouble::CannotOpen,
-        _ => Trouble::Other,
+        1 | 17 => FileFault::Foreign,
+        5 | 6 => FileFault::Locked,
+        3 | 8 => FileFault::ReadOnly,
+        10 => FileFault::Disk,
+        11 | 26 => FileFault::Damaged,
+        13 => FileFault::Full,
+        14 => FileFault::CannotOpen,
+        _ => FileFault::Other,
     }
 }
 

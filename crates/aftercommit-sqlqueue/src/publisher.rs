@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use crate::client::File;
 use crate::client::table::{Publish, Routed};
 use crate::config::Config;
-use crate::error::unanswered;
+use crate::error::publish_error;
 use crate::message::{Envelope, TooDeep};
 
 pub(crate) struct QueuePublisher {
@@ -30,9 +30,9 @@ impl QueuePublisher {
             reason: "its headers are nested too deep".to_owned(),
             later: false,
         })?;
-        let (size, most) = (envelope.size(), self.max_message_size);
-        if size > most {
-            let reason = format!("{size} bytes with its headers, the most is {most}");
+        let (size, max) = (envelope.size(), self.max_message_size);
+        if size > max {
+            let reason = format!("{size} bytes with its headers, the most is {max}");
             return Err(PublishError::TooLarge { destination: destination(), reason });
         }
         Ok(envelope)
@@ -48,13 +48,13 @@ impl Publisher for QueuePublisher {
         let write =
             self.file.write(Publish { exchange, routing_key: destination.routing_key.clone(), envelope });
         match tokio::time::timeout(self.deadline, write).await {
-            Ok(Ok(Routed::Kept(position))) => Ok(Receipt::new(destination, Some(position.to_string()))),
+            Ok(Ok(Routed::Stored(position))) => Ok(Receipt::new(destination, Some(position.to_string()))),
             Ok(Ok(Routed::NoRoute)) => Err(PublishError::Unroutable { destination }),
             Ok(Ok(Routed::NoExchange)) => {
                 let reason = "there is no such exchange".to_owned();
                 Err(PublishError::Refused { destination, reason, later: true })
             }
-            Ok(Err(error)) => Err(unanswered(destination, error)),
+            Ok(Err(error)) => Err(publish_error(destination, error)),
             Err(_) => {
                 let path = self.file.path().display();
                 let reason = format!(

@@ -21,12 +21,12 @@ use crate::client::File;
 use crate::client::table::{Claimed, Release};
 use crate::config::Config;
 use crate::error::PRODUCT;
-use backoff::Pause;
+use backoff::PollBackoff;
 use fetch::{Fetch, Fetched};
-use health::Pulse;
-use renewer::Keeper;
+use health::SourceHealth;
+use renewer::LeaseRenewer;
 
-pub(crate) use leases::{Held, Shelf};
+pub(crate) use leases::{Held, Leases};
 
 /// How many deliveries are out unsettled if nobody says.
 const PREFETCH: u16 = 200;
@@ -35,50 +35,53 @@ const PREFETCH: u16 = 200;
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The longest pause while the file does not work.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_ERROR_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The deliveries of one queue.
 pub(crate) struct QueueSource {
     file: Arc<File>,
-    shelf: Arc<Shelf>,
-    pulse: Arc<Pulse>,
+    leases: Arc<Leases>,
+    health: Arc<SourceHealth>,
     fetch: Arc<Fetch>,
     prefetch: u16,
-    longest_pause: Duration,
-    pause: Pause,
+    max_backoff: Duration,
+    backoff: PollBackoff,
     /// A fetch under way outlives the `recv` that asked for it: what it claims is handed out by the next one.
     fetching: Option<JoinHandle<Fetched>>,
     ready: VecDeque<(Held, Claimed)>,
-    keeper: JoinHandle<()>,
+    renewer: JoinHandle<()>,
 }
 
 impl QueueSource {
     pub(crate) fn open(file: Arc<File>, config: &Config, queue: &str, prefetch: Option<u16>) -> Self {
         let prefetch = prefetch.unwrap_or(PREFETCH);
-        let pulse = Arc::new(Pulse::new(queue));
-        let shelf = Arc::new(Shelf::new(prefetch.into(), config.visibility));
+        let health = Arc::new(SourceHealth::new(queue));
+        let leases = Arc::new(Leases::new(prefetch.into(), config.visibility));
         let fetch = Arc::new(Fetch::new(Arc::clone(&file), queue, config.visibility));
-        let keeper =
-            Keeper { fetch: Arc::clone(&fetch), shelf: Arc::clone(&shelf), pulse: Arc::clone(&pulse) };
+        let renewer = LeaseRenewer {
+            fetch: Arc::clone(&fetch),
+            leases: Arc::clone(&leases),
+            health: Arc::clone(&health),
+        };
         Self {
-            pause: Pause::new(file.changes()),
+            backoff: PollBackoff::new(file.changes()),
             file,
-            shelf,
-            pulse,
+            leases,
+            health,
             fetch,
             prefetch,
-            longest_pause: config.poll,
+            max_backoff: config.poll,
             fetching: None,
             ready: VecDeque::new(),
-            keeper: tokio::spawn(keeper.run()),
+            renewer: tokio::spawn(renewer.run()),
         }
     }
 
-    fn hand_out(&mut self, max: usize) -> Option<Batch> {
+    fn take_batch(&mut self, max: usize) -> Option<Batch> {
         let count = self.ready.len().min(max);
         let deliveries = self.ready.drain(..count).map(|(held, claimed)| {
-            let redelivered = if claimed.again { Redelivered::Yes } else { Redelivered::No };
-            let acker = QueueAcker::new(held, Arc::clone(&self.shelf), Arc::clone(&self.file));
+            let redelivered = if claimed.is_redelivery { Redelivered::Yes } else { Redelivered::No };
+            let acker = QueueAcker::new(held, Arc::clone(&self.leases), Arc::clone(&self.file));
             Delivery::new(Arc::new(claimed.message()), redelivered, Box::new(acker))
         });
         Batch::new(deliveries.collect())
@@ -86,11 +89,11 @@ impl QueueSource {
 
     /// Starts a fetch, or goes on with the one under way, and takes in what it has claimed. Answers how long to wait at
     /// most if that is nothing.
-    async fn take_in(&mut self, max: usize) -> Option<Duration> {
+    async fn fetch_more(&mut self, max: usize) -> Option<Duration> {
         if self.fetching.is_none() {
-            self.pause.look();
-            let most = self.shelf.room().min(max);
-            self.fetching = Some(tokio::spawn(Arc::clone(&self.fetch).run(most)));
+            self.backoff.begin_poll();
+            let limit = self.leases.free_slots().min(max);
+            self.fetching = Some(tokio::spawn(Arc::clone(&self.fetch).run(limit)));
         }
         let fetched = match &mut self.fetching {
             Some(fetching) => fetching.await,
@@ -99,15 +102,15 @@ impl QueueSource {
         self.fetching = None;
         // A fetch fails with its runtime alone.
         let fetched = fetched.unwrap_or(Fetched::Nothing);
-        self.pulse.hear(&fetched);
+        self.health.observe(&fetched);
         match fetched {
-            Fetched::Some(leases) => {
-                self.ready.extend(self.shelf.put(leases));
-                self.pause.found();
+            Fetched::Some(claims) => {
+                self.ready.extend(self.leases.put(claims));
+                self.backoff.found();
                 None
             }
-            Fetched::Nothing => Some(self.longest_pause),
-            Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => Some(LONGEST_PAUSE),
+            Fetched::Nothing => Some(self.max_backoff),
+            Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => Some(MAX_ERROR_BACKOFF),
         }
     }
 }
@@ -124,35 +127,35 @@ impl Source for QueueSource {
     }
 
     fn health(&self) -> Signal {
-        self.pulse.signal()
+        self.health.signal()
     }
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         let max = max.max(1);
         loop {
-            if let Some(batch) = self.hand_out(max) {
+            if let Some(batch) = self.take_batch(max) {
                 return Ok(batch);
             }
-            if self.fetching.is_none() && self.shelf.room() == 0 {
-                self.shelf.wait_for_room().await;
+            if self.fetching.is_none() && self.leases.free_slots() == 0 {
+                self.leases.wait_for_slot().await;
                 continue;
             }
-            if let Some(longest) = self.take_in(max).await {
-                self.pause.wait(longest).await;
+            if let Some(longest) = self.fetch_more(max).await {
+                self.backoff.wait(longest).await;
             }
         }
     }
 
     async fn close(mut self: Box<Self>) -> Result<(), SourceError> {
-        self.keeper.abort();
-        self.shelf.close();
-        self.pulse.end();
+        self.renewer.abort();
+        self.leases.close();
+        self.health.end();
         if let Some(fetching) = self.fetching.take()
-            && let Ok(Fetched::Some(leases)) = fetching.await
+            && let Ok(Fetched::Some(claims)) = fetching.await
         {
-            self.shelf.put(leases);
+            self.leases.put(claims);
         }
-        let unsettled = self.shelf.leases();
+        let unsettled = self.leases.all();
         if unsettled.is_empty() {
             return Ok(());
         }
@@ -166,8 +169,8 @@ impl Source for QueueSource {
 /// As the death of the process: leases end by themselves.
 impl Drop for QueueSource {
     fn drop(&mut self) {
-        self.keeper.abort();
-        self.shelf.close();
-        self.pulse.end();
+        self.renewer.abort();
+        self.leases.close();
+        self.health.end();
     }
 }

@@ -2,7 +2,7 @@
 
 use aftercommit_core::{Binding, Destination, Finding, Subscription};
 
-use crate::client::table::Found;
+use crate::client::table::Inspection;
 
 /// The queue of one consumer's dead letters. Each consumer has its own, since consumers of one queue give up on different
 /// messages.
@@ -16,7 +16,7 @@ pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
 }
 
 /// What threatens the promise, of what was found in the file.
-pub(crate) fn findings(subscription: &Subscription, found: &Found) -> Vec<Finding> {
+pub(crate) fn findings(subscription: &Subscription, found: &Inspection) -> Vec<Finding> {
     let declare = "declare the subscription";
     let mut findings = Vec::new();
     let source = format!("queue {}", subscription.source);

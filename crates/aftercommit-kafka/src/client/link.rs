@@ -10,30 +10,31 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use crate::client::{Watch, base, check};
+use crate::client::{ClientEvents, base, check};
 use crate::config::Config;
-use crate::error::{Kind, PRODUCT, creating, kind, touching};
+use crate::error::{Kind, PRODUCT, broker_error, config_error, kind};
 
 /// How long to wait for a connection before checking why there is none.
 const SLICE: Duration = Duration::from_millis(100);
 /// Long enough to hear all that there is: without a time, it is one event.
-const HEARING: Duration = Duration::from_millis(5);
+const EVENT_POLL: Duration = Duration::from_millis(5);
 /// How long connections must keep failing before a request fails early. One failure proves nothing: a broker may be
 /// restarting, and a host may have several addresses.
 const DOWN_FOR: Duration = Duration::from_secs(1);
 
 pub(crate) struct Link {
     config: Config,
-    client: BaseProducer<Watch>,
-    watch: Watch,
+    client: BaseProducer<ClientEvents>,
+    events: ClientEvents,
 }
 
 impl Link {
     pub(crate) fn open(config: &Config) -> Result<Self, BrokerError> {
         check(config)?;
-        let watch = Watch::default();
-        let client = base(config).create_with_context(watch.clone()).map_err(|error| creating(&error))?;
-        Ok(Self { config: config.clone(), client, watch })
+        let events = ClientEvents::default();
+        let client =
+            base(config).create_with_context(events.clone()).map_err(|error| config_error(&error))?;
+        Ok(Self { config: config.clone(), client, events })
     }
 
     pub(crate) const fn config(&self) -> &Config {
@@ -51,15 +52,15 @@ impl Link {
                 Err(error) => error,
             };
             // Events of connections are heard here alone.
-            self.client.poll(HEARING);
-            if let Some(reason) = self.watch.heard().denied {
+            self.client.poll(EVENT_POLL);
+            if let Some(reason) = self.events.errors().denied {
                 return Err(BrokerError::Denied { product: PRODUCT, address: self.address(), reason });
             }
             let code = crate::error::code(&error);
             if code.map(kind) != Some(Kind::Unreachable) || since.elapsed() >= timeout {
                 return Err(self.failed(topic, error, format!("no answer within {timeout:?}")));
             }
-            let all_down = self.watch.take_all_down();
+            let all_down = self.events.take_all_down();
             if code == Some(Code::OperationTimedOut) {
                 // A broker is connected, and slow. A late response is discarded, so the next request waits longer.
                 (wait, down_since) = (timeout, None);
@@ -77,14 +78,14 @@ impl Link {
     /// `otherwise` is the reason if the client reported no connection error. It reports none for a closed connection.
     fn failed(&self, topic: Option<&str>, error: KafkaError, otherwise: String) -> BrokerError {
         let place = topic.map_or_else(|| "the cluster".to_owned(), |topic| format!("topic {topic}"));
-        let mut failed = touching(&self.address(), &place, "ask for the cluster's metadata", error);
+        let mut failed = broker_error(&self.address(), &place, "ask for the cluster's metadata", error);
         if let BrokerError::Unreachable { reason, .. } = &mut failed {
-            *reason = self.watch.heard().trouble.map_or(otherwise, |(_, trouble)| trouble);
+            *reason = self.events.errors().last_error.map_or(otherwise, |(_, last_error)| last_error);
         }
         failed
     }
 
-    pub(crate) const fn client(&self) -> &BaseProducer<Watch> {
+    pub(crate) const fn client(&self) -> &BaseProducer<ClientEvents> {
         &self.client
     }
 
@@ -93,17 +94,17 @@ impl Link {
     }
 }
 
-/// Opens a link for what `act` asks, off the async threads. A client that ends slowly is not waited for.
+/// Opens a link for what `operation` asks, off the async threads. A client that ends slowly is not waited for.
 pub(crate) async fn with_link<T: Send + 'static>(
     config: &Config,
-    act: impl FnOnce(&Link) -> Result<T, BrokerError> + Send + 'static,
+    operation: impl FnOnce(&Link) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
     let config = config.clone();
     let (reply, answer) = oneshot::channel();
-    let asking = spawn_blocking(move || match Link::open(&config) {
+    let task = spawn_blocking(move || match Link::open(&config) {
         Ok(link) => {
             // Whoever asked may have gone.
-            let _ = reply.send(act(&link));
+            let _ = reply.send(operation(&link));
         }
         Err(error) => {
             let _ = reply.send(Err(error));
@@ -111,9 +112,9 @@ pub(crate) async fn with_link<T: Send + 'static>(
     });
     match answer.await {
         Ok(answer) => answer,
-        // The reply was dropped unsent: `act` panicked, or the runtime ends.
+        // The reply was dropped unsent: `operation` panicked, or the runtime ends.
         Err(ended) => {
-            let source = match asking.await {
+            let source = match task.await {
                 Err(panicked) => Box::new(panicked) as _,
                 Ok(()) => Box::new(ended) as _,
             };

@@ -23,8 +23,8 @@ impl Config {
     ///
     /// # Errors
     /// [`ConfigError`] for 0, and above 32,767.
-    pub fn with_replication(mut self, copies: u32) -> Result<Self, ConfigError> {
-        self.replication = Some(count(copies, "the replication of a topic", 32_767)?);
+    pub fn with_replication(mut self, replicas: u32) -> Result<Self, ConfigError> {
+        self.replication = Some(count(replicas, "the replication of a topic", 32_767)?);
         Ok(self)
     }
 

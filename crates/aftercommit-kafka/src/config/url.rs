@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         (config.user, config.password) = credentials(login)?;
     }
     let config = query::apply(config, query)?;
-    validate::times(&config)?;
+    validate::timeouts(&config)?;
     Ok(config)
 }
 

@@ -6,7 +6,7 @@ use aftercommit_core::ConfigError;
 
 use super::Config;
 
-pub(super) fn times(config: &Config) -> Result<(), ConfigError> {
+pub(super) fn timeouts(config: &Config) -> Result<(), ConfigError> {
     for (shorter, because) in
         [(config.session_timeout, "the session timeout"), (config.drain, "the drain at a revocation")]
     {

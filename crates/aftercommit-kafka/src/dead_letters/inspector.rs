@@ -8,9 +8,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
-use crate::client::{Watch, base};
+use crate::client::{ClientEvents, base};
 use crate::config::Config;
-use crate::error::{Kind, code, creating, kind, touching};
+use crate::error::{Kind, broker_error, code, config_error, kind};
 
 #[derive(Clone, Copy)]
 pub(super) enum Isolation {
@@ -33,7 +33,7 @@ pub(super) enum Probe {
 
 pub(super) struct Inspector {
     /// `None` only while it is dropped.
-    client: Option<BaseConsumer<Watch>>,
+    client: Option<BaseConsumer<ClientEvents>>,
     topic: String,
     address: String,
     timeout: Duration,
@@ -55,22 +55,22 @@ impl Inspector {
             .set("max.partition.fetch.bytes", "1")
             .set("queued.min.messages", "1")
             .set("fetch.wait.max.ms", "10")
-            .create_with_context(Watch::default())
-            .map_err(|error| creating(&error))?;
+            .create_with_context(ClientEvents::default())
+            .map_err(|error| config_error(&error))?;
         let (topic, address) = (topic.to_owned(), config.bootstrap.clone());
         Ok(Self { client: Some(client), topic, address, timeout: config.request_timeout })
     }
 
     /// From the log start offset to the end of a partition.
     pub(super) fn stored(&self, partition: i32) -> Result<Range<i64>, BrokerError> {
-        self.ask("read the end offsets", |client| {
+        self.request("read the end offsets", |client| {
             client.fetch_watermarks(&self.topic, partition, self.timeout).map(|(start, end)| start..end)
         })
     }
 
     /// The group's committed offset, if it has one within `stored`: the source ignores any other and starts at the beginning.
     pub(super) fn committed(&self, partition: i32, stored: &Range<i64>) -> Result<Option<i64>, BrokerError> {
-        self.ask("read the committed offset", |client| {
+        self.request("read the committed offset", |client| {
             let mut list = TopicPartitionList::new();
             list.add_partition(&self.topic, partition);
             let list = client.committed_offsets(list, self.timeout)?;
@@ -81,7 +81,7 @@ impl Inspector {
     }
 
     pub(super) fn probe(&self, partition: i32, from: i64) -> Result<Probe, BrokerError> {
-        self.ask("read a dead letter", |client| {
+        self.request("read a dead letter", |client| {
             let mut list = TopicPartitionList::new();
             list.add_partition_offset(&self.topic, partition, Offset::Offset(from))?;
             client.assign(&list)?;
@@ -102,13 +102,13 @@ impl Inspector {
         })
     }
 
-    fn ask<T>(
+    fn request<T>(
         &self,
         action: &'static str,
-        ask: impl FnOnce(&BaseConsumer<Watch>) -> KafkaResult<T>,
+        request: impl FnOnce(&BaseConsumer<ClientEvents>) -> KafkaResult<T>,
     ) -> Result<T, BrokerError> {
-        let answer = self.client.as_ref().ok_or(KafkaError::Canceled).and_then(ask);
-        answer.map_err(|error| touching(&self.address, &format!("topic {}", self.topic), action, error))
+        let answer = self.client.as_ref().ok_or(KafkaError::Canceled).and_then(request);
+        answer.map_err(|error| broker_error(&self.address, &format!("topic {}", self.topic), action, error))
     }
 }
 

@@ -14,7 +14,7 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
         let errors: [KafkaError; 3] =
             [KafkaError::AdminOp(code), KafkaError::MetadataFetch(code), KafkaError::Global(code)];
         for error in errors {
-            let mapped = touching("h:9092", "topic orders", "look", error);
+            let mapped = broker_error("h:9092", "topic orders", "look", error);
             let found = match mapped {
                 BrokerError::Unreachable { .. } => Kind::Unreachable,
                 BrokerError::Denied { .. } => Kind::Denied,
@@ -32,7 +32,7 @@ fn a_reason_is_the_brokers_words() {
         reason(&KafkaError::AdminOp(Code::TopicAuthorizationFailed)),
         "Broker: Topic authorization failed"
     );
-    assert_eq!(words(Code::MessageTimedOut), "Local: Message timed out");
+    assert_eq!(code_text(Code::MessageTimedOut), "Local: Message timed out");
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn the_value_of_a_setting_is_not_shown() {
     errors.push(ClientConfig::new().set("acks", "hunter2").create::<BaseConsumer>().err());
     errors.push(ClientConfig::new().set("sasl.password", "hunter2\0").create::<BaseConsumer>().err());
     for error in errors.into_iter().flatten() {
-        let shown = format!("{0} {0:?}", creating(&error));
+        let shown = format!("{0} {0:?}", config_error(&error));
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 }

@@ -3,7 +3,7 @@ use aftercommit_core::{Headers, Outgoing, dead_letter, origin};
 use bytes::Bytes;
 use rdkafka::message::{Header, OwnedHeaders};
 
-use super::value::travelling;
+use super::value::to_wire;
 use super::{FIRST_TIMESTAMP, envelope, native};
 use crate::topology::is_retry_or_dead_letter;
 
@@ -38,7 +38,7 @@ pub(crate) fn prepare(outgoing: &Outgoing) -> Result<Prepared, Unsendable> {
     if !crate::topology::is_topic(&to.name) {
         return Err(Unsendable::Topic(to.name.clone()));
     }
-    let mut headers = travelling(&message.headers)?;
+    let mut headers = to_wire(&message.headers)?;
     envelope::write(message, &mut headers);
     if let Some(millis) = first_timestamp(outgoing) {
         headers.set(FIRST_TIMESTAMP, millis.to_string());

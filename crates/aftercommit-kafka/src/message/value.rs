@@ -5,7 +5,7 @@ use aftercommit_core::{HeaderValue, Headers};
 use super::outgoing::Unsendable;
 
 /// Headers as they travel: each value a text or null. Order and repeated names are kept.
-pub(super) fn travelling(headers: &Headers) -> Result<Headers, Unsendable> {
+pub(super) fn to_wire(headers: &Headers) -> Result<Headers, Unsendable> {
     headers.iter().map(|(name, value)| Ok((name.to_owned(), value_out(value)?))).collect()
 }
 

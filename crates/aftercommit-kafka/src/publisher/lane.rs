@@ -20,76 +20,76 @@ use crate::error::code;
 use crate::message::Prepared;
 
 /// Between two tries to hand a record to a client whose queue is full.
-const PAUSE: Duration = Duration::from_millis(10);
+const QUEUE_FULL_BACKOFF: Duration = Duration::from_millis(10);
 /// How long a topic that seems missing is waited for: it may have been made a moment ago.
 const PROPAGATION: Duration = Duration::from_millis(500);
 /// What a record takes besides key, headers and body, generously.
 const OVERHEAD: usize = 64 * 1024;
 /// The highest `message.max.bytes` that the client accepts.
-const LARGEST: usize = 1_000_000_000;
+const MAX_MESSAGE_BYTES: usize = 1_000_000_000;
 /// What the client keeps that is not confirmed, at least.
-const QUEUE: usize = 64 << 20;
+const MIN_QUEUE_BYTES: usize = 64 << 20;
 
 /// How messages travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Batches {
+pub(super) enum Batching {
     /// What is there goes in one batch.
-    AsTheyCome,
+    Shared,
     /// A batch for each, compressed, so that what fits at all does.
-    OfOne,
+    Single,
     /// A batch for each, with the strongest compression that the client has.
     Densest,
 }
 
 pub(super) struct Lane {
     settings: ClientConfig,
-    look_within: Duration,
+    request_timeout: Duration,
     producer: Mutex<Option<Arc<Producer>>>,
 }
 
 impl Lane {
-    pub(super) fn new(config: &Config, batches: Batches) -> Self {
-        let settings = settings(config, batches);
-        Self { settings, look_within: config.request_timeout, producer: Mutex::new(None) }
+    pub(super) fn new(config: &Config, batching: Batching) -> Self {
+        let settings = settings(config, batching);
+        Self { settings, request_timeout: config.request_timeout, producer: Mutex::new(None) }
     }
 
     /// Sends one record and waits for the answer.
     pub(super) async fn send(&self, record: &Prepared, deadline: Instant) -> Result<Delivery, Failure> {
         let since = std::time::Instant::now();
-        let (mut looked, mut renewed) = (false, false);
+        let (mut refreshed, mut renewed) = (false, false);
         loop {
             let producer = self.producer().await?;
-            let error = match producer.hand_over(record) {
+            let error = match producer.enqueue(record) {
                 Ok(answer) => {
                     let answered = tokio::select! {
                         biased;
                         answered = timeout_at(deadline, answer) => answered,
-                        () = producer.watch.forgets() => {
+                        () = producer.events.brokers_lost() => {
                             // Dropped, it cannot send the record later by itself.
                             self.discard(&producer).await;
-                            return Err(Failure::Forgotten);
+                            return Err(Failure::BrokersLost);
                         }
                     };
                     self.discard_if_fatal(&producer).await;
                     return match answered {
                         Ok(Ok(Ok(sent))) => Ok(sent),
                         Ok(Ok(Err((error, _)))) => {
-                            Err(Failure::sent(error, producer.watch.trouble_since(since)))
+                            Err(Failure::sent(error, producer.events.error_since(since)))
                         }
                         Ok(Err(_)) => Err(Failure::sent(KafkaError::Canceled, None)),
-                        Err(_) => Err(Failure::NoAnswer { why: producer.watch.trouble_since(since) }),
+                        Err(_) => Err(Failure::TimedOut { cause: producer.events.error_since(since) }),
                     };
                 }
                 Err(error) => error,
             };
             match code(&error) {
-                Some(Code::QueueFull) if Instant::now() < deadline => sleep(PAUSE).await,
-                Some(code) if is_remembered(code) && !looked => {
-                    looked = true;
-                    let (topic, within) = (record.topic.clone(), self.look_within);
-                    let looking = spawn_blocking(move || producer.look(&topic, within));
+                Some(Code::QueueFull) if Instant::now() < deadline => sleep(QUEUE_FULL_BACKOFF).await,
+                Some(code) if is_from_cached_metadata(code) && !refreshed => {
+                    refreshed = true;
+                    let (topic, timeout) = (record.topic.clone(), self.request_timeout);
+                    let refresh = spawn_blocking(move || producer.refresh_metadata(&topic, timeout));
                     // Whatever came of it, the client knows by now, or says the same again.
-                    let _ = timeout_at(deadline, looking).await;
+                    let _ = timeout_at(deadline, refresh).await;
                 }
                 Some(Code::Fatal) if !renewed => {
                     renewed = true;
@@ -102,13 +102,13 @@ impl Lane {
 
     async fn producer(&self) -> Result<Arc<Producer>, Failure> {
         let mut current = self.producer.lock().await;
-        if let Some(producer) = current.as_ref().filter(|producer| !producer.watch.has_forgotten()) {
+        if let Some(producer) = current.as_ref().filter(|producer| !producer.events.has_lost_brokers()) {
             return Ok(Arc::clone(producer));
         }
         let settings = self.settings.clone();
-        let made = spawn_blocking(move || Producer::open(&settings)).await;
-        let made = made.unwrap_or(Err(KafkaError::Canceled)).map_err(Failure::NotSent)?;
-        Ok(Arc::clone(current.insert(Arc::new(made))))
+        let created = spawn_blocking(move || Producer::open(&settings)).await;
+        let created = created.unwrap_or(Err(KafkaError::Canceled)).map_err(Failure::NotSent)?;
+        Ok(Arc::clone(current.insert(Arc::new(created))))
     }
 
     /// A client that met an error by which it could send twice or out of order sends nothing any more.
@@ -127,7 +127,7 @@ impl Lane {
 }
 
 /// What the client says of a topic by what it knew when it last looked, which may be long ago.
-const fn is_remembered(code: Code) -> bool {
+const fn is_from_cached_metadata(code: Code) -> bool {
     matches!(
         code,
         Code::UnknownTopic
@@ -137,15 +137,15 @@ const fn is_remembered(code: Code) -> bool {
     )
 }
 
-fn settings(config: &Config, batches: Batches) -> ClientConfig {
+fn settings(config: &Config, batching: Batching) -> ClientConfig {
     let mut client = base(config);
     let deadline = config.publish_deadline.as_millis().to_string();
-    let largest = match batches {
-        Batches::AsTheyCome => config.max_message_size.saturating_add(OVERHEAD).min(LARGEST),
+    let largest = match batching {
+        Batching::Shared => config.max_message_size.saturating_add(OVERHEAD).min(MAX_MESSAGE_BYTES),
         // The client compares the size before compression, which the topic's limit says nothing about.
-        Batches::OfOne | Batches::Densest => LARGEST,
+        Batching::Single | Batching::Densest => MAX_MESSAGE_BYTES,
     };
-    let queue = largest.saturating_mul(4).max(QUEUE) / 1024;
+    let queue = largest.saturating_mul(4).max(MIN_QUEUE_BYTES) / 1024;
     client
         .set("enable.idempotence", "true")
         .set("acks", "all")
@@ -158,13 +158,13 @@ fn settings(config: &Config, batches: Batches) -> ClientConfig {
         .set("queue.buffering.max.kbytes", queue.min(2_147_483_647).to_string())
         .set("topic.metadata.propagation.max.ms", PROPAGATION.as_millis().to_string())
         .set("compression.type", config.compression.as_str());
-    if batches == Batches::OfOne {
+    if batching == Batching::Single {
         client.set("batch.num.messages", "1");
         if config.compression == Compression::None {
             client.set("compression.type", Compression::Gzip.as_str());
         }
     }
-    if batches == Batches::Densest {
+    if batching == Batching::Densest {
         client.set("batch.num.messages", "1");
         client.set("compression.type", Compression::Zstd.as_str()).set("compression.level", "12");
     }

@@ -4,7 +4,7 @@ use aftercommit_core::{Destination, PublishError};
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use crate::error::{code, reason, words};
+use crate::error::{code, code_text, reason};
 
 /// Why a record was not confirmed.
 #[derive(Debug)]
@@ -12,20 +12,20 @@ pub(super) enum Failure {
     /// The client did not take it.
     NotSent(KafkaError),
     /// The client reported this for it.
-    Sent { error: KafkaError, why: Option<String> },
+    Sent { error: KafkaError, cause: Option<String> },
     /// The client reported nothing by the deadline.
-    NoAnswer { why: Option<String> },
+    TimedOut { cause: Option<String> },
     /// The client speaks to nobody any more, and will report nothing.
-    Forgotten,
+    BrokersLost,
 }
 
 impl Failure {
-    pub(super) const fn sent(error: KafkaError, why: Option<String>) -> Self {
-        Self::Sent { error, why }
+    pub(super) const fn sent(error: KafkaError, cause: Option<String>) -> Self {
+        Self::Sent { error, cause }
     }
 
     /// Whether the same record may be taken in a batch of its own. Nothing of the refused batch was kept.
-    pub(super) fn is_of_the_batch(&self) -> bool {
+    pub(super) fn is_batch_error(&self) -> bool {
         let Self::Sent { error, .. } = self else { return false };
         matches!(
             code(error),
@@ -45,15 +45,15 @@ impl Failure {
     }
 
     /// The answer to who published it.
-    pub(super) fn of(self, destination: Destination) -> PublishError {
-        let (error, why, is_sent) = match self {
+    pub(super) fn into_error(self, destination: Destination) -> PublishError {
+        let (error, cause, is_sent) = match self {
             Self::NotSent(error) => (error, None, false),
-            Self::Sent { error, why } => (error, why, true),
-            Self::NoAnswer { why } => {
-                let reason = with("no answer by the deadline".to_owned(), why);
+            Self::Sent { error, cause } => (error, cause, true),
+            Self::TimedOut { cause } => {
+                let reason = with_cause("no answer by the deadline".to_owned(), cause);
                 return PublishError::Unknown { destination, reason, source: None };
             }
-            Self::Forgotten => {
+            Self::BrokersLost => {
                 let reason = "no answer: the client had forgotten all brokers, and is replaced".to_owned();
                 return PublishError::Unknown { destination, reason, source: None };
             }
@@ -64,11 +64,11 @@ impl Failure {
                 let reason = explained(&error);
                 PublishError::Refused { destination, reason, later }
             }
-            Verdict::Open if is_sent => {
-                let reason = with(reason(&error), why);
+            Verdict::Unknown if is_sent => {
+                let reason = with_cause(reason(&error), cause);
                 PublishError::Unknown { destination, reason, source: Some(Box::new(error)) }
             }
-            Verdict::Open => {
+            Verdict::Unknown => {
                 let reason = format!("it was not sent: {}", explained(&error));
                 PublishError::Refused { destination, reason, later: true }
             }
@@ -76,9 +76,9 @@ impl Failure {
     }
 }
 
-fn with(reason: String, why: Option<String>) -> String {
-    match why {
-        Some(why) => format!("{reason} ({why})"),
+fn with_cause(reason: String, cause: Option<String>) -> String {
+    match cause {
+        Some(cause) => format!("{reason} ({cause})"),
         None => reason,
     }
 }
@@ -90,7 +90,7 @@ enum Verdict {
         later: bool,
     },
     /// It may have been kept.
-    Open,
+    Unknown,
 }
 
 /// What a code says of the record. All that is not sure to mean "not kept" is open.
@@ -115,7 +115,7 @@ const fn verdict(code: Option<Code>) -> Verdict {
             | Code::InvalidMessage
             | Code::UnsupportedCompressionType,
         ) => Verdict::Refused { later: false },
-        _ => Verdict::Open,
+        _ => Verdict::Unknown,
     }
 }
 
@@ -132,7 +132,7 @@ fn explained(error: &KafkaError) -> String {
         Some(Code::QueueFull) => "the client's queue is full of messages without an answer",
         _ => return reason(error),
     };
-    format!("{meaning} ({})", code(error).map(words).unwrap_or_default())
+    format!("{meaning} ({})", code(error).map(code_text).unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -8,25 +8,25 @@ use rdkafka::producer::future_producer::DeliveryFuture;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use tracing::debug;
 
-use crate::client::Watch;
+use crate::client::ClientEvents;
 use crate::message::Prepared;
 
 pub(super) struct Producer {
     /// `None` only while it is dropped.
-    client: Option<FutureProducer<Watch>>,
-    pub(super) watch: Watch,
+    client: Option<FutureProducer<ClientEvents>>,
+    pub(super) events: ClientEvents,
 }
 
 impl Producer {
     /// Blocks for some milliseconds: it starts threads.
     pub(super) fn open(config: &ClientConfig) -> KafkaResult<Self> {
-        let watch = Watch::default();
-        let client = config.create_with_context(watch.clone())?;
-        Ok(Self { client: Some(client), watch })
+        let events = ClientEvents::default();
+        let client = config.create_with_context(events.clone())?;
+        Ok(Self { client: Some(client), events })
     }
 
     /// Hands a record over to the client. An error: it was not taken, and is not sent.
-    pub(super) fn hand_over(&self, record: &Prepared) -> Result<DeliveryFuture, KafkaError> {
+    pub(super) fn enqueue(&self, record: &Prepared) -> Result<DeliveryFuture, KafkaError> {
         let client = self.client.as_ref().ok_or(KafkaError::Canceled)?;
         let outgoing = FutureRecord::<[u8], [u8]> {
             topic: &record.topic,
@@ -40,7 +40,7 @@ impl Producer {
     }
 
     /// Looks for a topic, so that the client knows what became of it. Blocks.
-    pub(super) fn look(&self, topic: &str, timeout: Duration) {
+    pub(super) fn refresh_metadata(&self, topic: &str, timeout: Duration) {
         if let Some(client) = &self.client
             && let Err(error) = client.client().fetch_metadata(Some(topic), timeout)
         {
@@ -51,7 +51,7 @@ impl Producer {
     /// Why this client sends nothing any more, if it does not.
     pub(super) fn fatal(&self) -> Option<String> {
         let fatal = self.client.as_ref()?.client().fatal_error();
-        fatal.map(|(code, reason)| format!("{}: {reason}", crate::error::words(code)))
+        fatal.map(|(code, reason)| format!("{}: {reason}", crate::error::code_text(code)))
     }
 }
 

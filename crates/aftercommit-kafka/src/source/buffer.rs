@@ -10,36 +10,36 @@ use aftercommit_core::{Delivery, Message, Redelivery, SettleError, Settled};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::partition::assignment::Assigned;
-use super::partition::{Account, Due, Item};
+use super::partition::assignment::Assignment;
+use super::partition::{Item, PartitionState, PendingCommit};
 use super::topics::Partition;
-use super::unparker::{Bell, Bells};
+use super::unparker::{Unparker, Unparkers};
 use crate::source::partition::offsets::Settling;
 
 const LOST: &str = "its partition is no longer assigned to this member";
 
 /// Everything that is unsettled in this client: never more than the prefetch.
 #[derive(Debug)]
-pub(crate) struct Shelf {
+pub(crate) struct DeliveryBuffer {
     prefetch: usize,
-    longest: Duration,
+    longest_hold: Duration,
     run_ahead: usize,
     state: Mutex<State>,
     /// For `recv`.
     filled: Notify,
     /// For the polling thread: there is room, or something came out of somebody's hands.
-    room: Bell,
+    poller: Unparker,
     /// For the committing thread.
-    news: Bell,
+    committer: Unparker,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    partitions: BTreeMap<Partition, Account>,
+    partitions: BTreeMap<Partition, PartitionState>,
     ready: VecDeque<Item>,
     /// By due time; the number keeps those of one instant apart and in order.
     held: BTreeMap<(Instant, u64), Item>,
-    numbers: u64,
+    next_sequence: u64,
     /// Settled messages, for the polling thread to free: one for each that it allocates. The allocator then reuses the memory
     /// from that thread's cache, whereas freeing on another thread takes its slow, shared path.
     to_free: Vec<Arc<Message>>,
@@ -61,88 +61,98 @@ pub(crate) enum End {
     /// The client will not read some of its partitions any more.
     Stuck(String),
     /// The client speaks to nobody any more.
-    Mute(String),
+    BrokersLost(String),
 }
 
-impl Shelf {
-    pub(crate) fn new(prefetch: usize, longest: Duration, run_ahead: usize, bells: Bells) -> Self {
+impl DeliveryBuffer {
+    pub(crate) fn new(
+        prefetch: usize,
+        longest_hold: Duration,
+        run_ahead: usize,
+        unparkers: Unparkers,
+    ) -> Self {
         // Below the prefetch, lanes would starve behind one slow message.
         let run_ahead = run_ahead.max(prefetch);
         Self {
             prefetch,
-            longest,
+            longest_hold,
             run_ahead,
             state: Mutex::default(),
             filled: Notify::new(),
-            room: bells.room,
-            news: bells.news,
+            poller: unparkers.poller,
+            committer: unparkers.committer,
         }
     }
 
     /// The longest delay that a delivery may be given back for.
-    pub(crate) const fn longest(&self) -> Duration {
-        self.longest
+    pub(crate) const fn longest_hold(&self) -> Duration {
+        self.longest_hold
     }
 
     /// How many more deliveries there is room for. None: the bell rings when there is.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn free_slots(&self) -> usize {
         let mut state = self.lock();
-        let open: usize = state.partitions.values().map(|account| account.offsets.open()).sum();
-        let room = self.prefetch.saturating_sub(open);
-        state.starved |= room == 0;
-        room
+        let open: usize = state.partitions.values().map(|tracked| tracked.offsets.open()).sum();
+        let free_slots = self.prefetch.saturating_sub(open);
+        state.starved |= free_slots == 0;
+        free_slots
     }
 
     /// Whether the partition may be read on: it is ours, and not too far ahead of an open message.
-    pub(crate) fn may_run(&self, partition: Partition) -> bool {
+    pub(crate) fn may_read(&self, partition: Partition) -> bool {
         let mut state = self.lock();
-        let Some(account) = state.partitions.get(&partition) else { return false };
-        let may = !account.assigned.is_leaving() && account.offsets.ahead() < self.run_ahead;
-        state.starved |= !may;
-        may
+        let Some(tracked) = state.partitions.get(&partition) else { return false };
+        let may_read = !tracked.assignment.is_revoked() && tracked.offsets.ahead() < self.run_ahead;
+        state.starved |= !may_read;
+        may_read
     }
 
     /// A partition is ours from now on.
     pub(crate) fn assign(&self, partition: Partition) {
-        let account = Account::new(Arc::new(Assigned::new(partition)), self.prefetch);
-        self.begin(partition, account);
+        let tracked = PartitionState::new(Arc::new(Assignment::new(partition)), self.prefetch);
+        self.begin(partition, tracked);
         // The broker is asked what an earlier owner left.
-        self.news.ring();
+        self.committer.unpark();
     }
 
-    fn begin(&self, partition: Partition, account: Account) {
-        let before = self.lock().partitions.insert(partition, account);
+    fn begin(&self, partition: Partition, tracked: PartitionState) {
+        let before = self.lock().partitions.insert(partition, tracked);
         if let Some(before) = before {
-            self.end(std::slice::from_ref(&before.assigned));
+            self.end(std::slice::from_ref(&before.assignment));
         }
     }
 
     /// Those of which the broker has not said what an earlier owner left.
-    pub(crate) fn unlearnt(&self) -> Vec<Arc<Assigned>> {
+    pub(crate) fn unloaded(&self) -> Vec<Arc<Assignment>> {
         let state = self.lock();
-        let unlearnt = state.partitions.values().filter(|account| !account.is_learnt());
-        unlearnt.map(|account| Arc::clone(&account.assigned)).collect()
+        let unloaded = state.partitions.values().filter(|tracked| !tracked.is_loaded());
+        unloaded.map(|tracked| Arc::clone(&tracked.assignment)).collect()
     }
 
     /// The broker has said where the group is in a partition, and what is reserved there.
-    pub(crate) fn learn(&self, assigned: &Arc<Assigned>, place: Option<i64>, reserved: Option<i64>) {
-        self.change(assigned, |account| account.learn(place, reserved));
+    pub(crate) fn load(
+        &self,
+        assignment: &Arc<Assignment>,
+        start_offset: Option<i64>,
+        reserved: Option<i64>,
+    ) {
+        self.change(assignment, |tracked| tracked.load(start_offset, reserved));
     }
 
     /// The broker has confirmed a commit.
-    pub(crate) fn committed(&self, due: &Due) {
-        self.change(&due.assigned, |account| account.committed(due));
+    pub(crate) fn committed(&self, due: &PendingCommit) {
+        self.change(&due.assignment, |tracked| tracked.committed(due));
     }
 
     /// Changes what is known of an assignment, as long as it lasts, and lets go what needs not wait any more.
-    fn change(&self, assigned: &Arc<Assigned>, change: impl FnOnce(&mut Account)) {
+    fn change(&self, assignment: &Arc<Assignment>, change: impl FnOnce(&mut PartitionState)) {
         let mut state = self.lock();
         let State { partitions, ready, .. } = &mut *state;
-        let known = partitions.get_mut(&assigned.partition());
-        let Some(account) = known.filter(|known| Arc::ptr_eq(&known.assigned, assigned)) else { return };
-        change(account);
+        let known = partitions.get_mut(&assignment.partition());
+        let Some(tracked) = known.filter(|known| Arc::ptr_eq(&known.assignment, assignment)) else { return };
+        change(tracked);
         let before = ready.len();
-        ready.extend(std::iter::from_fn(|| account.release()));
+        ready.extend(std::iter::from_fn(|| tracked.release()));
         let is_more = ready.len() > before;
         drop(state);
         if is_more {
@@ -156,17 +166,17 @@ impl Shelf {
         let mut state = self.lock();
         let State { partitions, ready, .. } = &mut *state;
         let known = partitions.get_mut(&partition);
-        let Some(account) = known.filter(|known| !known.assigned.is_leaving()) else { return };
-        if account.offsets.deliver(offset).is_err() {
-            let again = account.again(Arc::new(Assigned::new(partition)));
+        let Some(tracked) = known.filter(|known| !known.assignment.is_revoked()) else { return };
+        if tracked.offsets.deliver(offset).is_err() {
+            let rewound = tracked.rewound(Arc::new(Assignment::new(partition)));
             drop(state);
             tracing::warn!(?partition, offset, "the partition is read anew from an earlier offset");
             // What is out was delivered over positions that mean nothing now.
-            self.begin(partition, again);
+            self.begin(partition, rewound);
             return self.put(partition, offset, message);
         }
-        let item = account.lay(offset, message);
-        let (is_ready, is_short) = (item.is_some(), account.is_short());
+        let item = tracked.push(offset, message);
+        let (is_ready, needs_reservation) = (item.is_some(), tracked.needs_reservation());
         ready.extend(item);
         let settled = state.to_free.pop();
         drop(state);
@@ -174,8 +184,8 @@ impl Shelf {
         if is_ready {
             self.filled.notify_one();
         }
-        if is_short {
-            self.news.ring();
+        if needs_reservation {
+            self.committer.unpark();
         }
     }
 
@@ -188,48 +198,48 @@ impl Shelf {
     /// Everything of the partition below this offset was laid down or is never handed out.
     pub(crate) fn pass(&self, partition: Partition, position: i64) {
         let mut state = self.lock();
-        let Some(account) = state.active(partition) else { return };
-        account.offsets.pass(position);
-        let has_news = account.news().is_some();
+        let Some(tracked) = state.active(partition) else { return };
+        tracked.offsets.pass(position);
+        let has_uncommitted = tracked.uncommitted().is_some();
         drop(state);
-        if has_news {
-            self.news.ring();
+        if has_uncommitted {
+            self.committer.unpark();
         }
     }
 
     /// Nothing of the partition below this offset will be delivered: commits it, even if no record follows.
     pub(crate) fn skip_to(&self, partition: Partition, offset: i64) {
         let mut state = self.lock();
-        let Some(account) = state.active(partition) else { return };
-        account.skip_to(offset);
+        let Some(tracked) = state.active(partition) else { return };
+        tracked.skip_to(offset);
         drop(state);
-        self.news.ring();
+        self.committer.unpark();
     }
 
     pub(crate) fn has_uncommitted_start(&self) -> bool {
-        self.lock().partitions.values().any(|account| account.is_start_due)
+        self.lock().partitions.values().any(|tracked| tracked.is_start_due)
     }
 
     /// Whether the group's committed offset was fetched for this partition.
-    pub(crate) fn is_learnt(&self, partition: Partition) -> bool {
-        self.lock().partitions.get(&partition).is_some_and(Account::is_learnt)
+    pub(crate) fn is_loaded(&self, partition: Partition) -> bool {
+        self.lock().partitions.get(&partition).is_some_and(PartitionState::is_loaded)
     }
 
     /// The offset at which this assignment began, unless it began at the log start.
-    pub(crate) fn place(&self, partition: Partition) -> Option<i64> {
-        self.lock().partitions.get(&partition)?.place
+    pub(crate) fn start_offset(&self, partition: Partition) -> Option<i64> {
+        self.lock().partitions.get(&partition)?.start_offset
     }
 
     /// Whether the group has been somewhere in this partition.
-    pub(crate) fn has_place(&self, partition: Partition) -> bool {
-        self.lock().partitions.get(&partition).is_some_and(Account::has_place)
+    pub(crate) fn has_position(&self, partition: Partition) -> bool {
+        self.lock().partitions.get(&partition).is_some_and(PartitionState::has_position)
     }
 
     /// Waits for deliveries. Cancel safe: nothing is taken before the answer.
     pub(crate) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, End> {
         loop {
             let due = match self.lock().take(max, Instant::now()) {
-                Ok(items) => return Ok(items.into_iter().map(|item| item.hand_out(self)).collect()),
+                Ok(items) => return Ok(items.into_iter().map(|item| item.deliver(self)).collect()),
                 Err(Empty::Until(due)) => due,
                 Err(Empty::For(end)) => return Err(end),
             };
@@ -243,8 +253,8 @@ impl Shelf {
     /// Notes that a delivery is settled: `Ok(true)` when a commit covers it next.
     pub(crate) fn settle(&self, item: &Item) -> Result<bool, SettleError> {
         let mut state = self.lock();
-        let account = state.of(item).ok_or_else(|| SettleError::lost(LOST))?;
-        let covered = match account.offsets.settle(item.offset()) {
+        let tracked = state.of_item(item).ok_or_else(|| SettleError::lost(LOST))?;
+        let covered = match tracked.offsets.settle(item.offset()) {
             Settling::Covered => true,
             Settling::Behind => false,
             Settling::Unknown => return Err(SettleError::lost(LOST)),
@@ -254,10 +264,10 @@ impl Shelf {
         let starved = std::mem::take(&mut state.starved);
         drop(state);
         if starved {
-            self.room.ring();
+            self.poller.unpark();
         }
         if covered {
-            self.news.ring();
+            self.committer.unpark();
         }
         Ok(covered)
     }
@@ -266,26 +276,26 @@ impl Shelf {
     pub(crate) fn give_back(&self, item: Item, when: Redelivery) -> Result<Settled, SettleError> {
         let mut state = self.lock();
         // Who gets a leaving partition next, reads it from the broker.
-        if state.of(&item).is_none() || item.assigned().is_leaving() {
+        if state.of_item(&item).is_none() || item.assignment().is_revoked() {
             return Err(SettleError::lost(LOST));
         }
         let delay = match when {
             Redelivery::Now => Duration::ZERO,
             Redelivery::After(delay) => delay,
         };
-        let number = state.numbers;
-        state.numbers += 1;
-        state.held.insert((Instant::now() + delay, number), item);
+        let sequence = state.next_sequence;
+        state.next_sequence += 1;
+        state.held.insert((Instant::now() + delay, sequence), item);
         drop(state);
         self.filled.notify_one();
         Ok(Settled::Staged)
     }
 
     /// A delivery left the hands it was in, settled or not.
-    pub(crate) fn returned(&self, assigned: &Assigned) {
-        assigned.take_in();
-        if assigned.is_leaving() {
-            self.room.ring();
+    pub(crate) fn returned(&self, assignment: &Assignment) {
+        assignment.finish_delivery();
+        if assignment.is_revoked() {
+            self.poller.unpark();
         }
     }
 
@@ -295,10 +305,10 @@ impl Shelf {
     }
 
     /// What is settled and not committed.
-    pub(crate) fn news(&self) -> Vec<(Arc<Assigned>, i64)> {
+    pub(crate) fn uncommitted(&self) -> Vec<(Arc<Assignment>, i64)> {
         let state = self.lock();
-        let news = state.partitions.values();
-        news.filter_map(|known| Some((Arc::clone(&known.assigned), known.news()?))).collect()
+        let uncommitted = state.partitions.values();
+        uncommitted.filter_map(|known| Some((Arc::clone(&known.assignment), known.uncommitted()?))).collect()
     }
 
     /// How many deliveries were settled since the last call.
@@ -309,19 +319,23 @@ impl Shelf {
     /// Whether more settlements are to come, and neither a delivery nor a rebalance waits for the committing thread.
     pub(crate) fn can_postpone_commit(&self) -> bool {
         let state = self.lock();
-        let is_urgent =
-            |account: &Account| !account.is_learnt() || account.is_short() || account.assigned.is_leaving();
-        state.partitions.values().any(|account| account.offsets.open() > 0)
+        let is_urgent = |tracked: &PartitionState| {
+            !tracked.is_loaded() || tracked.needs_reservation() || tracked.assignment.is_revoked()
+        };
+        state.partitions.values().any(|tracked| tracked.offsets.open() > 0)
             && !state.partitions.values().any(is_urgent)
     }
 
     /// What goes into the next commit, of all partitions that have something for one.
-    pub(crate) fn due(&self, choose: impl FnOnce(Vec<Arc<Assigned>>) -> Vec<Arc<Assigned>>) -> Vec<Due> {
+    pub(crate) fn due(
+        &self,
+        choose: impl FnOnce(Vec<Arc<Assignment>>) -> Vec<Arc<Assignment>>,
+    ) -> Vec<PendingCommit> {
         let mut state = self.lock();
-        let due = state.partitions.values().filter(|account| account.is_due());
-        let chosen = choose(due.map(|account| Arc::clone(&account.assigned)).collect());
-        let accounts = &mut state.partitions;
-        chosen.iter().filter_map(|assigned| accounts.get_mut(&assigned.partition())?.due()).collect()
+        let due = state.partitions.values().filter(|tracked| tracked.is_due());
+        let chosen = choose(due.map(|tracked| Arc::clone(&tracked.assignment)).collect());
+        let partitions = &mut state.partitions;
+        chosen.iter().filter_map(|assignment| partitions.get_mut(&assignment.partition())?.due()).collect()
     }
 
     /// This client will never deliver again, for this reason.
@@ -329,7 +343,7 @@ impl Shelf {
         let mut state = self.lock();
         // The commits of a mute client get no answer, and a consumer that shuts down waits for its acks without calling
         // `recv`. A source that is being closed asks the broker what it has.
-        if matches!(reason, End::Mute(_)) && !state.closed {
+        if matches!(reason, End::BrokersLost(_)) && !state.closed {
             state.end();
         }
         state.failed.get_or_insert(reason);
@@ -355,14 +369,14 @@ enum Empty {
 
 impl State {
     /// The account of a partition that is assigned and not being revoked.
-    fn active(&mut self, partition: Partition) -> Option<&mut Account> {
-        self.partitions.get_mut(&partition).filter(|account| !account.assigned.is_leaving())
+    fn active(&mut self, partition: Partition) -> Option<&mut PartitionState> {
+        self.partitions.get_mut(&partition).filter(|tracked| !tracked.assignment.is_revoked())
     }
 
     /// The partition that an item came over, as long as that assignment lasts.
-    fn of(&mut self, item: &Item) -> Option<&mut Account> {
-        let known = self.partitions.get_mut(&item.assigned().partition())?;
-        Arc::ptr_eq(&known.assigned, item.assigned()).then_some(known)
+    fn of_item(&mut self, item: &Item) -> Option<&mut PartitionState> {
+        let known = self.partitions.get_mut(&item.assignment().partition())?;
+        Arc::ptr_eq(&known.assignment, item.assignment()).then_some(known)
     }
 
     /// Up to `max` deliveries, those due again first.
@@ -391,15 +405,15 @@ impl State {
 
     /// All assignments are over.
     fn end(&mut self) {
-        for account in std::mem::take(&mut self.partitions).into_values() {
-            account.assigned.end();
+        for tracked in std::mem::take(&mut self.partitions).into_values() {
+            tracked.assignment.end();
         }
-        self.forget(Assigned::is_ended);
+        self.discard(Assignment::is_ended);
     }
 
-    fn forget(&mut self, gone: impl Fn(&Assigned) -> bool) {
-        self.ready.retain(|item| !gone(item.assigned()));
-        self.held.retain(|_, item| !gone(item.assigned()));
+    fn discard(&mut self, gone: impl Fn(&Assignment) -> bool) {
+        self.ready.retain(|item| !gone(item.assignment()));
+        self.held.retain(|_, item| !gone(item.assignment()));
     }
 }
 

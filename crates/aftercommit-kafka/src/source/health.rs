@@ -4,7 +4,7 @@ use aftercommit_core::Signal;
 
 /// What can keep a source from working.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum Aspect {
     /// The group: not joined yet, or rebalancing.
     Group,
     /// Start positions that are not committed yet.
@@ -18,42 +18,42 @@ pub(crate) enum Part {
     /// An ACL keeps the member from joining the group or subscribing to the topic.
     Access,
     /// Where the group is in its partitions: the broker does not say.
-    Place,
+    Position,
     /// The commits of offsets.
     Commit,
     /// The source itself: it ended.
     End,
 }
 
-const PARTS: usize = Part::End as usize + 1;
+const ASPECTS: usize = Aspect::End as usize + 1;
 
 /// Why a source does not work, part by part; the signal shows the weightiest.
 #[derive(Debug)]
-pub(crate) struct Condition {
+pub(crate) struct SourceHealth {
     signal: Signal,
-    reasons: Mutex<[Option<String>; PARTS]>,
+    reasons: Mutex<[Option<String>; ASPECTS]>,
 }
 
-impl Condition {
+impl SourceHealth {
     pub(crate) fn new(signal: Signal) -> Self {
-        let condition = Self { signal, reasons: Mutex::default() };
-        condition.set_down(Part::Group, "joining the group");
-        condition
+        let health = Self { signal, reasons: Mutex::default() };
+        health.set_down(Aspect::Group, "joining the group");
+        health
     }
 
-    pub(crate) fn set_down(&self, part: Part, reason: impl Into<String>) {
-        self.set(part, Some(reason.into()));
+    pub(crate) fn set_down(&self, aspect: Aspect, reason: impl Into<String>) {
+        self.set(aspect, Some(reason.into()));
     }
 
-    pub(crate) fn set_up(&self, part: Part) {
-        self.set(part, None);
+    pub(crate) fn set_up(&self, aspect: Aspect) {
+        self.set(aspect, None);
     }
 
-    fn set(&self, part: Part, reason: Option<String>) {
+    fn set(&self, aspect: Aspect, reason: Option<String>) {
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = &mut reasons[part as usize];
+        let known = &mut reasons[aspect as usize];
         // It ends once, and what comes after that is not why.
-        if part != Part::End || known.is_none() {
+        if aspect != Aspect::End || known.is_none() {
             *known = reason;
         }
         match reasons.iter().rev().flatten().next() {

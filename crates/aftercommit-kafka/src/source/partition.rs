@@ -11,28 +11,28 @@ use std::time::Duration;
 use aftercommit_core::{Delivery, Message, Redelivered};
 use tokio::time::Instant;
 
-use super::buffer::Shelf;
-use super::partition::assignment::Assigned;
+use super::buffer::DeliveryBuffer;
+use super::partition::assignment::Assignment;
 use crate::acker::KafkaAcker;
 use crate::source::partition::offsets::Offsets;
 use crate::source::partition::reservation::Reservation;
 
 /// The broker forgets where a group is in topics that it is not subscribed to, some time after the last commit
 /// (`offsets.retention.minutes`), although it has members. So the place is told again from time to time.
-const KEEP: Duration = Duration::from_secs(3600);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A delivery that nobody holds.
 #[derive(Debug)]
 pub(crate) struct Item {
     message: Arc<Message>,
     offset: i64,
-    assigned: Arc<Assigned>,
+    assignment: Arc<Assignment>,
     redelivered: Redelivered,
 }
 
 impl Item {
-    pub(crate) const fn assigned(&self) -> &Arc<Assigned> {
-        &self.assigned
+    pub(crate) const fn assignment(&self) -> &Arc<Assignment> {
+        &self.assignment
     }
 
     pub(super) const fn message(&self) -> &Arc<Message> {
@@ -43,97 +43,97 @@ impl Item {
         self.offset
     }
 
-    pub(super) fn hand_out(mut self, shelf: &Arc<Shelf>) -> Delivery {
-        self.assigned.hand_out();
+    pub(super) fn deliver(mut self, buffer: &Arc<DeliveryBuffer>) -> Delivery {
+        self.assignment.deliver();
         let message = Arc::clone(&self.message);
         // If it comes back, it was here.
         let redelivered = std::mem::replace(&mut self.redelivered, Redelivered::Yes);
-        Delivery::new(message, redelivered, Box::new(KafkaAcker::new(self, Arc::clone(shelf))))
+        Delivery::new(message, redelivered, Box::new(KafkaAcker::new(self, Arc::clone(buffer))))
     }
 }
 
 /// What goes into a commit for one partition.
 #[derive(Clone, Debug)]
-pub(crate) struct Due {
-    pub(crate) assigned: Arc<Assigned>,
+pub(crate) struct PendingCommit {
+    pub(crate) assignment: Arc<Assignment>,
     pub(crate) position: i64,
     pub(crate) reserved: i64,
 }
 
-impl Due {
+impl PendingCommit {
     /// Whether it tells the broker of something settled.
-    pub(crate) fn is_news(&self) -> bool {
-        self.position > self.assigned.committed()
+    pub(crate) fn advances_offset(&self) -> bool {
+        self.position > self.assignment.committed()
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Account {
-    pub(super) assigned: Arc<Assigned>,
+pub(super) struct PartitionState {
+    pub(super) assignment: Arc<Assignment>,
     pub(super) offsets: Offsets,
     reservation: Reservation,
     /// Laid down here, and to be handed out when the broker has confirmed that somebody may have had them.
     waiting: VecDeque<Item>,
     /// The offset at which reading begins: the group's committed one, or one set by `skip_to`.
-    pub(super) place: Option<i64>,
-    /// `place` still has to be committed.
+    pub(super) start_offset: Option<i64>,
+    /// `start_offset` still has to be committed.
     pub(super) is_start_due: bool,
-    told: Instant,
+    last_commit: Instant,
 }
 
-impl Account {
-    pub(super) fn new(assigned: Arc<Assigned>, prefetch: usize) -> Self {
-        Self::with(assigned, Reservation::new(prefetch))
+impl PartitionState {
+    pub(super) fn new(assignment: Arc<Assignment>, prefetch: usize) -> Self {
+        Self::with(assignment, Reservation::new(prefetch))
     }
 
     /// The same partition, read anew from an earlier offset.
-    pub(super) fn again(&self, assigned: Arc<Assigned>) -> Self {
-        Self::with(assigned, self.reservation.again())
+    pub(super) fn rewound(&self, assignment: Arc<Assignment>) -> Self {
+        Self::with(assignment, self.reservation.rewound())
     }
 
-    fn with(assigned: Arc<Assigned>, reservation: Reservation) -> Self {
+    fn with(assignment: Arc<Assignment>, reservation: Reservation) -> Self {
         let (offsets, waiting) = (Offsets::default(), VecDeque::new());
         Self {
-            assigned,
+            assignment,
             offsets,
             reservation,
             waiting,
-            place: None,
+            start_offset: None,
             is_start_due: false,
-            told: Instant::now(),
+            last_commit: Instant::now(),
         }
     }
 
     /// The broker has said where the group is, and what is reserved there.
-    pub(super) fn learn(&mut self, place: Option<i64>, reserved: Option<i64>) {
-        self.place = self.place.or(place);
-        self.reservation.learn(reserved);
+    pub(super) fn load(&mut self, start_offset: Option<i64>, reserved: Option<i64>) {
+        self.start_offset = self.start_offset.or(start_offset);
+        self.reservation.load(reserved);
     }
 
     /// Nothing below this offset will be delivered. It is committed even if no record follows.
     pub(super) fn skip_to(&mut self, offset: i64) {
         self.offsets.pass(offset);
         if self.offsets.next().is_none() {
-            (self.place, self.is_start_due) = (Some(offset), true);
+            (self.start_offset, self.is_start_due) = (Some(offset), true);
         }
     }
 
-    pub(super) const fn is_learnt(&self) -> bool {
-        self.reservation.is_learnt()
+    pub(super) const fn is_loaded(&self) -> bool {
+        self.reservation.is_loaded()
     }
 
     /// Whether the group has been somewhere in it.
-    pub(super) fn has_place(&self) -> bool {
-        self.place.or(self.offsets.position()).is_some()
+    pub(super) fn has_position(&self) -> bool {
+        self.start_offset.or(self.offsets.position()).is_some()
     }
 
     /// Lays down what was delivered. Answers it if it may be handed out now.
-    pub(super) fn lay(&mut self, offset: i64, message: Arc<Message>) -> Option<Item> {
-        if self.offsets.open() == 1 && self.assigned.committed() == i64::MIN {
-            self.assigned.begin(offset);
+    pub(super) fn push(&mut self, offset: i64, message: Arc<Message>) -> Option<Item> {
+        if self.offsets.open() == 1 && self.assignment.committed() == i64::MIN {
+            self.assignment.begin(offset);
         }
-        let assigned = Arc::clone(&self.assigned);
-        self.waiting.push_back(Item { message, offset, assigned, redelivered: Redelivered::Unknown });
+        let assignment = Arc::clone(&self.assignment);
+        self.waiting.push_back(Item { message, offset, assignment, redelivered: Redelivered::Unknown });
         let item = self.release();
         if item.is_none() {
             self.reservation.wait();
@@ -143,69 +143,77 @@ impl Account {
 
     /// The next one that waits, if it may be handed out now.
     pub(super) fn release(&mut self) -> Option<Item> {
-        let redelivered = self.reservation.says(self.waiting.front()?.offset)?;
+        let redelivered = self.reservation.redelivered(self.waiting.front()?.offset)?;
         let item = self.waiting.pop_front()?;
         Some(Item { redelivered, ..item })
     }
 
     /// What a commit would tell the broker that it does not know.
-    pub(super) fn news(&self) -> Option<i64> {
-        self.offsets.position().filter(|position| *position > self.assigned.committed())
+    pub(super) fn uncommitted(&self) -> Option<i64> {
+        self.offsets.position().filter(|position| *position > self.assignment.committed())
     }
 
-    /// Nothing of it is handed out any more. `unseen`: the first that lies ready and was not; `back`: what was given back and lies
+    /// Nothing of it is handed out any more. `first_undelivered`: the first that lies ready and was not; `given_back`: what was given back and lies
     /// here. All else that is not settled may go down with whoever has it.
-    pub(super) fn leave(&mut self, unseen: Option<i64>, back: &[i64]) {
-        let unseen = unseen.or(self.waiting.front().map(|item| item.offset)).unwrap_or(i64::MAX);
-        self.end(|offset| offset < unseen && !back.contains(&offset));
+    pub(super) fn revoke(&mut self, first_undelivered: Option<i64>, given_back: &[i64]) {
+        let first_undelivered =
+            first_undelivered.or(self.waiting.front().map(|item| item.offset)).unwrap_or(i64::MAX);
+        self.end(|offset| offset < first_undelivered && !given_back.contains(&offset));
         self.waiting.clear();
     }
 
     /// This process goes on, and nobody in it has anything of the partition any more: no message of it was anybody's end.
     pub(super) fn clear(&mut self) {
-        if self.assigned.out() == 0 {
+        if self.assignment.in_flight() == 0 {
             self.end(|_| false);
         }
     }
 
-    fn end(&mut self, is_out: impl Fn(i64) -> bool) {
-        if let Some(end) = self.offsets.last(is_out) {
+    fn end(&mut self, is_in_flight: impl Fn(i64) -> bool) {
+        if let Some(end) = self.offsets.last(is_in_flight) {
             self.reservation.end(end);
         }
     }
 
     /// Whether the next owner would suspect messages that were never delivered, or start at another offset.
-    pub(super) fn is_loose(&self) -> bool {
-        self.assigned.is_leaving() && (self.is_short() || self.is_start_due)
+    pub(super) fn needs_release(&self) -> bool {
+        self.assignment.is_revoked() && (self.needs_reservation() || self.is_start_due)
     }
 
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn needs_reservation(&self) -> bool {
         self.offsets.next().is_some_and(|next| self.reservation.is_due(next))
     }
 
     /// Whether there is something to commit.
     pub(super) fn is_due(&self) -> bool {
-        let is_forgotten =
-            || !self.assigned.partition().is_own() && self.told.elapsed() > KEEP && self.has_place();
-        self.is_learnt() && (self.news().is_some() || self.is_short() || self.is_start_due || is_forgotten())
+        let needs_refresh = || {
+            !self.assignment.partition().is_source()
+                && self.last_commit.elapsed() > REFRESH_INTERVAL
+                && self.has_position()
+        };
+        self.is_loaded()
+            && (self.uncommitted().is_some()
+                || self.needs_reservation()
+                || self.is_start_due
+                || needs_refresh())
     }
 
-    pub(super) fn due(&mut self) -> Option<Due> {
-        let assigned = Arc::clone(&self.assigned);
+    pub(super) fn due(&mut self) -> Option<PendingCommit> {
+        let assignment = Arc::clone(&self.assignment);
         let (position, reserved) = match (self.offsets.position(), self.offsets.next()) {
-            (Some(position), Some(next)) => (position, self.reservation.ask(next)),
-            _ => (self.place?, self.reservation.granted()),
+            (Some(position), Some(next)) => (position, self.reservation.request(next)),
+            _ => (self.start_offset?, self.reservation.granted()),
         };
-        Some(Due { assigned, position, reserved })
+        Some(PendingCommit { assignment, position, reserved })
     }
 
     /// The broker has confirmed this commit.
-    pub(super) fn committed(&mut self, due: &Due) {
-        self.told = Instant::now();
-        self.is_start_due &= self.place > Some(due.position);
+    pub(super) fn committed(&mut self, due: &PendingCommit) {
+        self.last_commit = Instant::now();
+        self.is_start_due &= self.start_offset > Some(due.position);
         self.reservation.grant(due.reserved);
         if self.offsets.position().is_some() {
-            self.assigned.set_committed(due.position.max(self.assigned.committed()));
+            self.assignment.set_committed(due.position.max(self.assignment.committed()));
         }
     }
 }

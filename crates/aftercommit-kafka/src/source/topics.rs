@@ -26,25 +26,25 @@ pub(crate) struct Partition {
 impl Partition {
     /// Of the subscription's own topic.
     #[cfg(test)]
-    pub(crate) const fn own(number: i32) -> Self {
+    pub(crate) const fn source(number: i32) -> Self {
         Self { topic: 0, number }
     }
 
-    pub(crate) const fn is_own(self) -> bool {
+    pub(crate) const fn is_source(self) -> bool {
         self.topic == 0
     }
 }
 
 impl Topics {
-    pub(crate) fn new(own: impl Into<String>, retries: Vec<Retry>) -> Self {
-        let own = Retry { topic: own.into(), delay: Duration::ZERO };
-        Self([own].into_iter().chain(retries).collect())
+    pub(crate) fn new(source: impl Into<String>, retries: Vec<Retry>) -> Self {
+        let source = Retry { topic: source.into(), delay: Duration::ZERO };
+        Self([source].into_iter().chain(retries).collect())
     }
 
     /// The subscription's own topic.
-    pub(crate) fn own(&self) -> &str {
+    pub(crate) fn source(&self) -> &str {
         // There is always one.
-        self.0.first().map_or("", |own| &own.topic)
+        self.0.first().map_or("", |source| &source.topic)
     }
 
     pub(crate) fn name(&self, partition: Partition) -> &str {
@@ -56,8 +56,8 @@ impl Topics {
     }
 
     /// For a person.
-    pub(crate) fn in_words(&self, partition: Partition) -> String {
-        let of = if partition.is_own() { String::new() } else { format!(" of {}", self.name(partition)) };
+    pub(crate) fn describe(&self, partition: Partition) -> String {
+        let of = if partition.is_source() { String::new() } else { format!(" of {}", self.name(partition)) };
         format!("partition {}{of}", partition.number)
     }
 
@@ -84,20 +84,21 @@ impl Topics {
     ///
     /// Clocks differ, and anybody may write any timestamp: it was published before it was read, so it never waits for more than
     /// the delay from now on.
-    pub(crate) fn wait(&self, partition: Partition, stamped: Option<i64>) -> Duration {
+    pub(crate) fn wait(&self, partition: Partition, timestamp: Option<i64>) -> Duration {
         let delay = self.0.get(partition.topic).map_or(Duration::ZERO, |known| known.delay);
         if delay.is_zero() {
             return delay;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let stamped = stamped.and_then(|millis| u64::try_from(millis).ok()).map(Duration::from_millis);
+        let timestamp = timestamp.and_then(|millis| u64::try_from(millis).ok()).map(Duration::from_millis);
         // The timestamp is cut to milliseconds, so it may be one too early.
-        let passed = stamped.map_or(Duration::ZERO, |stamped| now.saturating_sub(stamped + CUT));
+        let passed = timestamp
+            .map_or(Duration::ZERO, |timestamp| now.saturating_sub(timestamp + TIMESTAMP_RESOLUTION));
         delay.saturating_sub(passed)
     }
 }
 
-const CUT: Duration = Duration::from_millis(1);
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
 mod tests {
@@ -129,7 +130,7 @@ mod tests {
     fn a_message_waits_from_its_timestamp_on_and_never_longer_than_the_delay() {
         let (topics, tier) = (topics(), Partition { topic: 2, number: 0 });
         let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-        let wait = |stamped| topics.wait(tier, stamped);
+        let wait = |timestamp| topics.wait(tier, timestamp);
         let half = wait(Some(now - 15_000));
         assert!(half <= Duration::from_secs(16) && half > Duration::from_secs(1), "{half:?}");
         assert_eq!(wait(Some(now - 31_000)), Duration::ZERO);
@@ -137,6 +138,6 @@ mod tests {
             assert_eq!(wait(odd), DELAY, "{odd:?}");
         }
         assert_eq!(topics.wait(Partition { topic: 1, number: 0 }, Some(now)), Duration::ZERO);
-        assert_eq!(topics.wait(Partition::own(0), None), Duration::ZERO);
+        assert_eq!(topics.wait(Partition::source(0), None), Duration::ZERO);
     }
 }

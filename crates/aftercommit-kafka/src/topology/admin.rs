@@ -12,12 +12,12 @@ use tracing::debug;
 
 use super::inspect::place;
 use super::settings::Settings;
-use crate::client::{Watch, base};
+use crate::client::{ClientEvents, base};
 use crate::config::Config;
-use crate::error::{Kind, creating, kind, touching};
+use crate::error::{Kind, broker_error, config_error, kind};
 
 pub(crate) struct Admin {
-    client: AdminClient<Watch>,
+    client: AdminClient<ClientEvents>,
     address: String,
     timeout: Duration,
     runtime: Handle,
@@ -26,7 +26,9 @@ pub(crate) struct Admin {
 impl Admin {
     /// On a thread of a runtime that may block.
     pub(crate) fn open(config: &Config) -> Result<Self, BrokerError> {
-        let client = base(config).create_with_context(Watch::default()).map_err(|error| creating(&error))?;
+        let client = base(config)
+            .create_with_context(ClientEvents::default())
+            .map_err(|error| config_error(&error))?;
         Ok(Self {
             client,
             address: config.bootstrap.clone(),
@@ -41,10 +43,10 @@ impl Admin {
 
     /// Makes topics, as far as they are missing.
     pub(super) fn create(&self, topics: &[NewTopic<'_>]) -> Result<(), BrokerError> {
-        let failed = |topic: &str, error| touching(&self.address, &place(topic), "make a topic", error);
+        let failed = |topic: &str, error| broker_error(&self.address, &place(topic), "make a topic", error);
         let first = topics.first().map_or("", |topic| topic.name);
-        let made = self.runtime.block_on(self.client.create_topics(topics, &self.options()));
-        for refused in made.map_err(|error| failed(first, error))?.into_iter().filter_map(Result::err) {
+        let created = self.runtime.block_on(self.client.create_topics(topics, &self.options()));
+        for refused in created.map_err(|error| failed(first, error))?.into_iter().filter_map(Result::err) {
             match refused {
                 // Somebody else was faster.
                 (_, Code::TopicAlreadyExists) => {}
@@ -62,7 +64,7 @@ impl Admin {
             let results = self.runtime.block_on(self.client.delete_records(&offsets, &self.options()))?;
             results.find_partition(topic, partition).ok_or(KafkaError::Canceled)?.error()
         };
-        delete().map_err(|error| touching(&self.address, &place(topic), "delete records", error))
+        delete().map_err(|error| broker_error(&self.address, &place(topic), "delete records", error))
     }
 
     /// The settings of a topic. `None`: we may not see them.
@@ -81,12 +83,12 @@ impl Admin {
         let code = match found {
             Ok(Ok(resource)) => return Ok(Some(Settings::new(resource))),
             Ok(Err(code)) | Err(KafkaError::AdminOp(code)) => code,
-            Err(error) => return Err(touching(&self.address, place, "look at settings", error)),
+            Err(error) => return Err(broker_error(&self.address, place, "look at settings", error)),
         };
         if kind(code) == Kind::Denied {
             debug!(place, %code, "settings that we may not see are not checked");
             return Ok(None);
         }
-        Err(touching(&self.address, place, "look at settings", KafkaError::AdminOp(code)))
+        Err(broker_error(&self.address, place, "look at settings", KafkaError::AdminOp(code)))
     }
 }

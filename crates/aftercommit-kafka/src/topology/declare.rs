@@ -7,7 +7,7 @@ use tracing::warn;
 
 use super::admin::Admin;
 use super::findings::{self, millis, with_headers};
-use super::inspect::{Found, look, place};
+use super::inspect::{TopicInfo, inspect, place};
 use super::replication::Replication;
 use super::retries::retries;
 use super::settings::Settings;
@@ -17,23 +17,23 @@ use crate::config::Config;
 
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
 /// Between two looks for a topic that was just made.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a topic that was made may have no leader, at least: a busy controller takes its time with many of them.
-const LED_WITHIN: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the topic, that of the dead letters and those that lead back, as far as they are missing.
 pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Result<(), BrokerError> {
     check_names(subscription)?;
     let subscription = subscription.clone();
-    with_link(config, move |link| parts(link, &subscription)).await
+    with_link(config, move |link| create_missing(link, &subscription)).await
 }
 
-fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
+fn create_missing(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
     let config = link.config();
     let source = subscription.source.as_str();
     let admin = Admin::open(config)?;
-    let found = if let Some(found) = look(link, source)? {
+    let found = if let Some(found) = inspect(link, source)? {
         found
     } else {
         admin.create(&[NewTopic::new(
@@ -41,7 +41,7 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
             config.partitions.unwrap_or(-1),
             factor(config.replication),
         )])?;
-        until_led(link, source)?
+        wait_for_leaders(link, source)?
     };
     if let Some(partitions) = config.partitions
         && found.partitions != partitions
@@ -50,13 +50,13 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
         return Err(BrokerError::Topology { place: place(source), reason, source: None });
     }
     let mut missing = Vec::new();
-    for part in Part::all(subscription) {
-        match look(link, &part.topic)? {
-            None => missing.push(part),
-            Some(there) if there.partitions > found.partitions && !part.is_letters() => {
+    for owned in OwnedTopic::all(subscription) {
+        match inspect(link, &owned.topic)? {
+            None => missing.push(owned),
+            Some(info) if info.partitions > found.partitions && !owned.is_dead_letter() => {
                 return Err(BrokerError::Topology {
-                    place: place(&part.topic),
-                    reason: findings::unread(there.partitions, found.partitions),
+                    place: place(&owned.topic),
+                    reason: findings::unread(info.partitions, found.partitions),
                     source: None,
                 });
             }
@@ -76,7 +76,7 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
     }
     let create = |replication| create(&admin, &missing, found.partitions, &settings, replication);
     let configured = Replication::configured(config.replication);
-    let inherited = Replication::of(found.copies, Some(&settings)).inherited(config.replication);
+    let inherited = Replication::of(found.replicas, Some(&settings)).inherited(config.replication);
     match create(inherited) {
         // Too few brokers are up, or a policy forbids it. The consumer starts, and the check reports the difference.
         Err(error @ BrokerError::Topology { .. }) if inherited != configured => {
@@ -85,8 +85,8 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
         }
         created => created?,
     }
-    for part in &missing {
-        until_led(link, &part.topic)?;
+    for owned in &missing {
+        wait_for_leaders(link, &owned.topic)?;
     }
     Ok(())
 }
@@ -94,37 +94,37 @@ fn parts(link: &Link, subscription: &Subscription) -> Result<(), BrokerError> {
 /// `partitions` and `source` are those of the subscription's topic.
 fn create(
     admin: &Admin,
-    parts: &[Part],
+    owned_topics: &[OwnedTopic],
     partitions: i32,
     source: &Settings,
     replication: Replication,
 ) -> Result<(), BrokerError> {
-    let settings: Vec<_> = parts.iter().map(|part| part.settings(source, replication)).collect();
-    let topics = parts.iter().zip(&settings).map(|(part, settings)| {
+    let settings: Vec<_> = owned_topics.iter().map(|owned| owned.settings(source, replication)).collect();
+    let topics = owned_topics.iter().zip(&settings).map(|(owned, settings)| {
         // Letters are few, and looked at in the order in which they came.
-        let partitions = if part.is_letters() { 1 } else { partitions };
-        let topic = NewTopic::new(&part.topic, partitions, factor(replication.factor));
+        let partitions = if owned.is_dead_letter() { 1 } else { partitions };
+        let topic = NewTopic::new(&owned.topic, partitions, factor(replication.factor));
         settings.iter().fold(topic, |topic, (name, value)| topic.set(name, value))
     });
     admin.create(&topics.collect::<Vec<_>>())
 }
 
 /// A topic that belongs to one consumer.
-struct Part {
+struct OwnedTopic {
     topic: String,
     /// How long messages wait there. `None`: it is for dead letters.
     delay: Option<Duration>,
 }
 
-impl Part {
+impl OwnedTopic {
     fn all(subscription: &Subscription) -> Vec<Self> {
-        let letters = Self { topic: dead_letter_topic(subscription), delay: None };
+        let dead_letters = Self { topic: dead_letter_topic(subscription), delay: None };
         let retries = retries(subscription).into_iter();
         let retries = retries.map(|retry| Self { topic: retry.topic, delay: Some(retry.delay) });
-        [letters].into_iter().chain(retries).collect()
+        [dead_letters].into_iter().chain(retries).collect()
     }
 
-    const fn is_letters(&self) -> bool {
+    const fn is_dead_letter(&self) -> bool {
         self.delay.is_none()
     }
 
@@ -147,7 +147,7 @@ impl Part {
             settings.push(("max.message.bytes", with_headers(largest).to_string()));
         }
         settings.extend(replication.min_in_sync.map(|min| ("min.insync.replicas", min.to_string())));
-        if !self.is_letters() {
+        if !self.is_dead_letter() {
             // The broker's clock says since when a message waits, not that of whoever published it.
             settings.push(("message.timestamp.type", "LogAppendTime".to_owned()));
         }
@@ -160,12 +160,12 @@ fn factor(replicas: Option<i32>) -> TopicReplication<'static> {
 }
 
 /// Waits until the leaders know the topic: before that, who opens it is told that it does not exist.
-fn until_led(link: &Link, topic: &str) -> Result<Found, BrokerError> {
-    let timeout = link.config().request_timeout.max(LED_WITHIN);
+fn wait_for_leaders(link: &Link, topic: &str) -> Result<TopicInfo, BrokerError> {
+    let timeout = link.config().request_timeout.max(LEADER_TIMEOUT);
     let since = Instant::now();
     loop {
-        if let Some(found) = look(link, topic)?
-            && found.is_led
+        if let Some(found) = inspect(link, topic)?
+            && found.has_leaders
             && (0..found.partitions).all(|partition| is_known_to_leader(link, topic, partition, since))
         {
             return Ok(found);
@@ -174,12 +174,13 @@ fn until_led(link: &Link, topic: &str) -> Result<Found, BrokerError> {
             let reason = format!("it was made, and has no leader after {timeout:?}");
             return Err(BrokerError::Topology { place: place(topic), reason, source: None });
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// By asking it where the partition ends.
 fn is_known_to_leader(link: &Link, topic: &str, partition: i32, since: Instant) -> bool {
-    let left = LED_WITHIN.saturating_sub(since.elapsed()).clamp(PAUSE, link.config().request_timeout);
+    let left =
+        LEADER_TIMEOUT.saturating_sub(since.elapsed()).clamp(POLL_INTERVAL, link.config().request_timeout);
     link.client().client().fetch_watermarks(topic, partition, left).is_ok()
 }

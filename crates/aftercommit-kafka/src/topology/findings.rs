@@ -11,7 +11,7 @@ const DAY: i64 = 24 * 3600 * 1000;
 const DIAGNOSTICS: i64 = 16 * 1024;
 
 /// What a topic that is read may do to messages.
-pub(super) fn source(place: &str, copies: usize, settings: &Settings, window: Duration) -> Vec<Finding> {
+pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     let window = millis(window);
     if settings.is_compacted() {
@@ -41,12 +41,12 @@ pub(super) fn source(place: &str, copies: usize, settings: &Settings, window: Du
                  are handled again",
                 time(window)
             );
-            let mend =
+            let fix =
                 "raise the inbox retention (without one, Config::with_dedup_window), or lower retention.ms";
-            found.push(Finding::warn(place, what, mend));
+            found.push(Finding::warn(place, what, fix));
         }
     }
-    found.extend(copies_of(place, copies, settings));
+    found.extend(durability(place, replicas, settings));
     found
 }
 
@@ -79,7 +79,7 @@ pub(super) fn replay(place: &str, topic: &Settings, broker: &Settings, inbox: Du
 /// What the topic of the dead letters may do to them. `largest`: of the messages that may become dead letters.
 pub(super) fn dead_letters(
     place: &str,
-    copies: usize,
+    replicas: usize,
     settings: &Settings,
     largest: Option<i64>,
 ) -> Vec<Finding> {
@@ -98,14 +98,14 @@ pub(super) fn dead_letters(
         found.push(Finding::warn(place, what, "set retention.bytes=-1"));
     }
     found.extend(too_small(place, settings, largest, "cannot be given up on, and hold their partition up"));
-    found.extend(copies_of(place, copies, settings));
+    found.extend(durability(place, replicas, settings));
     found
 }
 
 /// What a topic may do to messages that wait in it for so long.
 pub(super) fn retries(
     place: &str,
-    copies: usize,
+    replicas: usize,
     settings: &Settings,
     largest: Option<i64>,
     delay: Duration,
@@ -134,7 +134,7 @@ pub(super) fn retries(
         found.push(Finding::warn(place, what, "set retention.bytes=-1"));
     }
     found.extend(too_small(place, settings, largest, "cannot wait there, and hold their partition up"));
-    found.extend(copies_of(place, copies, settings));
+    found.extend(durability(place, replicas, settings));
     found
 }
 
@@ -154,15 +154,15 @@ fn too_small(place: &str, settings: &Settings, largest: Option<i64>, then: &str)
 }
 
 /// What can lose messages that the broker said it has.
-fn copies_of(place: &str, copies: usize, settings: &Settings) -> Vec<Finding> {
+fn durability(place: &str, replicas: usize, settings: &Settings) -> Vec<Finding> {
     let mut found = Vec::new();
-    if copies > 1 && settings.number("min.insync.replicas") == Some(1) {
+    if replicas > 1 && settings.number("min.insync.replicas") == Some(1) {
         let what = format!(
-            "min.insync.replicas is 1 of {copies} copies: a message is confirmed when one broker has it, and lost with it"
+            "min.insync.replicas is 1 of {replicas} copies: a message is confirmed when one broker has it, and lost with it"
         );
         found.push(Finding::warn(place, what, alter(place, "min.insync.replicas", 2)));
     }
-    if copies > 1 && settings.is_on("unclean.leader.election.enable") {
+    if replicas > 1 && settings.is_on("unclean.leader.election.enable") {
         let what = "unclean.leader.election.enable is on: a broker that lacks confirmed messages may become the leader";
         found.push(Finding::warn(place, what, "set unclean.leader.election.enable=false"));
     }

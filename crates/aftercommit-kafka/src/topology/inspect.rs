@@ -7,16 +7,16 @@ use super::is_topic;
 use super::retries::{Retry, former, retries};
 use crate::client::link::{Link, with_link};
 use crate::config::Config;
-use crate::error::touching;
+use crate::error::broker_error;
 
 /// What the cluster says of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct TopicInfo {
     pub(super) partitions: i32,
     /// How many copies the partition with the fewest has.
-    pub(super) copies: usize,
+    pub(super) replicas: usize,
     /// Whether every partition has a leader.
-    pub(super) is_led: bool,
+    pub(super) has_leaders: bool,
 }
 
 /// Fails with [`BrokerError::Topology`] if the topic is missing. Makes nothing.
@@ -29,7 +29,7 @@ pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerErr
         return Err(ConfigError::Invalid { what: "the topic's name", reason }.into());
     }
     let topic = topic.to_owned();
-    with_link(config, move |link| found(link, &topic)).await
+    with_link(config, move |link| require(link, &topic)).await
 }
 
 /// The topics that lead back to a subscription's consumer. Fails with [`BrokerError::Topology`] if one is missing, or the
@@ -37,13 +37,16 @@ pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerErr
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub(crate) async fn exist(config: &Config, subscription: &Subscription) -> Result<Vec<Retry>, BrokerError> {
+pub(crate) async fn require_all(
+    config: &Config,
+    subscription: &Subscription,
+) -> Result<Vec<Retry>, BrokerError> {
     let subscription = subscription.clone();
     with_link(config, move |link| {
         let mut known = retries(&subscription);
-        found(link, &subscription.source)?;
+        require(link, &subscription.source)?;
         for retry in &known {
-            found(link, &retry.topic)?;
+            require(link, &retry.topic)?;
         }
         let all = link.metadata(None)?;
         for former in all.topics().iter().filter_map(|topic| former(&subscription, topic.name())) {
@@ -56,10 +59,10 @@ pub(crate) async fn exist(config: &Config, subscription: &Subscription) -> Resul
     .await
 }
 
-fn found(link: &Link, topic: &str) -> Result<(), BrokerError> {
+fn require(link: &Link, topic: &str) -> Result<(), BrokerError> {
     let reason = "it does not exist: declare the subscription, or make it as your operators do";
     let missing = || BrokerError::Topology { place: place(topic), reason: reason.to_owned(), source: None };
-    look(link, topic)?.map(drop).ok_or_else(missing)
+    inspect(link, topic)?.map(drop).ok_or_else(missing)
 }
 
 pub(super) fn place(topic: &str) -> String {
@@ -67,26 +70,26 @@ pub(super) fn place(topic: &str) -> String {
 }
 
 /// `None`: there is no such topic.
-pub(super) fn look(link: &Link, topic: &str) -> Result<Option<Found>, BrokerError> {
+pub(super) fn inspect(link: &Link, topic: &str) -> Result<Option<TopicInfo>, BrokerError> {
     let metadata = link.metadata(Some(topic))?;
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else { return Ok(None) };
     match found.error().map(Code::from) {
         None => Ok(Some(describe(found))),
         // Between making it and electing leaders.
-        Some(Code::LeaderNotAvailable) => Ok(Some(Found { is_led: false, ..describe(found) })),
+        Some(Code::LeaderNotAvailable) => Ok(Some(TopicInfo { has_leaders: false, ..describe(found) })),
         Some(Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownTopicId) => Ok(None),
         Some(code) => {
             let error = KafkaError::MetadataFetch(code);
-            Err(touching(&link.address(), &place(topic), "look at a topic", error))
+            Err(broker_error(&link.address(), &place(topic), "look at a topic", error))
         }
     }
 }
 
-fn describe(topic: &MetadataTopic) -> Found {
+fn describe(topic: &MetadataTopic) -> TopicInfo {
     let partitions = topic.partitions();
-    Found {
+    TopicInfo {
         partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
-        copies: partitions.iter().map(|partition| partition.replicas().len()).min().unwrap_or(0),
-        is_led: !partitions.is_empty() && partitions.iter().all(|partition| partition.leader() >= 0),
+        replicas: partitions.iter().map(|partition| partition.replicas().len()).min().unwrap_or(0),
+        has_leaders: !partitions.is_empty() && partitions.iter().all(|partition| partition.leader() >= 0),
     }
 }

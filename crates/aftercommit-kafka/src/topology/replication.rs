@@ -16,10 +16,10 @@ pub(super) struct Replication {
 
 impl Replication {
     /// Of an existing topic. The factor comes from metadata, so it is known without the permission to describe settings.
-    pub(super) fn of(copies: usize, settings: Option<&Settings>) -> Self {
+    pub(super) fn of(replicas: usize, settings: Option<&Settings>) -> Self {
         let min_in_sync = settings.and_then(|settings| settings.number("min.insync.replicas"));
         Self {
-            factor: i32::try_from(copies).ok(),
+            factor: i32::try_from(replicas).ok(),
             min_in_sync: min_in_sync.and_then(|min| min.try_into().ok()),
         }
     }
@@ -46,11 +46,11 @@ impl Replication {
                 "its replication factor is {factor} instead of {needed_factor}: a broker failure that the source topic \
                  survives can lose the messages stored here"
             );
-            let mend = format!(
+            let fix = format!(
                 "run `kafka-reassign-partitions.sh --bootstrap-server HOST:PORT --execute --reassignment-json-file FILE` \
                  with {needed_factor} replicas for each partition of {topic}"
             );
-            return Some(Finding::warn(place(topic), what, mend));
+            return Some(Finding::warn(place(topic), what, fix));
         }
         let (min, needed_min) = (self.min_in_sync?, needed.min_in_sync?);
         // A minimum of 1 has its own finding, on every replicated topic.
@@ -70,8 +70,8 @@ mod tests {
 
     use super::*;
 
-    fn topic(copies: usize, min: &str) -> Replication {
-        Replication::of(copies, Some(&Settings::of(&[("min.insync.replicas", min)])))
+    fn topic(replicas: usize, min: &str) -> Replication {
+        Replication::of(replicas, Some(&Settings::of(&[("min.insync.replicas", min)])))
     }
 
     #[test]

@@ -20,8 +20,8 @@ pub(crate) fn retry(subscription: &Subscription, after: Duration) -> Retry {
     if after.is_zero() {
         return Retry { topic: at_once, delay: after };
     }
-    let (words, delay) = in_words(after);
-    Retry { topic: format!("{at_once}.{words}"), delay }
+    let (suffix, delay) = format_delay(after);
+    Retry { topic: format!("{at_once}.{suffix}"), delay }
 }
 
 /// All that a subscription needs: the one without a delay, and one for each tier of its policy.
@@ -35,27 +35,27 @@ pub(crate) fn retries(subscription: &Subscription) -> Vec<Retry> {
 /// A topic of this subscription for another delay: its policy had that one before, and messages may still wait there.
 pub(crate) fn former(subscription: &Subscription, topic: &str) -> Option<Retry> {
     let at_once = retry(subscription, Duration::ZERO).topic;
-    let delay = from_words(topic.strip_prefix(&at_once)?.strip_prefix('.')?)?;
+    let delay = parse_delay(topic.strip_prefix(&at_once)?.strip_prefix('.')?)?;
     Some(Retry { topic: topic.to_owned(), delay })
 }
 
 /// The `<source>.<consumer>` of a name that has the form of a retry topic.
 pub(super) fn owner(topic: &str) -> Option<&str> {
-    let delayed = topic.rsplit_once('.').filter(|(_, words)| from_words(words).is_some());
+    let delayed = topic.rsplit_once('.').filter(|(_, suffix)| parse_delay(suffix).is_some());
     delayed.map_or(topic, |(rest, _)| rest).strip_suffix(".retry")
 }
 
 /// In the largest unit that is exact, and milliseconds at least: what is shorter waits a little longer.
-fn in_words(delay: Duration) -> (String, Duration) {
+fn format_delay(delay: Duration) -> (String, Duration) {
     let millis = delay.as_nanos().div_ceil(1_000_000);
     let exact = UNITS.iter().find(|(_, size)| millis.is_multiple_of(*size));
-    let words =
+    let suffix =
         exact.map_or_else(|| format!("{millis}ms"), |(unit, size)| format!("{}{unit}", millis / size));
-    (words, Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX)))
+    (suffix, Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX)))
 }
 
-fn from_words(words: &str) -> Option<Duration> {
-    let (number, unit) = words.split_at(words.find(|c: char| !c.is_ascii_digit())?);
+fn parse_delay(suffix: &str) -> Option<Duration> {
+    let (number, unit) = suffix.split_at(suffix.find(|c: char| !c.is_ascii_digit())?);
     let (_, size) = UNITS.iter().find(|(known, _)| *known == unit)?;
     let millis = number.parse::<u128>().ok()?.checked_mul(*size)?;
     Some(Duration::from_millis(u64::try_from(millis).ok()?))
@@ -78,8 +78,8 @@ mod tests {
         let millis = Duration::from_millis;
         let delays = [30_000, 300_000, 1_800_000, 1500, 3_600_000, 5_400_000, 90_000].map(millis);
         let topics: Vec<_> = retries(&subscription(&delays)).into_iter().map(|retry| retry.topic).collect();
-        let words = ["", ".1500ms", ".30s", ".90s", ".5min", ".30min", ".1h", ".90min"];
-        assert_eq!(topics, words.map(|words| format!("orders.billing.retry{words}")));
+        let suffix = ["", ".1500ms", ".30s", ".90s", ".5min", ".30min", ".1h", ".90min"];
+        assert_eq!(topics, suffix.map(|suffix| format!("orders.billing.retry{suffix}")));
         let almost = retries(&subscription(&[Duration::from_micros(1500), millis(2)]));
         assert_eq!(almost.len(), 2, "less than a millisecond apart, they are one");
         assert_eq!(almost[1], Retry { topic: "orders.billing.retry.2ms".to_owned(), delay: millis(2) });
@@ -108,9 +108,9 @@ mod tests {
     proptest! {
         #[test]
         fn a_delay_is_read_from_its_name(millis in 1_u64..u64::MAX) {
-            let (words, delay) = in_words(Duration::from_millis(millis));
+            let (suffix, delay) = format_delay(Duration::from_millis(millis));
             prop_assert_eq!(delay, Duration::from_millis(millis));
-            prop_assert_eq!(from_words(&words), Some(delay));
+            prop_assert_eq!(parse_delay(&suffix), Some(delay));
         }
     }
 }

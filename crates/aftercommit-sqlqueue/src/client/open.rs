@@ -8,12 +8,12 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteJournalMode, Sq
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use crate::client::table;
-use crate::error::{FileError, Trouble};
+use crate::error::{FileError, FileFault};
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Between two tries of what was locked.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 fn options(path: &Path, busy: Duration) -> SqliteConnectOptions {
     SqliteConnectOptions::new()
@@ -33,8 +33,8 @@ pub(super) async fn prepare(path: &Path, busy: Duration) -> Result<(), FileError
     let end = Instant::now() + busy;
     loop {
         match prepare_once(path, busy).await {
-            Err(error) if error.trouble == Trouble::Locked && Instant::now() < end => {
-                tokio::time::sleep(PAUSE).await;
+            Err(error) if error.fault == FileFault::Locked && Instant::now() < end => {
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             result => return result,
         }
@@ -44,34 +44,34 @@ pub(super) async fn prepare(path: &Path, busy: Duration) -> Result<(), FileError
 async fn prepare_once(path: &Path, busy: Duration) -> Result<(), FileError> {
     let failed = |error| FileError::of(path, error);
     let mut conn = options(path, busy).create_if_missing(true).connect().await.map_err(failed)?;
-    let result = match has_log(&mut conn).await {
+    let result = match has_wal(&mut conn).await {
         Ok(true) => table::migrate(&mut conn).await.map_err(failed),
-        Ok(false) => Err(FileError::new(path, Trouble::NoLog)),
+        Ok(false) => Err(FileError::new(path, FileFault::NoWal)),
         Err(error) => Err(failed(error)),
     };
     close(conn).await;
     if result? {
         return Ok(());
     }
-    Err(FileError::new(path, Trouble::Newer))
+    Err(FileError::new(path, FileFault::Newer))
 }
 
 /// Opens a file that must be there with its tables.
 pub(super) async fn existing(path: &Path, busy: Duration) -> Result<SqliteConnection, FileError> {
     let failed = |error| FileError::of(path, error);
     let mut conn = options(path, busy).connect().await.map_err(failed)?;
-    let trouble = match table::version(&mut conn).await {
+    let fault = match table::version(&mut conn).await {
         Ok(Some(found)) if found == table::VERSION => return Ok(conn),
-        Ok(Some(found)) if found > table::VERSION => Ok(Trouble::Newer),
-        Ok(_) => Ok(Trouble::NoTables),
+        Ok(Some(found)) if found > table::VERSION => Ok(FileFault::Newer),
+        Ok(_) => Ok(FileFault::NoTables),
         Err(error) => Err(error),
     };
     close(conn).await;
-    Err(trouble.map_or_else(failed, |trouble| FileError::new(path, trouble)))
+    Err(fault.map_or_else(failed, |fault| FileError::new(path, fault)))
 }
 
 /// SQLite keeps another journal, and says so only when it is asked, where it cannot map memory.
-async fn has_log(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+async fn has_wal(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     let mode: String = sqlx::query_scalar("PRAGMA journal_mode").fetch_one(conn).await?;
     Ok(mode == "wal")
 }

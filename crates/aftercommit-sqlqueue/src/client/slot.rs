@@ -5,32 +5,32 @@ use std::path::Path;
 use sqlx::sqlite::SqliteConnection;
 
 use super::{File, open};
-use crate::error::{FileError, Trouble};
+use crate::error::{FileError, FileFault};
 
 /// A connection, if there is one, and which file it is open on.
 ///
 /// It is taken out while it is used: a future that is dropped in the middle, or a runtime that ends, takes the connection
 /// with it, and nobody finds one inside a foreign transaction.
 #[derive(Default)]
-pub(super) struct Seat {
+pub(super) struct ConnectionSlot {
     conn: Option<SqliteConnection>,
     identity: Option<Identity>,
 }
 
-impl Seat {
+impl ConnectionSlot {
     /// The connection, opened anew if there is none or if the path leads to another file by now. A file that was moved or
     /// deleted under an open connection can still be written, and what is written there is lost.
     pub(super) async fn take(&mut self, file: &File) -> Result<SqliteConnection, FileError> {
-        let gone = || FileError::new(&file.path, Trouble::Gone);
-        let there = identity(&file.path);
+        let gone = || FileError::new(&file.path, FileFault::Gone);
+        let current = identity(&file.path);
         match self.conn.take() {
-            Some(conn) if there.is_some() && there == self.identity => return Ok(conn),
+            Some(conn) if current.is_some() && current == self.identity => return Ok(conn),
             Some(conn) => open::close(conn).await,
             None => {}
         }
-        let there = there.ok_or_else(gone)?;
+        let current = current.ok_or_else(gone)?;
         let conn = open::existing(&file.path, file.busy).await?;
-        self.identity = Some(there);
+        self.identity = Some(current);
         Ok(conn)
     }
 
@@ -40,7 +40,7 @@ impl Seat {
         if identity(&file.path) == self.identity {
             return Ok(());
         }
-        Err(FileError::new(&file.path, Trouble::Gone))
+        Err(FileError::new(&file.path, FileFault::Gone))
     }
 }
 

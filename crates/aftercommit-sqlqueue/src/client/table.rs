@@ -12,12 +12,12 @@ mod migrate;
 mod publish;
 mod settle;
 
-pub(crate) use claim::{Claim, Claimed, Lease, Mend, Renew};
+pub(crate) use claim::{Claim, Claimed, Lease, Renew, ResetClock};
 pub(crate) use declare::Declare;
-pub(crate) use inspect::{Found, Sight, depth, found, from_the_future, look};
+pub(crate) use inspect::{Inspection, QueueStatus, depth, inspect, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
 pub(crate) use publish::{Publish, Routed};
-pub(crate) use settle::{Ack, GiveBack, Release, TryToWrite};
+pub(crate) use settle::{Ack, GiveBack, Release, WriteProbe};
 
 pub use inspect::Depth;
 

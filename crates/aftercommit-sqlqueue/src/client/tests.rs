@@ -6,7 +6,7 @@ use sqlx::sqlite::SqliteConnection;
 
 use super::*;
 use crate::SqlQueue;
-use crate::error::{Trouble, unanswered};
+use crate::error::{FileFault, publish_error};
 
 /// Finds no room on the disk, as far as SQLite can tell; the limit ends with the connection.
 struct TooMuch;
@@ -38,8 +38,8 @@ async fn a_full_disk_is_said_and_costs_the_one_that_finds_no_room() {
     }
     assert_eq!(queue.depth("orders").await.unwrap().total(), 9);
     let full = full.unwrap_err();
-    assert_eq!(full.trouble, Trouble::Full);
-    let error = unanswered(to, full);
+    assert_eq!(full.fault, FileFault::Full);
+    let error = publish_error(to, full);
     assert!(matches!(error, PublishError::Unknown { .. }) && error.is_retryable(), "{error:?}");
     let text = error.to_string();
     assert!(text.contains("queue.db") && text.contains("disk is full; make room"), "{text}");

@@ -6,12 +6,12 @@ use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 use tokio::sync::oneshot;
 
-use super::slot::Seat;
+use super::slot::ConnectionSlot;
 use super::{File, open};
-use crate::error::{FileError, Trouble};
+use crate::error::{FileError, FileFault};
 
 /// The most that share a transaction: other processes wait meanwhile.
-const MOST: usize = 100;
+const MAX_JOBS: usize = 100;
 
 /// Something to be written. It may be run more than once, each time in another transaction.
 #[async_trait]
@@ -24,7 +24,7 @@ pub(crate) trait Write: Send + 'static {
     async fn run(&self, conn: &mut SqliteConnection) -> Result<Self::Answer, sqlx::Error>;
 
     /// Whether the answer means that a message may be visible that was not.
-    fn shows(_answer: &Self::Answer) -> bool {
+    fn makes_visible(_answer: &Self::Answer) -> bool {
         false
     }
 }
@@ -34,7 +34,7 @@ pub(crate) trait Write: Send + 'static {
 pub(super) trait Job: Send {
     fn is_wanted(&self) -> bool;
     async fn run(&mut self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error>;
-    fn shows(&self) -> bool;
+    fn makes_visible(&self) -> bool;
     fn finish(self: Box<Self>, outcome: Result<(), FileError>);
 }
 
@@ -55,8 +55,8 @@ impl<W: Write + Sync> Job for Waiting<W> {
         Ok(())
     }
 
-    fn shows(&self) -> bool {
-        self.answer.as_ref().is_some_and(W::shows)
+    fn makes_visible(&self) -> bool {
+        self.answer.as_ref().is_some_and(W::makes_visible)
     }
 
     fn finish(self: Box<Self>, outcome: Result<(), FileError>) {
@@ -75,7 +75,7 @@ impl<W: Write + Sync> Job for Waiting<W> {
 /// A transaction that failed, and whether that was before anything could be committed.
 struct Failed {
     error: FileError,
-    undone: bool,
+    rolled_back: bool,
 }
 
 impl File {
@@ -86,23 +86,25 @@ impl File {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push_back(job);
         // A task of its own: nobody who drops a future may leave a transaction open.
         tokio::spawn(Arc::clone(self).drain());
-        answer.await.unwrap_or_else(|_| Err(FileError::new(&self.path, Trouble::Interrupted)))
+        answer.await.unwrap_or_else(|_| Err(FileError::new(&self.path, FileFault::Interrupted)))
     }
 
     async fn drain(self: Arc<Self>) {
-        let mut seat = self.writer.lock().await;
+        let mut slot = self.writer.lock().await;
         let mut jobs: Vec<_> = {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            let count = waiting.len().min(MOST);
+            let count = waiting.len().min(MAX_JOBS);
             waiting.drain(..count).collect()
         };
         jobs.retain(|job| job.is_wanted());
-        match self.transaction(&mut seat, &mut jobs).await {
+        match self.transaction(&mut slot, &mut jobs).await {
             // One of them may be too much for the disk, or for SQLite: the others shall not suffer.
-            Err(failed) if failed.undone && jobs.len() > 1 && failed.error.is_of_one() => {
+            Err(failed)
+                if failed.rolled_back && jobs.len() > 1 && failed.error.may_be_caused_by_one_job() =>
+            {
                 for job in jobs {
                     let mut alone = vec![job];
-                    let outcome = self.transaction(&mut seat, &mut alone).await;
+                    let outcome = self.transaction(&mut slot, &mut alone).await;
                     self.finish(alone, outcome);
                 }
             }
@@ -112,24 +114,24 @@ impl File {
 
     fn finish(&self, jobs: Vec<Box<dyn Job>>, outcome: Result<(), Failed>) {
         let outcome = outcome.map_err(|failed| failed.error);
-        let shows = outcome.is_ok() && jobs.iter().any(|job| job.shows());
+        let makes_visible = outcome.is_ok() && jobs.iter().any(|job| job.makes_visible());
         for job in jobs {
             job.finish(outcome.clone());
         }
-        if shows {
+        if makes_visible {
             self.changes.send_modify(|count| *count = count.wrapping_add(1));
         }
     }
 
-    async fn transaction(&self, seat: &mut Seat, jobs: &mut [Box<dyn Job>]) -> Result<(), Failed> {
+    async fn transaction(&self, slot: &mut ConnectionSlot, jobs: &mut [Box<dyn Job>]) -> Result<(), Failed> {
         if jobs.is_empty() {
             return Ok(());
         }
-        let mut conn = seat.take(self).await.map_err(|error| Failed { error, undone: true })?;
-        let (error, undone) = match all(&mut conn, jobs).await {
+        let mut conn = slot.take(self).await.map_err(|error| Failed { error, rolled_back: true })?;
+        let (error, rolled_back) = match run_jobs(&mut conn, jobs).await {
             Ok(()) => match sqlx::raw_sql("COMMIT").execute(&mut conn).await {
                 Ok(_) => {
-                    return seat.put_back(self, conn).map_err(|error| Failed { error, undone: false });
+                    return slot.put_back(self, conn).map_err(|error| Failed { error, rolled_back: false });
                 }
                 Err(error) => (error, false),
             },
@@ -137,12 +139,12 @@ impl File {
         };
         // Rolls back what is open.
         open::close(conn).await;
-        Err(Failed { error: FileError::of(&self.path, error), undone })
+        Err(Failed { error: FileError::of(&self.path, error), rolled_back })
     }
 }
 
 /// Write intent at once: a transaction that reads first and writes later is refused without waiting.
-async fn all(conn: &mut SqliteConnection, jobs: &mut [Box<dyn Job>]) -> Result<(), sqlx::Error> {
+async fn run_jobs(conn: &mut SqliteConnection, jobs: &mut [Box<dyn Job>]) -> Result<(), sqlx::Error> {
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut *conn).await?;
     for job in jobs {
         job.run(conn).await?;
@@ -152,7 +154,7 @@ async fn all(conn: &mut SqliteConnection, jobs: &mut [Box<dyn Job>]) -> Result<(
 
 impl FileError {
     /// Whether one of several that share a transaction may be to blame.
-    const fn is_of_one(&self) -> bool {
-        matches!(self.trouble, Trouble::Full | Trouble::Other)
+    const fn may_be_caused_by_one_job(&self) -> bool {
+        matches!(self.fault, FileFault::Full | FileFault::Other)
     }
 }

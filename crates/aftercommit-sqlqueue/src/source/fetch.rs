@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::client::File;
 use crate::client::clock::millis;
-use crate::client::table::{self, Claim, Claimed, Lease, Sight};
+use crate::client::table::{self, Claim, Claimed, Lease, QueueStatus};
 use crate::error::FileError;
 
 /// What a fetch came back with.
@@ -36,22 +36,22 @@ impl Fetch {
         self.visibility
     }
 
-    pub(super) async fn look(&self) -> Result<Option<Sight>, FileError> {
+    pub(super) async fn status(&self) -> Result<Option<QueueStatus>, FileError> {
         let queue = self.queue.clone();
-        self.file.read(move |conn| Box::pin(async move { table::look(conn, &queue).await })).await
+        self.file.read(move |conn| Box::pin(async move { table::status(conn, &queue).await })).await
     }
 
     /// Reads first: a look takes no lock, and an idle queue costs nobody anything.
-    pub(super) async fn run(self: Arc<Self>, most: usize) -> Fetched {
-        let sight = match self.look().await {
-            Ok(Some(sight)) if sight.something => sight,
+    pub(super) async fn run(self: Arc<Self>, limit: usize) -> Fetched {
+        let status = match self.status().await {
+            Ok(Some(status)) if status.has_ready => status,
             Ok(Some(_)) => return Fetched::Nothing,
             Ok(None) => return Fetched::Missing,
             Err(error) => return Fetched::NotRead(error),
         };
         let token = Uuid::new_v4().into_bytes();
-        let most = i64::try_from(most).unwrap_or(i64::MAX);
-        let claim = Claim { queue: sight.queue, token, most, visibility: millis(self.visibility) };
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let claim = Claim { queue: status.queue, token, limit, visibility: millis(self.visibility) };
         match self.file.write(claim).await {
             // Another process was quicker.
             Ok(claimed) if claimed.is_empty() => Fetched::Nothing,

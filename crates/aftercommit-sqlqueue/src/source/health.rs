@@ -8,7 +8,7 @@ use aftercommit_core::{Signal, chain};
 use super::fetch::Fetched;
 use crate::error::FileError;
 
-pub(super) struct Pulse {
+pub(super) struct SourceHealth {
     queue: String,
     signal: Signal,
     state: Mutex<State>,
@@ -21,7 +21,7 @@ struct State {
     ended: bool,
 }
 
-impl Pulse {
+impl SourceHealth {
     /// Up: a source is opened on what was just read.
     pub(super) fn new(queue: &str) -> Self {
         let signal = Signal::new("source", "opening");
@@ -34,7 +34,7 @@ impl Pulse {
     }
 
     /// What a fetch says: one that found nothing to claim has not written.
-    pub(super) fn hear(&self, fetched: &Fetched) {
+    pub(super) fn observe(&self, fetched: &Fetched) {
         match fetched {
             Fetched::Some(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
             Fetched::Nothing => self.read(&Ok(true)),

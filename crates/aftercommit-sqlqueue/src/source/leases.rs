@@ -27,7 +27,7 @@ impl Held {
     }
 }
 
-struct Out {
+struct InFlight {
     token: Token,
     lost: Arc<AtomicBool>,
     /// Set when the acker was dropped: the lease is not renewed and its place is free when it ends.
@@ -35,40 +35,40 @@ struct Out {
 }
 
 /// The leases of one source, by position.
-pub(crate) struct Shelf {
+pub(crate) struct Leases {
     prefetch: usize,
     visibility: Duration,
-    out: Mutex<HashMap<i64, Out>>,
-    room: Notify,
+    in_flight: Mutex<HashMap<i64, InFlight>>,
+    free_slots: Notify,
     closed: AtomicBool,
 }
 
-impl Shelf {
+impl Leases {
     pub(super) fn new(prefetch: usize, visibility: Duration) -> Self {
-        let (out, room) = (Mutex::default(), Notify::new());
-        Self { prefetch, visibility, out, room, closed: AtomicBool::new(false) }
+        let (in_flight, free_slots) = (Mutex::default(), Notify::new());
+        Self { prefetch, visibility, in_flight, free_slots, closed: AtomicBool::new(false) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<i64, Out>> {
-        self.out.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, HashMap<i64, InFlight>> {
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many may be claimed now.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn free_slots(&self) -> usize {
         self.prefetch.saturating_sub(self.lock().len())
     }
 
-    pub(super) async fn wait_for_room(&self) {
-        self.room.notified().await;
+    pub(super) async fn wait_for_slot(&self) {
+        self.free_slots.notified().await;
     }
 
     /// Takes what was claimed. A message that is still out under another claim is known to be lost there.
-    pub(super) fn put(&self, leases: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
-        let mut out = self.lock();
-        let put = leases.into_iter().map(|(lease, claimed)| {
+    pub(super) fn put(&self, claims: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
+        let mut in_flight = self.lock();
+        let put = claims.into_iter().map(|(lease, claimed)| {
             let lost = Arc::new(AtomicBool::new(false));
-            let entry = Out { token: lease.token, lost: Arc::clone(&lost), ends: None };
-            if let Some(before) = out.insert(lease.position, entry) {
+            let entry = InFlight { token: lease.token, lost: Arc::clone(&lost), ends: None };
+            if let Some(before) = in_flight.insert(lease.position, entry) {
                 before.lost.store(true, Ordering::Relaxed);
             }
             (Held { lease, lost }, claimed)
@@ -78,53 +78,55 @@ impl Shelf {
 
     /// What is to be renewed.
     pub(super) fn to_renew(&self) -> Vec<Lease> {
-        let out = self.lock();
-        let in_hand = out.iter().filter(|(_, out)| out.ends.is_none());
-        in_hand.map(|(&position, out)| Lease { position, token: out.token }).collect()
+        let in_flight = self.lock();
+        let active = in_flight.iter().filter(|(_, in_flight)| in_flight.ends.is_none());
+        active.map(|(&position, in_flight)| Lease { position, token: in_flight.token }).collect()
     }
 
     /// Everything that is unsettled, dropped or not.
-    pub(super) fn leases(&self) -> Vec<Lease> {
-        self.lock().iter().map(|(&position, out)| Lease { position, token: out.token }).collect()
+    pub(super) fn all(&self) -> Vec<Lease> {
+        self.lock().iter().map(|(&position, in_flight)| Lease { position, token: in_flight.token }).collect()
     }
 
     /// Takes out what is no longer ours.
     pub(super) fn lose(&self, lost: &[Lease]) {
         for lease in lost {
-            self.take_out(*lease, |out| out.lost.store(true, Ordering::Relaxed));
+            self.remove_with(*lease, |in_flight| in_flight.lost.store(true, Ordering::Relaxed));
         }
     }
 
     pub(crate) fn remove(&self, lease: Lease) {
-        self.take_out(lease, |_| {});
+        self.remove_with(lease, |_| {});
     }
 
-    fn take_out(&self, lease: Lease, last: impl FnOnce(&Out)) {
-        let mut out = self.lock();
-        if out.get(&lease.position).is_some_and(|out| out.token == lease.token)
-            && let Some(taken) = out.remove(&lease.position)
+    fn remove_with(&self, lease: Lease, last: impl FnOnce(&InFlight)) {
+        let mut in_flight = self.lock();
+        if in_flight.get(&lease.position).is_some_and(|in_flight| in_flight.token == lease.token)
+            && let Some(taken) = in_flight.remove(&lease.position)
         {
             last(&taken);
-            self.room.notify_one();
+            self.free_slots.notify_one();
         }
     }
 
     /// Nobody can settle it any more.
     pub(crate) fn abandon(&self, lease: Lease) {
-        let mut out = self.lock();
-        if let Some(out) = out.get_mut(&lease.position).filter(|out| out.token == lease.token) {
-            out.ends = Some(Instant::now() + self.visibility);
+        let mut in_flight = self.lock();
+        if let Some(in_flight) =
+            in_flight.get_mut(&lease.position).filter(|in_flight| in_flight.token == lease.token)
+        {
+            in_flight.ends = Some(Instant::now() + self.visibility);
         }
     }
 
     /// Frees the places of abandoned leases that have ended.
-    pub(super) fn clear(&self) {
+    pub(super) fn expire_abandoned(&self) {
         let now = Instant::now();
-        let mut out = self.lock();
-        let before = out.len();
-        out.retain(|_, out| out.ends.is_none_or(|ends| ends > now));
-        if out.len() < before {
-            self.room.notify_one();
+        let mut in_flight = self.lock();
+        let before = in_flight.len();
+        in_flight.retain(|_, in_flight| in_flight.ends.is_none_or(|ends| ends > now));
+        if in_flight.len() < before {
+            self.free_slots.notify_one();
         }
     }
 

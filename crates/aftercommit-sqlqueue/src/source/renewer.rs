@@ -6,58 +6,58 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::fetch::Fetch;
-use super::health::Pulse;
-use super::leases::Shelf;
-use crate::client::clock::{Watch, millis};
-use crate::client::table::{Mend, Renew, TryToWrite, from_the_future};
+use super::health::SourceHealth;
+use super::leases::Leases;
+use crate::client::clock::{JumpDetector, millis};
+use crate::client::table::{Renew, ResetClock, WriteProbe, starts_in_future};
 use crate::error::FileError;
 
 /// The longest pause between two looks.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) struct Keeper {
+pub(super) struct LeaseRenewer {
     pub(super) fetch: Arc<Fetch>,
-    pub(super) shelf: Arc<Shelf>,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) leases: Arc<Leases>,
+    pub(super) health: Arc<SourceHealth>,
 }
 
-impl Keeper {
+impl LeaseRenewer {
     /// Until it is aborted.
     pub(super) async fn run(self) {
         let third = self.fetch.visibility() / 3;
         let mut renewed = Instant::now();
-        let mut watch = Watch::new();
-        let mut suspicious = false;
+        let mut detector = JumpDetector::new();
+        let mut check_clock = false;
         loop {
-            tokio::time::sleep(LOOK.min(third / 2)).await;
-            self.shelf.clear();
+            tokio::time::sleep(CHECK_INTERVAL.min(third / 2)).await;
+            self.leases.expire_abandoned();
             let due = renewed.elapsed() >= third;
             // What failed is tried again at the next look, not a third later.
             if due && self.renew().await {
                 renewed = Instant::now();
-            } else if self.pulse.cannot_write() {
-                let tried = self.fetch.file.write(TryToWrite).await;
-                self.pulse.wrote(&tried);
+            } else if self.health.cannot_write() {
+                let tried = self.fetch.file.write(WriteProbe).await;
+                self.health.wrote(&tried);
             }
             // Until it could be looked into.
-            suspicious |= watch.is_suspicious();
-            let found = self.look(suspicious).await;
-            suspicious &= found.is_err();
-            self.pulse.read(&found);
+            check_clock |= detector.should_check();
+            let found = self.check(check_clock).await;
+            check_clock &= found.is_err();
+            self.health.read(&found);
         }
     }
 
     async fn renew(&self) -> bool {
-        let leases = self.shelf.to_renew();
+        let leases = self.leases.to_renew();
         if leases.is_empty() {
             return true;
         }
         let visibility = millis(self.fetch.visibility());
         let renewed = self.fetch.file.write(Renew { leases, visibility }).await;
-        self.pulse.wrote(&renewed);
+        self.health.wrote(&renewed);
         match renewed {
             Ok(lost) => {
-                self.shelf.lose(&lost);
+                self.leases.lose(&lost);
                 true
             }
             Err(_) => false,
@@ -66,16 +66,17 @@ impl Keeper {
 
     /// Whether the queue is there. If the clock may have jumped back, which takes a look at everything that is leased or
     /// delayed, that is put right on the way.
-    async fn look(&self, suspicious: bool) -> Result<bool, FileError> {
-        let Some(sight) = self.fetch.look().await? else { return Ok(false) };
-        if !suspicious {
+    async fn check(&self, check_clock: bool) -> Result<bool, FileError> {
+        let Some(status) = self.fetch.status().await? else { return Ok(false) };
+        if !check_clock {
             return Ok(true);
         }
         let file = &self.fetch.file;
-        let jumped =
-            file.read(move |conn| Box::pin(async move { from_the_future(conn, sight.queue).await })).await?;
+        let jumped = file
+            .read(move |conn| Box::pin(async move { starts_in_future(conn, status.queue).await }))
+            .await?;
         if jumped {
-            let mended = file.write(Mend { queue: sight.queue }).await?;
+            let mended = file.write(ResetClock { queue: status.queue }).await?;
             tracing::warn!(mended, "the clock has jumped back: leases and delays begin anew");
         }
         Ok(true)

@@ -53,7 +53,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
     })
 }
 
-fn wrong(what: &'static str, reason: &str) -> ConfigError {
+fn invalid_value(what: &'static str, reason: &str) -> ConfigError {
     ConfigError::Invalid { what, reason: reason.to_owned() }
 }
 
@@ -62,7 +62,7 @@ fn sasl(value: &str) -> Result<Sasl, ConfigError> {
         "plain" => Ok(Sasl::Plain),
         "scram-sha-256" => Ok(Sasl::ScramSha256),
         "scram-sha-512" => Ok(Sasl::ScramSha512),
-        _ => Err(wrong("sasl", "it is neither plain nor scram-sha-256 nor scram-sha-512")),
+        _ => Err(invalid_value("sasl", "it is neither plain nor scram-sha-256 nor scram-sha-512")),
     }
 }
 
@@ -70,7 +70,7 @@ fn assignor(value: &str) -> Result<Assignor, ConfigError> {
     match value {
         "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
         "range" => Ok(Assignor::Range),
-        _ => Err(wrong("assignor", "it is neither cooperative-sticky nor range")),
+        _ => Err(invalid_value("assignor", "it is neither cooperative-sticky nor range")),
     }
 }
 
@@ -78,7 +78,7 @@ fn start(value: &str) -> Result<Start, ConfigError> {
     match value {
         "earliest" => Ok(Start::Earliest),
         "latest" => Ok(Start::Latest),
-        _ => Err(wrong("start", "it is neither earliest nor latest")),
+        _ => Err(invalid_value("start", "it is neither earliest nor latest")),
     }
 }
 
@@ -89,6 +89,6 @@ fn compression(value: &str) -> Result<Compression, ConfigError> {
         "snappy" => Ok(Compression::Snappy),
         "lz4" => Ok(Compression::Lz4),
         "zstd" => Ok(Compression::Zstd),
-        _ => Err(wrong("compression", "it is none of none, gzip, snappy, lz4 and zstd")),
+        _ => Err(invalid_value("compression", "it is none of none, gzip, snappy, lz4 and zstd")),
     }
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 fn answer(failure: Failure) -> PublishError {
-    failure.of(Destination::new("orders"))
+    failure.into_error(Destination::new("orders"))
 }
 
 fn reported(code: Code) -> Failure {
@@ -26,7 +26,7 @@ fn only_what_is_surely_not_kept_is_refused() {
         let refused = answer(Failure::NotSent(KafkaError::MessageProduction(code)));
         assert!(matches!(refused, PublishError::Refused { later: true, .. }), "{code:?} before it was sent");
     }
-    assert!(matches!(answer(Failure::NoAnswer { why: None }), PublishError::Unknown { .. }));
+    assert!(matches!(answer(Failure::TimedOut { cause: None }), PublishError::Unknown { .. }));
     assert!(matches!(answer(Failure::sent(KafkaError::Canceled, None)), PublishError::Unknown { .. }));
 }
 
@@ -49,11 +49,11 @@ fn refusals_say_whether_later_may_help() {
 
 #[test]
 fn what_a_batch_was_refused_for_is_tried_alone() {
-    assert!(reported(Code::MessageSizeTooLarge).is_of_the_batch());
-    assert!(reported(Code::InvalidDifferentRecord).is_of_the_batch());
-    assert!(!reported(Code::MessageTimedOut).is_of_the_batch());
+    assert!(reported(Code::MessageSizeTooLarge).is_batch_error());
+    assert!(reported(Code::InvalidDifferentRecord).is_batch_error());
+    assert!(!reported(Code::MessageTimedOut).is_batch_error());
     let local = Failure::NotSent(KafkaError::MessageProduction(Code::MessageSizeTooLarge));
-    assert!(!local.is_of_the_batch(), "the client looks at each record");
+    assert!(!local.is_batch_error(), "the client looks at each record");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::*;
-use partition::{Account, Of};
+use partition::{ModelPartition, Status};
 
 const PREFETCH: usize = 4;
 const AHEAD: usize = 6;
@@ -62,7 +62,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-struct Out {
+struct InFlight {
     number: i32,
     serial: u64,
     offset: i64,
@@ -70,69 +70,85 @@ struct Out {
 }
 
 struct World {
-    shelf: Arc<Shelf>,
-    accounts: BTreeMap<i32, Account>,
-    out: Vec<Out>,
-    leaving: Vec<(i32, u64, Arc<Assigned>)>,
+    buffer: Arc<DeliveryBuffer>,
+    partitions: BTreeMap<i32, ModelPartition>,
+    in_flight: Vec<InFlight>,
+    revoked: Vec<(i32, u64, Arc<Assignment>)>,
     serials: u64,
     /// What the broker remembers as reserved, over all assignments.
-    memory: BTreeMap<i32, i64>,
+    reservations: BTreeMap<i32, i64>,
     /// Everything that was handed out and did not come back.
-    had: BTreeSet<(i32, i64)>,
+    delivered: BTreeSet<(i32, i64)>,
 }
 
 impl World {
     fn new() -> Self {
-        let shelf = Arc::new(Shelf::new(PREFETCH, LONGEST, AHEAD, Bells::default()));
-        let (accounts, out, leaving) = (BTreeMap::new(), Vec::new(), Vec::new());
-        Self { shelf, accounts, out, leaving, serials: 0, memory: BTreeMap::new(), had: BTreeSet::new() }
+        let buffer = Arc::new(DeliveryBuffer::new(PREFETCH, LONGEST, AHEAD, Unparkers::default()));
+        let (partitions, in_flight, revoked) = (BTreeMap::new(), Vec::new(), Vec::new());
+        Self {
+            buffer,
+            partitions,
+            in_flight,
+            revoked,
+            serials: 0,
+            reservations: BTreeMap::new(),
+            delivered: BTreeSet::new(),
+        }
     }
 
     fn assign(&mut self, number: i32) {
-        self.shelf.assign(Partition::own(number));
-        let reserved = self.memory.get(&number).copied();
-        for assigned in self.shelf.unlearnt() {
-            self.shelf.learn(&assigned, None, reserved);
+        self.buffer.assign(Partition::source(number));
+        let reserved = self.reservations.get(&number).copied();
+        for assignment in self.buffer.unloaded() {
+            self.buffer.load(&assignment, None, reserved);
         }
         self.begin(number, reserved.unwrap_or(i64::MIN));
     }
 
-    fn begin(&mut self, number: i32, before: i64) -> &mut Account {
+    fn begin(&mut self, number: i32, before: i64) -> &mut ModelPartition {
         self.serials += 1;
         let (serial, committed, granted) = (self.serials, i64::MIN, before);
-        let account = Account { serial, committed, before, granted, ..Account::default() };
-        self.accounts.insert(number, account);
-        self.accounts.get_mut(&number).expect("it was inserted")
+        let tracked = ModelPartition { serial, committed, before, granted, ..ModelPartition::default() };
+        self.partitions.insert(number, tracked);
+        self.partitions.get_mut(&number).expect("it was inserted")
     }
 
     fn put(&mut self, number: i32, offset: i64) {
         // The poller asks first.
-        let partition = Partition::own(number);
-        if self.shelf.room() == 0 || !self.shelf.may_run(partition) {
+        let partition = Partition::source(number);
+        if self.buffer.free_slots() == 0 || !self.buffer.may_read(partition) {
             return;
         }
-        self.shelf.put(partition, offset, Message::new(format!("{number}/{offset}")));
-        let account = match self.accounts.get_mut(&number) {
-            Some(account) if offset < account.next => {
-                let before = account.before.max(account.granted);
+        self.buffer.put(partition, offset, Message::new(format!("{number}/{offset}")));
+        let tracked = match self.partitions.get_mut(&number) {
+            Some(tracked) if offset < tracked.next => {
+                let before = tracked.before.max(tracked.granted);
                 self.begin(number, before)
             }
-            Some(account) => account,
+            Some(tracked) => tracked,
             None => unreachable!("what is not assigned may not run"),
         };
-        if account.messages.is_empty() {
-            account.committed = offset;
+        if tracked.messages.is_empty() {
+            tracked.committed = offset;
         }
-        account.messages.insert(offset, if offset < account.granted { Of::Ready } else { Of::Waiting });
-        account.next = offset + 1;
+        tracked
+            .messages
+            .insert(offset, if offset < tracked.granted { Status::Ready } else { Status::Waiting });
+        tracked.next = offset + 1;
     }
 
     fn take(&mut self, max: usize) -> Result<(), TestCaseError> {
         let now = Instant::now();
-        let due = |of: &Of| matches!(of, Of::Ready) || matches!(of, Of::Held(due) if *due <= now);
-        let waiting =
-            self.accounts.values().flat_map(|account| account.messages.values()).filter(|of| due(of)).count();
-        let Some(taken) = self.shelf.take(max).now_or_never() else {
+        let due = |status: &Status| {
+            matches!(status, Status::Ready) || matches!(status, Status::Held(due) if *due <= now)
+        };
+        let waiting = self
+            .partitions
+            .values()
+            .flat_map(|tracked| tracked.messages.values())
+            .filter(|status| due(status))
+            .count();
+        let Some(taken) = self.buffer.take(max).now_or_never() else {
             prop_assert_eq!(waiting, 0, "messages are lost");
             return Ok(());
         };
@@ -143,48 +159,48 @@ impl World {
                 String::from_utf8(delivery.message.body.clone().expect("a body").to_vec()).expect("text");
             let (number, offset) = body.split_once('/').expect("a place");
             let (number, offset) = (number.parse().expect("a number"), offset.parse().expect("an offset"));
-            let account = self.accounts.get_mut(&number);
-            let Some(account) = account.filter(|account| !account.leaving) else {
+            let tracked = self.partitions.get_mut(&number);
+            let Some(tracked) = tracked.filter(|tracked| !tracked.revoked) else {
                 return Err(TestCaseError::fail(format!("{body} of a partition that is leaving")));
             };
-            let earlier = account.messages.range(..offset).any(|(_, of)| *of == Of::Ready);
-            let of = account.messages.get_mut(&offset).expect("it was put");
-            prop_assert!(due(of), "{} is handed out and was {:?}", body, of);
-            prop_assert!(*of != Of::Ready || !earlier, "{} before an earlier one", body);
-            let said = match *of {
-                Of::Held(_) => Redelivered::Yes,
-                _ if offset < account.before => Redelivered::Unknown,
+            let earlier = tracked.messages.range(..offset).any(|(_, status)| *status == Status::Ready);
+            let status = tracked.messages.get_mut(&offset).expect("it was put");
+            prop_assert!(due(status), "{} is handed out and was {:?}", body, status);
+            prop_assert!(*status != Status::Ready || !earlier, "{} before an earlier one", body);
+            let expected = match *status {
+                Status::Held(_) => Redelivered::Yes,
+                _ if offset < tracked.before => Redelivered::Unknown,
                 _ => Redelivered::No,
             };
-            prop_assert_eq!(delivery.redelivered, said, "of {}", body);
-            let is_first = self.had.insert((number, offset));
-            prop_assert!(said != Redelivered::No || is_first, "{} had been handed out before", body);
-            *of = Of::Out;
-            let serial = account.serial;
-            self.out.push(Out { number, serial, offset, acker: delivery.into_acker() });
+            prop_assert_eq!(delivery.redelivered, expected, "of {}", body);
+            let is_first = self.delivered.insert((number, offset));
+            prop_assert!(expected != Redelivered::No || is_first, "{} had been handed out before", body);
+            *status = Status::InFlight;
+            let serial = tracked.serial;
+            self.in_flight.push(InFlight { number, serial, offset, acker: delivery.into_acker() });
         }
         Ok(())
     }
 
     /// The account that a delivery belongs to, as long as that assignment lasts.
-    fn of(&mut self, number: i32, serial: u64) -> Option<&mut Account> {
-        self.accounts.get_mut(&number).filter(|account| account.serial == serial)
+    fn current(&mut self, number: i32, serial: u64) -> Option<&mut ModelPartition> {
+        self.partitions.get_mut(&number).filter(|tracked| tracked.serial == serial)
     }
 
-    fn pick(&mut self, at: Index) -> Option<Out> {
-        (!self.out.is_empty()).then(|| self.out.swap_remove(at.index(self.out.len())))
+    fn pick(&mut self, at: Index) -> Option<InFlight> {
+        (!self.in_flight.is_empty()).then(|| self.in_flight.swap_remove(at.index(self.in_flight.len())))
     }
 
     #[expect(clippy::disallowed_methods, reason = "ack itself is tested")]
-    fn ack(&mut self, out: Out) -> Result<(), TestCaseError> {
-        let Out { number, serial, offset, acker } = out;
+    fn ack(&mut self, in_flight: InFlight) -> Result<(), TestCaseError> {
+        let InFlight { number, serial, offset, acker } = in_flight;
         let answer = acker.ack().now_or_never();
-        let Some(account) = self.of(number, serial) else {
+        let Some(tracked) = self.current(number, serial) else {
             prop_assert!(matches!(answer, Some(Err(SettleError::Lost { .. }))), "{:?}", answer);
             return Ok(());
         };
-        let is_lowest = account.lowest_open() == Some(offset);
-        account.messages.insert(offset, Of::Settled);
+        let is_lowest = tracked.lowest_open() == Some(offset);
+        tracked.messages.insert(offset, Status::Settled);
         match answer {
             None => prop_assert!(is_lowest, "it waits for a commit that does not cover it"),
             Some(answer) => prop_assert!(!is_lowest && matches!(answer, Ok(Settled::Staged)), "{:?}", answer),
@@ -192,48 +208,48 @@ impl World {
         Ok(())
     }
 
-    fn give_back(&mut self, out: Out, seconds: u64) -> Result<(), TestCaseError> {
-        let Out { number, serial, offset, acker } = out;
+    fn give_back(&mut self, in_flight: InFlight, seconds: u64) -> Result<(), TestCaseError> {
+        let InFlight { number, serial, offset, acker } = in_flight;
         let delay = Duration::from_secs(seconds);
         let answer = acker.give_back(Redelivery::After(delay)).now_or_never().expect("it does not wait");
-        match self.of(number, serial) {
-            Some(account) if !account.leaving => {
+        match self.current(number, serial) {
+            Some(tracked) if !tracked.revoked => {
                 prop_assert!(matches!(answer, Ok(Settled::Staged)), "{:?}", answer);
-                account.messages.insert(offset, Of::Held(Instant::now() + delay));
+                tracked.messages.insert(offset, Status::Held(Instant::now() + delay));
             }
-            account => {
+            tracked => {
                 prop_assert!(matches!(answer, Err(SettleError::Lost { .. })), "{:?}", answer);
-                account.into_iter().for_each(|account| {
-                    account.messages.insert(offset, Of::Gone);
+                tracked.into_iter().for_each(|tracked| {
+                    tracked.messages.insert(offset, Status::Gone);
                 });
             }
         }
         Ok(())
     }
 
-    fn leave(&mut self, number: i32) {
-        let left = self.shelf.leave(&[Partition::own(number)]);
-        if let Some(account) = self.accounts.get_mut(&number) {
-            account.leaving = true;
-            let back = account.messages.iter().filter(|(_, of)| matches!(of, Of::Held(_)));
+    fn revoke(&mut self, number: i32) {
+        let left = self.buffer.revoke(&[Partition::source(number)]);
+        if let Some(tracked) = self.partitions.get_mut(&number) {
+            tracked.revoked = true;
+            let back = tracked.messages.iter().filter(|(_, status)| matches!(status, Status::Held(_)));
             for (offset, _) in back {
-                self.had.remove(&(number, *offset));
+                self.delivered.remove(&(number, *offset));
             }
-            account.forget_what_lies_here();
-            let serial = account.serial;
-            self.leaving.extend(left.into_iter().map(|assigned| (number, serial, assigned)));
+            tracked.drop_buffered();
+            let serial = tracked.serial;
+            self.revoked.extend(left.into_iter().map(|assignment| (number, serial, assignment)));
         }
     }
 
     /// The process goes on, and nobody in it has anything of the partition.
-    fn clear(&mut self, number: i32, serial: u64, assigned: &Arc<Assigned>) -> Result<(), TestCaseError> {
-        self.shelf.clear(std::slice::from_ref(assigned));
-        if assigned.out() == 0
-            && let Some(account) = self.accounts.get(&number).filter(|account| account.serial == serial)
+    fn clear(&mut self, number: i32, serial: u64, assignment: &Arc<Assignment>) -> Result<(), TestCaseError> {
+        self.buffer.clear(std::slice::from_ref(assignment));
+        if assignment.in_flight() == 0
+            && let Some(tracked) = self.partitions.get(&number).filter(|tracked| tracked.serial == serial)
         {
-            let back = account.messages.iter().filter(|(_, of)| **of == Of::Gone);
+            let back = tracked.messages.iter().filter(|(_, status)| **status == Status::Gone);
             for (offset, _) in back {
-                self.had.remove(&(number, *offset));
+                self.delivered.remove(&(number, *offset));
             }
         }
         self.commit()
@@ -241,28 +257,28 @@ impl World {
 
     fn end(&mut self, number: i32) -> Result<(), TestCaseError> {
         let (over, kept) =
-            std::mem::take(&mut self.leaving).into_iter().partition(|(left, ..)| *left == number);
-        self.leaving = kept;
-        let over: Vec<(i32, u64, Arc<Assigned>)> = over;
-        for (number, serial, assigned) in over {
-            self.clear(number, serial, &assigned)?;
-            self.shelf.end(&[assigned]);
-            if self.of(number, serial).is_some() {
-                self.accounts.remove(&number);
+            std::mem::take(&mut self.revoked).into_iter().partition(|(left, ..)| *left == number);
+        self.revoked = kept;
+        let over: Vec<(i32, u64, Arc<Assignment>)> = over;
+        for (number, serial, assignment) in over {
+            self.clear(number, serial, &assignment)?;
+            self.buffer.end(&[assignment]);
+            if self.current(number, serial).is_some() {
+                self.partitions.remove(&number);
             }
         }
         Ok(())
     }
 
     fn commit(&mut self) -> Result<(), TestCaseError> {
-        for due in self.shelf.due(|all| all) {
-            self.shelf.committed(&due);
-            let number = due.assigned.partition().number;
-            self.memory.insert(number, due.reserved.max(due.position));
-            let account = self.accounts.get_mut(&number).expect("it is assigned");
-            prop_assert!(account.leaving || due.reserved >= account.next, "some still wait");
-            account.committed = due.position.max(account.committed);
-            account.grant(due.reserved);
+        for due in self.buffer.due(|all| all) {
+            self.buffer.committed(&due);
+            let number = due.assignment.partition().number;
+            self.reservations.insert(number, due.reserved.max(due.position));
+            let tracked = self.partitions.get_mut(&number).expect("it is assigned");
+            prop_assert!(tracked.revoked || due.reserved >= tracked.next, "some still wait");
+            tracked.committed = due.position.max(tracked.committed);
+            tracked.grant(due.reserved);
         }
         Ok(())
     }
@@ -271,78 +287,88 @@ impl World {
         match step {
             Step::Assign(number) => self.assign(number),
             Step::Put { number, gap } => {
-                let next = self.accounts.get(&number).map(|account| account.next);
+                let next = self.partitions.get(&number).map(|tracked| tracked.next);
                 self.put(number, next.unwrap_or_default() + gap);
             }
             Step::Rewind { number, back } => {
-                let next = self.accounts.get(&number).map(|account| account.next);
+                let next = self.partitions.get(&number).map(|tracked| tracked.next);
                 self.put(number, (next.unwrap_or_default() - back).max(0));
             }
             Step::Pass { number, gap } => {
-                let account = self.accounts.get_mut(&number);
-                let position = account.as_ref().map_or(0, |account| account.next) + gap;
-                self.shelf.pass(Partition::own(number), position);
-                if let Some(account) =
-                    account.filter(|account| !account.leaving && !account.messages.is_empty())
+                let tracked = self.partitions.get_mut(&number);
+                let position = tracked.as_ref().map_or(0, |tracked| tracked.next) + gap;
+                self.buffer.pass(Partition::source(number), position);
+                if let Some(tracked) =
+                    tracked.filter(|tracked| !tracked.revoked && !tracked.messages.is_empty())
                 {
-                    account.next = position;
+                    tracked.next = position;
                 }
             }
             Step::Take(max) => self.take(max)?,
             Step::Ack(at) => {
-                if let Some(out) = self.pick(at) {
-                    self.ack(out)?;
+                if let Some(in_flight) = self.pick(at) {
+                    self.ack(in_flight)?;
                 }
             }
             Step::GiveBack(at, seconds) => {
-                if let Some(out) = self.pick(at) {
-                    self.give_back(out, seconds)?;
+                if let Some(in_flight) = self.pick(at) {
+                    self.give_back(in_flight, seconds)?;
                 }
             }
             Step::Forget(at) => {
-                if let Some(out) = self.pick(at)
-                    && let Some(account) = self.of(out.number, out.serial)
+                if let Some(in_flight) = self.pick(at)
+                    && let Some(tracked) = self.current(in_flight.number, in_flight.serial)
                 {
-                    account.messages.insert(out.offset, Of::Gone);
+                    tracked.messages.insert(in_flight.offset, Status::Gone);
                 }
             }
             Step::Wait(seconds) => tokio::time::advance(Duration::from_secs(seconds)).await,
-            Step::Leave(number) => self.leave(number),
+            Step::Leave(number) => self.revoke(number),
             Step::End(number) => self.end(number)?,
             Step::Commit => self.commit()?,
         }
-        self.holds()
+        self.check_invariants()
     }
 
-    fn holds(&self) -> Result<(), TestCaseError> {
-        let news: BTreeMap<_, _> = self
-            .shelf
-            .news()
+    fn check_invariants(&self) -> Result<(), TestCaseError> {
+        let uncommitted: BTreeMap<_, _> = self
+            .buffer
+            .uncommitted()
             .into_iter()
-            .map(|(assigned, position)| (assigned.partition().number, position))
+            .map(|(assignment, position)| (assignment.partition().number, position))
             .collect();
-        let told = self.accounts.iter().filter(|(_, account)| !account.messages.is_empty());
-        let told = told.map(|(number, account)| (*number, account.position(), account.committed));
-        let wanted: BTreeMap<_, _> = told
+        let positions = self.partitions.iter().filter(|(_, tracked)| !tracked.messages.is_empty());
+        let positions = positions.map(|(number, tracked)| (*number, tracked.position(), tracked.committed));
+        let wanted: BTreeMap<_, _> = positions
             .filter(|(_, position, committed)| position > committed)
             .map(|(number, position, _)| (number, position))
             .collect();
-        prop_assert_eq!(news, wanted, "what is committed next");
-        let open: usize = self.accounts.values().map(Account::open).sum();
+        prop_assert_eq!(uncommitted, wanted, "what is committed next");
+        let open: usize = self.partitions.values().map(ModelPartition::open).sum();
         prop_assert!(open <= PREFETCH, "{} are open", open);
-        prop_assert_eq!(self.shelf.room(), PREFETCH - open);
+        prop_assert_eq!(self.buffer.free_slots(), PREFETCH - open);
         for number in 0..3 {
-            let account = self.accounts.get(&number);
-            let may = account.is_some_and(|account| !account.leaving && account.ahead() < AHEAD);
-            prop_assert_eq!(self.shelf.may_run(Partition::own(number)), may, "whether {} may run", number);
+            let tracked = self.partitions.get(&number);
+            let may = tracked.is_some_and(|tracked| !tracked.revoked && tracked.ahead() < AHEAD);
+            prop_assert_eq!(
+                self.buffer.may_read(Partition::source(number)),
+                may,
+                "whether {} may run",
+                number
+            );
         }
-        for out in &self.out {
-            let account = self.accounts.get(&out.number).filter(|account| account.serial == out.serial);
-            prop_assert_eq!(out.acker.is_lost(), account.is_none_or(|account| account.leaving));
+        for in_flight in &self.in_flight {
+            let tracked =
+                self.partitions.get(&in_flight.number).filter(|tracked| tracked.serial == in_flight.serial);
+            prop_assert_eq!(in_flight.acker.is_lost(), tracked.is_none_or(|tracked| tracked.revoked));
         }
-        for (number, serial, assigned) in &self.leaving {
-            let out = self.out.iter().filter(|out| (out.number, out.serial) == (*number, *serial)).count();
-            prop_assert_eq!(assigned.out(), out, "in somebody's hands");
+        for (number, serial, assignment) in &self.revoked {
+            let in_flight = self
+                .in_flight
+                .iter()
+                .filter(|in_flight| (in_flight.number, in_flight.serial) == (*number, *serial))
+                .count();
+            prop_assert_eq!(assignment.in_flight(), in_flight, "in somebody's hands");
         }
         Ok(())
     }

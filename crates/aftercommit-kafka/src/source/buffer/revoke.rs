@@ -2,78 +2,80 @@
 
 use std::sync::Arc;
 
-use super::{Shelf, State};
-use crate::source::partition::assignment::Assigned;
-use crate::source::partition::{Account, Item};
+use super::{DeliveryBuffer, State};
+use crate::source::partition::assignment::Assignment;
+use crate::source::partition::{Item, PartitionState};
 use crate::source::topics::Partition;
 
-impl Shelf {
+impl DeliveryBuffer {
     /// The assignments of these partitions.
-    pub(crate) fn assigned(&self, partitions: &[Partition]) -> Vec<Arc<Assigned>> {
+    pub(crate) fn assignments(&self, partitions: &[Partition]) -> Vec<Arc<Assignment>> {
         let state = self.lock();
         let known = partitions.iter().filter_map(|partition| state.partitions.get(partition));
-        known.map(|account| Arc::clone(&account.assigned)).collect()
+        known.map(|tracked| Arc::clone(&tracked.assignment)).collect()
     }
 
     /// Partitions are being taken from us: nothing of them is handed out any more, and what lies here
     /// is dropped. What is out may still be settled. Answers the partitions that are known.
-    pub(crate) fn leave(&self, partitions: &[Partition]) -> Vec<Arc<Assigned>> {
+    pub(crate) fn revoke(&self, partitions: &[Partition]) -> Vec<Arc<Assignment>> {
         let mut state = self.lock();
         let State { partitions: known, ready, held, .. } = &mut *state;
-        let mut leaving = Vec::new();
+        let mut revoked = Vec::new();
         for partition in partitions {
-            let Some(account) = known.get_mut(partition) else { continue };
-            let is_of = |item: &&Item| Arc::ptr_eq(item.assigned(), &account.assigned);
-            let unseen = ready.iter().find(is_of).map(Item::offset);
-            let back: Vec<_> = held.values().filter(is_of).map(Item::offset).collect();
-            account.assigned.leave();
-            account.leave(unseen, &back);
-            leaving.push(Arc::clone(&account.assigned));
+            let Some(tracked) = known.get_mut(partition) else { continue };
+            let belongs = |item: &&Item| Arc::ptr_eq(item.assignment(), &tracked.assignment);
+            let first_undelivered = ready.iter().find(belongs).map(Item::offset);
+            let given_back: Vec<_> = held.values().filter(belongs).map(Item::offset).collect();
+            tracked.assignment.revoke();
+            tracked.revoke(first_undelivered, &given_back);
+            revoked.push(Arc::clone(&tracked.assignment));
         }
-        state.forget(Assigned::is_leaving);
+        state.discard(Assignment::is_revoked);
         drop(state);
         // What was reserved in advance is given back.
-        self.news.ring();
-        leaving
+        self.committer.unpark();
+        revoked
     }
 
     /// Clears messages of suspicion that came back to this process, which goes on.
-    pub(crate) fn clear(&self, leaving: &[Arc<Assigned>]) {
+    pub(crate) fn clear(&self, revoked: &[Arc<Assignment>]) {
         let mut state = self.lock();
-        let known = |account: &&mut Account| leaving.iter().any(|one| Arc::ptr_eq(one, &account.assigned));
-        state.partitions.values_mut().filter(known).for_each(Account::clear);
+        let known =
+            |tracked: &&mut PartitionState| revoked.iter().any(|one| Arc::ptr_eq(one, &tracked.assignment));
+        state.partitions.values_mut().filter(known).for_each(PartitionState::clear);
         drop(state);
-        self.news.ring();
+        self.committer.unpark();
     }
 
     /// Whether nothing of these assignments is out.
-    pub(crate) fn is_idle(leaving: &[Arc<Assigned>]) -> bool {
-        leaving.iter().all(|assigned| assigned.out() == 0)
+    pub(crate) fn is_idle(revoked: &[Arc<Assignment>]) -> bool {
+        revoked.iter().all(|assignment| assignment.in_flight() == 0)
     }
 
     /// Whether all that is settled of these assignments is committed.
-    pub(crate) fn is_flushed(&self, leaving: &[Arc<Assigned>]) -> bool {
-        let news = self.news();
-        !leaving.iter().any(|assigned| news.iter().any(|(other, _)| Arc::ptr_eq(assigned, other)))
+    pub(crate) fn is_flushed(&self, revoked: &[Arc<Assignment>]) -> bool {
+        let uncommitted = self.uncommitted();
+        !revoked.iter().any(|assignment| uncommitted.iter().any(|(other, _)| Arc::ptr_eq(assignment, other)))
     }
 
     /// Whether the next owner of these assignments would suspect no more than was handed out.
-    pub(crate) fn is_tidy(&self, leaving: &[Arc<Assigned>]) -> bool {
+    pub(crate) fn is_released(&self, revoked: &[Arc<Assignment>]) -> bool {
         let state = self.lock();
-        let mut loose = state.partitions.values().filter(|account| account.is_loose());
-        !loose.any(|account| leaving.iter().any(|assigned| Arc::ptr_eq(assigned, &account.assigned)))
+        let mut unreleased = state.partitions.values().filter(|tracked| tracked.needs_release());
+        !unreleased
+            .any(|tracked| revoked.iter().any(|assignment| Arc::ptr_eq(assignment, &tracked.assignment)))
     }
 
     /// These assignments are over: what is still out is lost.
-    pub(crate) fn end(&self, ended: &[Arc<Assigned>]) {
+    pub(crate) fn end(&self, ended: &[Arc<Assignment>]) {
         let mut state = self.lock();
-        for assigned in ended {
-            assigned.end();
-            let known = state.partitions.get(&assigned.partition());
-            if known.is_some_and(|known| Arc::ptr_eq(&known.assigned, assigned)) {
-                state.partitions.remove(&assigned.partition());
+        for assignment in ended {
+            assignment.end();
+            let known = state.partitions.get(&assignment.partition());
+            if known.is_some_and(|known| Arc::ptr_eq(&known.assignment, assignment)) {
+                state.partitions.remove(&assignment.partition());
             }
         }
-        state.forget(Assigned::is_ended);
+        state.discard(Assignment::is_ended);
     }
 }

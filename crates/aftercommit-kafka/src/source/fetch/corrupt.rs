@@ -50,7 +50,7 @@ impl Corrupt {
         next: Option<i64>,
     ) -> KafkaResult<()> {
         if self.stopped.is_some_and(|since| since.elapsed() >= BACKOFF) {
-            let topics = &client.context().terms.topics;
+            let topics = &client.context().settings.topics;
             let offset = next.map_or(Offset::Beginning, Offset::Offset);
             // Also discards what was fetched behind the batch.
             client.seek(topics.name(partition), partition.number, offset, SEEK_TIMEOUT)?;

@@ -10,12 +10,12 @@ use rdkafka::statistics::{Partition as Fetcher, Statistics};
 
 use super::corrupt::{Corrupt, is_corrupt};
 use super::gaps::Gaps;
-use super::state::{Fetching, fault};
+use super::state::{FetchState, fault};
 use crate::error::{PRODUCT, reason};
 use crate::source::buffer::End;
 use crate::source::group::context::{Context, is_missing};
-use crate::source::group::membership::Terms;
-use crate::source::health::Part;
+use crate::source::group::membership::SourceSettings;
+use crate::source::health::Aspect;
 use crate::source::topics::Partition;
 
 /// Offsets that the broker deleted before the group read them.
@@ -25,7 +25,7 @@ const DELETED_UNREAD: &str = "aftercommit_deleted_unread_total";
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     pub(super) gaps: Gaps,
-    fetching: Fetching,
+    fetch_state: FetchState,
     corrupt: Option<Corrupt>,
     /// Whether its failure was logged.
     is_failing: bool,
@@ -44,9 +44,9 @@ impl Observed {
             self.corrupt = Some(Corrupt::new(error));
         } else if is_missing(error) {
             // Supersedes an earlier error, and is handled by the context.
-            self.fetching = Fetching::default();
+            self.fetch_state = FetchState::default();
         } else {
-            self.fetching.failed(reason(error));
+            self.fetch_state.failed(reason(error));
         }
     }
 
@@ -64,33 +64,33 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// Registers the counters at zero, so that an alert sees their first increase.
-    pub(crate) fn new(terms: &Terms) -> Self {
+    pub(crate) fn new(settings: &SourceSettings) -> Self {
         let register = |topic: &str| {
-            let (group, topic) = (terms.group.clone(), topic.to_owned());
+            let (group, topic) = (settings.group.clone(), topic.to_owned());
             counter!(DELETED_UNREAD, "product" => PRODUCT, "group" => group, "topic" => topic)
         };
-        Self { deleted: terms.topics.names().map(register).collect() }
+        Self { deleted: settings.topics.names().map(register).collect() }
     }
 
     pub(crate) fn inspect(&self, client: &BaseConsumer<Context>, statistics: &Statistics) {
         let context = client.context();
         let (mut failures, mut is_abandoned) = (Vec::new(), false);
         context.queues.observe(|partition, observed, early| {
-            let topic = context.terms.topics.name(partition);
+            let topic = context.settings.topics.name(partition);
             let fetcher =
                 statistics.topics.get(topic).and_then(|topic| topic.partitions.get(&partition.number));
             // Until the committed offset is known, neither gaps nor the offset of a retry are.
-            if context.shelf.is_learnt(partition) {
-                if let Some(place) = context.shelf.place(partition) {
-                    observed.gaps.began_at(place);
+            if context.buffer.is_loaded(partition) {
+                if let Some(start_offset) = context.buffer.start_offset(partition) {
+                    observed.gaps.began_at(start_offset);
                 }
                 for range in fetcher.map(|fetcher| observed.gaps.deleted(fetcher)).unwrap_or_default() {
                     self.report(context, partition, &range);
                     // Committed, so that the next owner does not count it again.
-                    context.shelf.skip_to(partition, early.map_or(range.end, |early| early.min(range.end)));
+                    context.buffer.skip_to(partition, early.map_or(range.end, |early| early.min(range.end)));
                 }
                 retry(client, partition, observed, fetcher);
-                is_abandoned |= observed.fetching.is_abandoned(fetcher);
+                is_abandoned |= observed.fetch_state.is_abandoned(fetcher);
             }
             let failure = failure(partition, observed, fetcher, statistics, Instant::now());
             match (&failure, std::mem::replace(&mut observed.is_failing, failure.is_some())) {
@@ -103,17 +103,18 @@ impl Monitor {
                 _ => {}
             }
             let number = partition.number;
-            failures
-                .extend(failure.map(|why| format!("partition {number} of {topic} cannot be read: {why}")));
+            failures.extend(
+                failure.map(|reason| format!("partition {number} of {topic} cannot be read: {reason}")),
+            );
         });
         if is_abandoned {
             context.fail(End::Stuck("the client did not start fetching its assigned partitions".to_owned()));
         }
         match failures.as_slice() {
-            [] => context.condition.set_up(Part::Fetch),
-            [only] => context.condition.set_down(Part::Fetch, only),
+            [] => context.health.set_up(Aspect::Fetch),
+            [only] => context.health.set_down(Aspect::Fetch, only),
             [first, others @ ..] => {
-                context.condition.set_down(Part::Fetch, format!("{first} (and {} more)", others.len()));
+                context.health.set_down(Aspect::Fetch, format!("{first} (and {} more)", others.len()));
             }
         }
     }
@@ -124,9 +125,9 @@ impl Monitor {
             counter.increment(count);
         }
         tracing::warn!(
-            topic = context.terms.topics.name(partition),
+            topic = context.settings.topics.name(partition),
             partition = partition.number,
-            group = context.terms.group,
+            group = context.settings.group,
             first = deleted.start,
             last = deleted.end - 1,
             count,
@@ -163,9 +164,9 @@ fn failure(
     now: Instant,
 ) -> Option<String> {
     // A retry tier may have fewer partitions than the topic, and a deleted one is reported by the topology check.
-    let is_absent = !partition.is_own() && fetcher.is_none_or(|fetcher| fetcher.unknown);
-    let fault = fault(fetcher, statistics).filter(|_| !is_absent || observed.fetching.has_error());
-    let unavailable = observed.fetching.observe(fault, now);
+    let is_absent = !partition.is_source() && fetcher.is_none_or(|fetcher| fetcher.unknown);
+    let fault = fault(fetcher, statistics).filter(|_| !is_absent || observed.fetch_state.has_error());
+    let unavailable = observed.fetch_state.observe(fault, now);
     observed.corrupt.as_ref().map(|corrupt| corrupt.describe(observed.gaps.next())).or(unavailable)
 }
 
@@ -183,7 +184,7 @@ mod tests {
             failure(partition, &mut observed, None, &statistics, now);
             failure(partition, &mut observed, None, &statistics, now + Duration::from_secs(60))
         };
-        assert!(after_a_minute(Partition::own(3)).is_some());
+        assert!(after_a_minute(Partition::source(3)).is_some());
         assert_eq!(after_a_minute(Partition { topic: 1, number: 3 }), None);
     }
 }

@@ -12,13 +12,13 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::monitor::Observed;
 use crate::message::incoming;
-use crate::source::buffer::Shelf;
+use crate::source::buffer::DeliveryBuffer;
 use crate::source::group::context::Context;
 use crate::source::topics::{Partition, Topics};
-use crate::source::unparker::Bell;
+use crate::source::unparker::Unparker;
 
 /// How often queues are looked into that have not said that there is something.
-const LOOK: Duration = Duration::from_millis(250);
+const RESCAN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One queue of the client per partition. Reading stops where there is no room by leaving messages in
 /// it, which neither stops the polls nor throws away what was fetched, as pausing does.
@@ -27,27 +27,27 @@ pub(crate) struct Queues(Mutex<Open>);
 
 #[derive(Default)]
 struct Open {
-    queues: BTreeMap<Partition, Reading>,
+    queues: BTreeMap<Partition, Reader>,
     /// The partition that was read last. Where there is room for one message at a time, the next partition
     /// has it.
     last: Option<Partition>,
-    looked: Option<Instant>,
+    last_scan: Option<Instant>,
 }
 
 /// What filling the shelf came upon.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct FillResult {
     /// What came instead of messages.
     pub(crate) errors: Vec<(Partition, KafkaError)>,
     /// When the next message is due that has to wait.
     pub(crate) due: Option<Instant>,
 }
 
-struct Reading {
+struct Reader {
     /// `None`: its messages come by the client's common queue.
     queue: Option<PartitionQueue<Context>>,
     /// There may be something in the queue. Most partitions of most consumers are those of tiers, where nothing waits.
-    stirred: Arc<AtomicBool>,
+    notified: Arc<AtomicBool>,
     /// Read before they were due. All of a topic wait equally long, so nothing behind them is due sooner: it is left where it
     /// is, and this is one message, which takes no place of the prefetch.
     early: VecDeque<Early>,
@@ -69,13 +69,13 @@ enum Next {
     Nothing,
 }
 
-impl Reading {
+impl Reader {
     fn next(&mut self, partition: Partition, topics: &Topics) -> Next {
         // Taken back before the look: what comes after it says so again.
-        if self.early.is_empty() && !self.observed.is_stopped() && self.stirred.swap(false, Ordering::AcqRel)
+        if self.early.is_empty() && !self.observed.is_stopped() && self.notified.swap(false, Ordering::AcqRel)
         {
             let found = self.queue.as_ref().and_then(|queue| queue.poll(Duration::ZERO));
-            self.stirred.fetch_or(found.is_some(), Ordering::AcqRel);
+            self.notified.fetch_or(found.is_some(), Ordering::AcqRel);
             match found {
                 Some(Ok(message)) => {
                     self.observed.read(message.offset());
@@ -112,23 +112,23 @@ impl Queues {
         client: &Arc<BaseConsumer<Context>>,
         topics: &Topics,
         partition: Partition,
-        bell: &Bell,
+        unparker: &Unparker,
     ) {
         let queues = &mut self.lock().queues;
         // Dropping the old one takes away the callback of the partition, so it must be gone before.
         queues.remove(&partition);
         let mut queue = client.split_partition_queue(topics.name(partition), partition.number);
-        let stirred = Arc::new(AtomicBool::new(true));
+        let notified = Arc::new(AtomicBool::new(true));
         if let Some(queue) = &mut queue {
-            let (stirred, bell) = (Arc::clone(&stirred), bell.clone());
+            let (notified, unparker) = (Arc::clone(&notified), unparker.clone());
             queue.set_nonempty_callback(move || {
-                stirred.store(true, Ordering::Release);
-                bell.ring();
+                notified.store(true, Ordering::Release);
+                unparker.unpark();
             });
         }
         queues.insert(
             partition,
-            Reading { queue, stirred, early: VecDeque::new(), observed: Observed::default() },
+            Reader { queue, notified, early: VecDeque::new(), observed: Observed::default() },
         );
     }
 
@@ -142,20 +142,20 @@ impl Queues {
     }
 
     /// Takes a message that came by the common queue.
-    pub(crate) fn lay(&self, topics: &Topics, message: &BorrowedMessage<'_>) {
+    pub(crate) fn push(&self, topics: &Topics, message: &BorrowedMessage<'_>) {
         let Some(partition) = topics.find(message.topic(), message.partition()) else { return };
-        if let Some(reading) = self.lock().queues.get_mut(&partition) {
-            reading.observed.read(message.offset());
-            reading.early.push_back(Early::new(message, partition, topics));
+        if let Some(reader) = self.lock().queues.get_mut(&partition) {
+            reader.observed.read(message.offset());
+            reader.early.push_back(Early::new(message, partition, topics));
         }
     }
 
     /// Notes the client's position. Returns it, or the offset of an earlier message that was read and is not due.
     pub(crate) fn pass(&self, partition: Partition, position: i64) -> i64 {
         let mut open = self.lock();
-        let Some(reading) = open.queues.get_mut(&partition) else { return position };
-        reading.observed.gaps.pass(position);
-        reading.early.front().map_or(position, |early| early.offset.min(position))
+        let Some(reader) = open.queues.get_mut(&partition) else { return position };
+        reader.observed.gaps.pass(position);
+        reader.early.front().map_or(position, |early| early.offset.min(position))
     }
 
     /// Notes that the client found a position out of range. It does not report the partition.
@@ -167,38 +167,38 @@ impl Queues {
     pub(crate) fn stopped(&self, partitions: &[Partition]) -> Vec<Partition> {
         let open = self.lock();
         let is_stopped =
-            |partition: &_| open.queues.get(partition).is_some_and(|reading| reading.observed.is_stopped());
+            |partition: &_| open.queues.get(partition).is_some_and(|reader| reader.observed.is_stopped());
         partitions.iter().copied().filter(is_stopped).collect()
     }
 
     /// Visits every partition, with the offset of its first message that was read and is not due.
     pub(super) fn observe(&self, mut visit: impl FnMut(Partition, &mut Observed, Option<i64>)) {
-        for (partition, reading) in &mut self.lock().queues {
-            visit(*partition, &mut reading.observed, reading.early.front().map(|early| early.offset));
+        for (partition, reader) in &mut self.lock().queues {
+            visit(*partition, &mut reader.observed, reader.early.front().map(|early| early.offset));
         }
     }
 
     /// Fills the shelf, one message of each partition in turn.
-    pub(crate) fn fill(&self, shelf: &Shelf, topics: &Topics) -> Found {
+    pub(crate) fn fill(&self, buffer: &DeliveryBuffer, topics: &Topics) -> FillResult {
         let mut open = self.lock();
-        let Open { queues, last, looked } = &mut *open;
-        if looked.is_none_or(|looked| looked.elapsed() > LOOK) {
-            *looked = Some(Instant::now());
-            queues.values().for_each(|reading| reading.stirred.store(true, Ordering::Release));
+        let Open { queues, last, last_scan } = &mut *open;
+        if last_scan.is_none_or(|last_scan| last_scan.elapsed() > RESCAN_INTERVAL) {
+            *last_scan = Some(Instant::now());
+            queues.values().for_each(|reader| reader.notified.store(true, Ordering::Release));
         }
-        let mut found = Found::default();
-        let mut room = shelf.room();
+        let mut found = FillResult::default();
+        let mut free_slots = buffer.free_slots();
         let (done, next): (Vec<_>, Vec<_>) = queues.iter_mut().partition(|(one, _)| Some(**one) <= *last);
         let mut running: Vec<_> = next.into_iter().chain(done).collect();
-        while room > 0 && !running.is_empty() {
-            running.retain_mut(|(partition, reading)| {
-                if room == 0 || !shelf.may_run(**partition) {
+        while free_slots > 0 && !running.is_empty() {
+            running.retain_mut(|(partition, reader)| {
+                if free_slots == 0 || !buffer.may_read(**partition) {
                     return false;
                 }
-                match reading.next(**partition, topics) {
+                match reader.next(**partition, topics) {
                     Next::Message(offset, message) => {
-                        shelf.put(**partition, offset, message);
-                        (room, *last) = (room - 1, Some(**partition));
+                        buffer.put(**partition, offset, message);
+                        (free_slots, *last) = (free_slots - 1, Some(**partition));
                         return true;
                     }
                     Next::Error(error) => {
@@ -210,12 +210,12 @@ impl Queues {
                 }
                 false
             });
-            if room == 0 {
+            if free_slots == 0 {
                 // Settlements may have made some; and if not, the next one rings.
-                room = shelf.room();
+                free_slots = buffer.free_slots();
             }
         }
-        shelf.free_settled();
+        buffer.free_settled();
         found
     }
 

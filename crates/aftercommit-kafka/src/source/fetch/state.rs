@@ -18,14 +18,14 @@ const UNSTARTED_SAMPLES: u8 = 10;
 
 /// The fetch state of one assignment of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Fetching {
+pub(super) struct FetchState {
     error: Option<String>,
     clean_samples: u8,
     unstarted_samples: u8,
     failing_since: Option<Instant>,
 }
 
-impl Fetching {
+impl FetchState {
     /// Notes an error from the partition's queue.
     pub(super) fn failed(&mut self, reason: String) {
         (self.error, self.clean_samples) = (Some(reason), 0);
@@ -87,21 +87,21 @@ mod tests {
 
     #[test]
     fn a_fault_without_an_error_counts_after_the_grace_period() {
-        let (mut fetching, now) = (Fetching::default(), Instant::now());
-        assert_eq!(fetching.observe(Some("no leader"), now), None);
-        assert_eq!(fetching.observe(Some("no leader"), now + GRACE).as_deref(), Some("no leader"));
-        assert_eq!(fetching.observe(None, now + GRACE), None);
-        assert_eq!(fetching.observe(Some("no leader"), now + GRACE), None, "a new grace period");
+        let (mut state, now) = (FetchState::default(), Instant::now());
+        assert_eq!(state.observe(Some("no leader"), now), None);
+        assert_eq!(state.observe(Some("no leader"), now + GRACE).as_deref(), Some("no leader"));
+        assert_eq!(state.observe(None, now + GRACE), None);
+        assert_eq!(state.observe(Some("no leader"), now + GRACE), None, "a new grace period");
     }
 
     #[test]
     fn an_error_reported_once_is_the_reason_until_fetches_succeed() {
-        let (mut fetching, now) = (Fetching::default(), Instant::now());
-        fetching.failed("denied".to_owned());
-        assert_eq!(fetching.observe(None, now), None, "statistics older than the error");
-        assert_eq!(fetching.observe(Some("errors"), now).as_deref(), Some("denied"));
-        fetching.observe(None, now + GRACE);
-        assert_eq!(fetching.observe(None, now + GRACE), None);
-        assert!(!fetching.has_error());
+        let (mut state, now) = (FetchState::default(), Instant::now());
+        state.failed("denied".to_owned());
+        assert_eq!(state.observe(None, now), None, "statistics older than the error");
+        assert_eq!(state.observe(Some("errors"), now).as_deref(), Some("denied"));
+        state.observe(None, now + GRACE);
+        assert_eq!(state.observe(None, now + GRACE), None);
+        assert!(!state.has_error());
     }
 }

@@ -6,15 +6,15 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::error::reason;
-use crate::source::buffer::Shelf;
+use crate::source::buffer::DeliveryBuffer;
 use crate::source::group::context::Context;
-use crate::source::health::{Condition, Part};
-use crate::source::partition::Due;
-use crate::source::partition::assignment::Assigned;
+use crate::source::health::{Aspect, SourceHealth};
+use crate::source::partition::PendingCommit;
+use crate::source::partition::assignment::Assignment;
 use crate::source::partition::reservation;
 use crate::source::topics::Topics;
 
-pub(crate) type News = Vec<(Arc<Assigned>, i64)>;
+pub(crate) type Uncommitted = Vec<(Arc<Assignment>, i64)>;
 
 /// Commits, one at a time: a second one on its way could be overtaken by an older one that the client
 /// sends again. What is settled meanwhile goes with the next.
@@ -26,7 +26,7 @@ struct State {
     /// When the one that waits for its answer was begun.
     since: Option<Instant>,
     /// Whether it may tell of something settled. If not, nobody needs to wait for its answer.
-    is_news: bool,
+    advances_offset: bool,
     /// Why the last one failed, if it did.
     failed: Option<String>,
     /// The topic whose turn it was.
@@ -35,45 +35,45 @@ struct State {
 
 impl Commits {
     /// Commits what there is and waits for the broker's answer. `Ok(false)` if there was nothing.
-    pub(crate) fn make(
+    pub(crate) fn commit_next(
         &self,
         client: &BaseConsumer<Context>,
         topics: &Topics,
-        shelf: &Shelf,
-        condition: &Condition,
+        buffer: &DeliveryBuffer,
+        health: &SourceHealth,
     ) -> Result<bool, KafkaError> {
         // Before it is looked what there is: whoever finds nothing left to commit shall find this one under way.
         let last = {
             let mut state = self.state();
-            (state.since, state.is_news) = (Some(Instant::now()), true);
+            (state.since, state.advances_offset) = (Some(Instant::now()), true);
             state.topic
         };
-        let due = shelf.due(|due| choose(due, last));
-        let made = due.first().map(|first| {
+        let due = buffer.due(|due| choose(due, last));
+        let result = due.first().map(|first| {
             let mut state = self.state();
-            state.is_news = due.iter().any(Due::is_news);
-            state.topic = first.assigned.partition().topic;
+            state.advances_offset = due.iter().any(PendingCommit::advances_offset);
+            state.topic = first.assignment.partition().topic;
             drop(state);
-            commit(client, topics, shelf, &due)
+            commit(client, topics, buffer, &due)
         });
         let mut state = self.state();
         state.since = None;
-        if let Some(made) = &made {
-            state.failed = made.as_ref().err().map(reason);
+        if let Some(result) = &result {
+            state.failed = result.as_ref().err().map(reason);
         }
         drop(state);
-        match made {
+        match result {
             // What could not be committed before is not ours any more.
             None => {
-                condition.set_up(Part::Commit);
+                health.set_up(Aspect::Commit);
                 Ok(false)
             }
             Some(Ok(())) => {
-                condition.set_up(Part::Commit);
+                health.set_up(Aspect::Commit);
                 Ok(true)
             }
             Some(Err(error)) => {
-                failed(&error, condition);
+                failed(&error, health);
                 Err(error)
             }
         }
@@ -84,9 +84,9 @@ impl Commits {
     }
 
     /// Whether one is under way that may tell of something settled.
-    pub(crate) fn is_telling(&self) -> bool {
+    pub(crate) fn is_advancing(&self) -> bool {
         let state = self.state();
-        state.since.is_some() && state.is_news
+        state.since.is_some() && state.advances_offset
     }
 
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
@@ -107,38 +107,43 @@ impl Commits {
 /// partitions, and a partition that was just added may be unknown to the group's coordinator: so the first
 /// commit of each goes alone. Later errors concern the group or a topic: so those of one topic go together, and the topics
 /// take turns, that none holds up another.
-fn choose(due: Vec<Arc<Assigned>>, last: usize) -> Vec<Arc<Assigned>> {
-    let topics = due.iter().map(|assigned| assigned.partition().topic);
+fn choose(due: Vec<Arc<Assignment>>, last: usize) -> Vec<Arc<Assignment>> {
+    let topics = due.iter().map(|assignment| assignment.partition().topic);
     let Some(topic) = topics.min_by_key(|topic| (*topic <= last, *topic)) else { return Vec::new() };
     let mut chosen = due;
-    chosen.retain(|assigned| assigned.partition().topic == topic);
-    match chosen.iter().position(|assigned| assigned.committed_times() == 0) {
+    chosen.retain(|assignment| assignment.partition().topic == topic);
+    match chosen.iter().position(|assignment| assignment.commit_count() == 0) {
         Some(alone) => vec![chosen.swap_remove(alone)],
         None => chosen,
     }
 }
 
-fn commit(client: &BaseConsumer<Context>, topics: &Topics, shelf: &Shelf, all: &[Due]) -> KafkaResult<()> {
+fn commit(
+    client: &BaseConsumer<Context>,
+    topics: &Topics,
+    buffer: &DeliveryBuffer,
+    all: &[PendingCommit],
+) -> KafkaResult<()> {
     let mut positions = TopicPartitionList::with_capacity(all.len());
-    for Due { assigned, position, reserved } in all {
-        let partition = assigned.partition();
-        let mut place = positions.add_partition(topics.name(partition), partition.number);
-        place.set_offset(Offset::Offset(*position))?;
-        let initial = client.context().starts.initial_partitions().filter(|_| partition.is_own());
-        place.set_metadata(reservation::with_initial_partitions(
-            reservation::text(*position, *reserved),
+    for PendingCommit { assignment, position, reserved } in all {
+        let partition = assignment.partition();
+        let mut entry = positions.add_partition(topics.name(partition), partition.number);
+        entry.set_offset(Offset::Offset(*position))?;
+        let initial = client.context().starts.initial_partitions().filter(|_| partition.is_source());
+        entry.set_metadata(reservation::with_initial_partitions(
+            reservation::metadata(*position, *reserved),
             initial,
         ));
     }
     client.commit(&positions, CommitMode::Sync)?;
     for due in all {
-        shelf.committed(due);
+        buffer.committed(due);
     }
     Ok(())
 }
 
 /// Nothing is lost: what is settled stays settled here and goes with the next commit.
-fn failed(error: &KafkaError, condition: &Condition) {
+fn failed(error: &KafkaError, health: &SourceHealth) {
     let reason = reason(error);
     // The group is changing hands; its outcome decides whether these partitions are still ours.
     let changing = [Code::RebalanceInProgress, Code::IllegalGeneration, Code::UnknownMemberId];
@@ -146,7 +151,7 @@ fn failed(error: &KafkaError, condition: &Condition) {
         return tracing::debug!(error = %reason, "offsets not committed while the group rebalances");
     }
     tracing::warn!(error = %reason, "offsets not committed; trying again");
-    condition.set_down(Part::Commit, format!("offsets cannot be committed: {reason}"));
+    health.set_down(Aspect::Commit, format!("offsets cannot be committed: {reason}"));
 }
 
 #[cfg(test)]
@@ -154,27 +159,30 @@ mod tests {
     use super::*;
     use crate::source::topics::Partition;
 
-    fn assigned(partitions: &[(usize, i32)], times: usize) -> Vec<Arc<Assigned>> {
-        let assigned = |&(topic, number): &_| {
-            let assigned = Assigned::new(Partition { topic, number });
-            (0..times).for_each(|_| assigned.set_committed(1));
-            Arc::new(assigned)
+    fn assignments(partitions: &[(usize, i32)], times: usize) -> Vec<Arc<Assignment>> {
+        let assignment = |&(topic, number): &_| {
+            let assignment = Assignment::new(Partition { topic, number });
+            (0..times).for_each(|_| assignment.set_committed(1));
+            Arc::new(assignment)
         };
-        partitions.iter().map(assigned).collect()
+        partitions.iter().map(assignment).collect()
     }
 
-    fn chosen(due: &[Arc<Assigned>], last: usize) -> Vec<(usize, i32)> {
+    fn chosen(due: &[Arc<Assignment>], last: usize) -> Vec<(usize, i32)> {
         let chosen = choose(due.to_vec(), last);
-        chosen.iter().map(|assigned| (assigned.partition().topic, assigned.partition().number)).collect()
+        chosen
+            .iter()
+            .map(|assignment| (assignment.partition().topic, assignment.partition().number))
+            .collect()
     }
 
     #[test]
     fn topics_take_turns_and_first_commits_go_alone() {
-        let due = assigned(&[(2, 0), (0, 0), (0, 1)], 1);
+        let due = assignments(&[(2, 0), (0, 0), (0, 1)], 1);
         assert_eq!(chosen(&due, 2), [(0, 0), (0, 1)]);
         assert_eq!(chosen(&due, 0), [(2, 0)]);
         assert_eq!(chosen(&due, 1), [(2, 0)]);
-        let new = assigned(&[(0, 7)], 0);
+        let new = assignments(&[(0, 7)], 0);
         assert_eq!(chosen(&[&due[..], &new].concat(), 2), [(0, 7)]);
         assert_eq!(chosen(&[], 0), []);
     }

@@ -11,128 +11,130 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::statistics::Statistics;
 
-use crate::client::{self, Memory};
+use crate::client::{self, KnownBrokers};
 use crate::error::reason;
-use crate::source::buffer::{End, Shelf};
+use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::fetch::corrupt::is_corrupt;
 use crate::source::fetch::monitor::Monitor;
 use crate::source::fetch::queues::Queues;
-use crate::source::group::commits::{Commits, News};
-use crate::source::group::deleted_tiers::Vanished;
-use crate::source::group::learn::learn;
-use crate::source::group::membership::Terms;
-use crate::source::group::poller::Stopping;
+use crate::source::group::commits::{Commits, Uncommitted};
+use crate::source::group::deleted_tiers::DeletedTiers;
+use crate::source::group::learn::load;
+use crate::source::group::membership::SourceSettings;
+use crate::source::group::poller::StopSignal;
 use crate::source::group::start::Starts;
 use crate::source::group::unflushed::Unflushed;
-use crate::source::health::{Condition, Part};
-use crate::source::partition::assignment::Assigned;
+use crate::source::health::{Aspect, SourceHealth};
+use crate::source::partition::assignment::Assignment;
 use crate::source::topics::Partition;
-use crate::source::unparker::Bell;
+use crate::source::unparker::Unparker;
 
 /// Everything that happens on the threads of a source.
 pub(crate) struct Context {
-    pub(crate) terms: Terms,
-    pub(crate) shelf: Arc<Shelf>,
-    pub(crate) bell: Bell,
-    pub(crate) condition: Condition,
-    pub(crate) stopping: Stopping,
+    pub(crate) settings: SourceSettings,
+    pub(crate) buffer: Arc<DeliveryBuffer>,
+    pub(crate) unparker: Unparker,
+    pub(crate) health: SourceHealth,
+    pub(crate) stop_signal: StopSignal,
     pub(crate) client: OnceLock<Weak<BaseConsumer<Self>>>,
     pub(crate) queues: Queues,
     pub(crate) commits: Commits,
     pub(crate) starts: Starts,
     monitor: Monitor,
-    memory: Memory,
-    vanished: Vanished,
+    known_brokers: KnownBrokers,
+    deleted_tiers: DeletedTiers,
     /// The client had something to say that is no message and no error.
     pub(crate) served: AtomicBool,
     /// The group's topic is not there any more.
-    pub(crate) is_gone: AtomicBool,
+    pub(crate) is_topic_missing: AtomicBool,
 }
 
 impl Context {
     pub(crate) fn new(
-        terms: Terms,
-        shelf: Arc<Shelf>,
-        bell: Bell,
-        condition: Condition,
-        stopping: Stopping,
+        settings: SourceSettings,
+        buffer: Arc<DeliveryBuffer>,
+        unparker: Unparker,
+        health: SourceHealth,
+        stop_signal: StopSignal,
     ) -> Self {
         let (client, queues, commits) = (OnceLock::new(), Queues::default(), Commits::default());
-        let (memory, served, is_gone) = (Memory::default(), AtomicBool::new(false), AtomicBool::new(false));
-        let (vanished, starts, monitor) = (Vanished::default(), Starts::default(), Monitor::new(&terms));
+        let (known_brokers, served, is_topic_missing) =
+            (KnownBrokers::default(), AtomicBool::new(false), AtomicBool::new(false));
+        let (deleted_tiers, starts, monitor) =
+            (DeletedTiers::default(), Starts::default(), Monitor::new(&settings));
         Self {
-            terms,
-            shelf,
-            bell,
-            condition,
-            stopping,
+            settings,
+            buffer,
+            unparker,
+            health,
+            stop_signal,
             client,
             queues,
             commits,
             starts,
             monitor,
-            memory,
-            vanished,
+            known_brokers,
+            deleted_tiers,
             served,
-            is_gone,
+            is_topic_missing,
         }
     }
 
     /// The client that this context belongs to. To be called before it is polled.
-    pub(crate) fn belong_to(&self, client: &Arc<BaseConsumer<Self>>) {
+    pub(crate) fn set_client(&self, client: &Arc<BaseConsumer<Self>>) {
         // Set once, where the client is made.
         let _ = self.client.set(Arc::downgrade(client));
     }
 
     /// For the log.
     pub(crate) fn topic(&self) -> &str {
-        self.terms.topics.own()
+        self.settings.topics.source()
     }
 
     /// One turn of the polling thread: serves the client, fills the shelf. Does not wait. Answers when the next message is due
     /// that has to wait, if one has.
-    pub(crate) fn turn(&self, client: &BaseConsumer<Self>) -> Option<Instant> {
+    pub(crate) fn poll_once(&self, client: &BaseConsumer<Self>) -> Option<Instant> {
         loop {
             self.served.store(false, Ordering::Relaxed);
             match client.poll(Duration::ZERO) {
                 // Fetched before its partition had a queue of its own.
-                Some(Ok(message)) => self.queues.lay(&self.terms.topics, &message),
-                Some(Err(error)) => self.note(&error),
+                Some(Ok(message)) => self.queues.push(&self.settings.topics, &message),
+                Some(Err(error)) => self.on_error(&error),
                 // As well after a line of its log or a rebalance, behind which more may wait.
                 None if self.served.load(Ordering::Relaxed) => {}
                 None => break,
             }
         }
-        let found = self.queues.fill(&self.shelf, &self.terms.topics);
+        let found = self.queues.fill(&self.buffer, &self.settings.topics);
         let (missing, others): (Vec<_>, Vec<_>) =
             found.errors.into_iter().partition(|(_, error)| is_missing(error));
         for (partition, error) in &others {
-            self.note_partition(client, *partition, error);
+            self.on_partition_error(client, *partition, error);
         }
-        self.miss(missing.into_iter().map(|(partition, _)| partition).collect());
-        if self.vanished.are_forgotten() {
-            self.join_again(client);
+        self.on_missing(missing.into_iter().map(|(partition, _)| partition).collect());
+        if self.deleted_tiers.take_rejoin() {
+            self.resubscribe(client);
         }
-        self.starts.check(&self.shelf, &self.condition);
+        self.starts.check(&self.buffer, &self.health);
         found.due
     }
 
     /// Partitions are not there any more. Of the subscription's own topic the group says so itself: it takes them away, and gives
     /// them anew when they are there again. Nobody does that with those that go along with them.
-    fn miss(&self, mut missing: Vec<Partition>) {
-        missing.retain(|partition| !partition.is_own());
+    fn on_missing(&self, mut missing: Vec<Partition>) {
+        missing.retain(|partition| !partition.is_source());
         let Some(first) = missing.first() else { return };
-        let topic = self.terms.topics.name(*first);
+        let topic = self.settings.topics.name(*first);
         tracing::warn!(topic, "it is missing: messages that fail have no place to wait in");
-        missing.retain(|partition| self.shelf.has_place(*partition));
+        missing.retain(|partition| self.buffer.has_position(*partition));
         if !missing.is_empty() {
             // The new one may be there already: nothing may be committed to it for the old one.
-            self.shelf.end(&self.shelf.assigned(&missing));
-            self.vanished.add(missing);
+            self.buffer.end(&self.buffer.assignments(&missing));
+            self.deleted_tiers.add(missing);
         }
     }
 
-    fn join_again(&self, client: &BaseConsumer<Self>) {
+    fn resubscribe(&self, client: &BaseConsumer<Self>) {
         client.unsubscribe();
         if let Err(error) = client.subscribe(&[self.topic()]) {
             self.fail(End::Stuck(reason(&error)));
@@ -142,58 +144,61 @@ impl Context {
     /// One turn of the committing thread: waits for the broker's answer. Answers whether there was anything
     /// to commit.
     pub(crate) fn commit(&self, client: &BaseConsumer<Self>) -> Result<bool, KafkaError> {
-        let Terms { config, topics, .. } = &self.terms;
-        let within = config.request_timeout;
-        let learnt = learn(client, topics, &self.shelf, within)
-            .and_then(|()| self.vanished.ask(client, topics, within));
-        match &learnt {
-            Ok(()) => self.condition.set_up(Part::Place),
+        let SourceSettings { config, topics, .. } = &self.settings;
+        let timeout = config.request_timeout;
+        let loaded = load(client, topics, &self.buffer, timeout)
+            .and_then(|()| self.deleted_tiers.check_offsets(client, topics, timeout));
+        match &loaded {
+            Ok(()) => self.health.set_up(Aspect::Position),
             Err(error) => {
                 let reason = reason(error);
-                self.condition.set_down(Part::Place, format!("the group's place is not known: {reason}"));
+                self.health.set_down(Aspect::Position, format!("the group's place is not known: {reason}"));
             }
         }
-        let made = self.commits.make(client, topics, &self.shelf, &self.condition);
-        if !matches!(made, Ok(false)) {
+        let result = self.commits.commit_next(client, topics, &self.buffer, &self.health);
+        if !matches!(result, Ok(false)) {
             // Who lets partitions go waits for this.
-            self.bell.ring();
+            self.unparker.unpark();
         }
-        if made? { Ok(true) } else { learnt.map(|()| false) }
+        if result? { Ok(true) } else { loaded.map(|()| false) }
     }
 
     /// Hands out nothing more of any partition.
-    pub(crate) fn leave_all(&self) -> Vec<Arc<Assigned>> {
-        self.shelf.close();
-        self.shelf.leave(&self.shelf.partitions())
+    pub(crate) fn revoke_all(&self) -> Vec<Arc<Assignment>> {
+        self.buffer.close();
+        self.buffer.revoke(&self.buffer.partitions())
     }
 
     /// Whether the broker has confirmed all that is settled.
-    pub(crate) fn is_flushed(&self, leaving: &[Arc<Assigned>]) -> bool {
-        self.shelf.is_flushed(leaving) && !self.commits.is_telling()
+    pub(crate) fn is_flushed(&self, revoked: &[Arc<Assignment>]) -> bool {
+        self.buffer.is_flushed(revoked) && !self.commits.is_advancing()
     }
 
     /// What is settled of these assignments and not known to be committed.
-    pub(crate) fn unflushed(&self, leaving: &[Arc<Assigned>]) -> News {
-        let mut news = self.shelf.news();
-        news.retain(|(other, _)| leaving.iter().any(|assigned| Arc::ptr_eq(assigned, other)));
-        news.sort_by_key(|(assigned, _)| assigned.partition());
-        news
+    pub(crate) fn unflushed(&self, revoked: &[Arc<Assignment>]) -> Uncommitted {
+        let mut uncommitted = self.buffer.uncommitted();
+        uncommitted.retain(|(other, _)| revoked.iter().any(|assignment| Arc::ptr_eq(assignment, other)));
+        uncommitted.sort_by_key(|(assignment, _)| assignment.partition());
+        uncommitted
     }
 
     /// What is known of why this is not committed.
-    pub(crate) fn why_unflushed(&self, owed: &News) -> Unflushed {
-        let in_words = |assigned: &Assigned| self.terms.topics.in_words(assigned.partition());
+    pub(crate) fn diagnose(&self, pending: &Uncommitted) -> Unflushed {
+        let describe = |assignment: &Assignment| self.settings.topics.describe(assignment.partition());
         Unflushed {
-            positions: owed.iter().map(|(assigned, position)| (in_words(assigned), *position)).collect(),
+            positions: pending
+                .iter()
+                .map(|(assignment, position)| (describe(assignment), *position))
+                .collect(),
             waiting: self.commits.waiting_since().map(|since| since.elapsed()),
             failed: self.commits.failed(),
-            has_forgotten: self.has_forgotten(),
+            has_lost_brokers: self.has_lost_brokers(),
         }
     }
 
     /// Whether the client speaks to nobody any more, so that nothing of it will be answered.
-    pub(crate) fn has_forgotten(&self) -> bool {
-        self.memory.is_gone()
+    pub(crate) fn has_lost_brokers(&self) -> bool {
+        self.known_brokers.is_lost()
     }
 
     /// Markers of transactions lie behind the last message and are never handed out. The client's position
@@ -202,34 +207,34 @@ impl Context {
     fn pass(&self, client: &BaseConsumer<Self>) {
         let Ok(positions) = client.position() else { return };
         for element in positions.elements() {
-            let partition = self.terms.topics.find(element.topic(), element.partition());
+            let partition = self.settings.topics.find(element.topic(), element.partition());
             if let (Some(partition), Offset::Offset(position)) = (partition, element.offset()) {
-                self.shelf.pass(partition, self.queues.pass(partition, position));
+                self.buffer.pass(partition, self.queues.pass(partition, position));
             }
         }
     }
 
     pub(crate) fn fail(&self, end: End) {
-        if let End::Fenced(text) | End::Failed(text) | End::Stuck(text) | End::Mute(text) = &end {
+        if let End::Fenced(text) | End::Failed(text) | End::Stuck(text) | End::BrokersLost(text) = &end {
             tracing::error!(topic = self.topic(), error = %text, "the client has ended");
-            self.condition.set_down(Part::End, text);
+            self.health.set_down(Aspect::End, text);
         }
-        self.shelf.fail(end);
+        self.buffer.fail(end);
     }
 
     /// Handles an error from a partition's queue. The monitor reports its effect on health.
-    fn note_partition(&self, client: &BaseConsumer<Self>, partition: Partition, error: &KafkaError) {
+    fn on_partition_error(&self, client: &BaseConsumer<Self>, partition: Partition, error: &KafkaError) {
         if is_corrupt(error) {
             // Its queue is not read either way. Unpaused, the client would refetch the batch without a backoff.
-            if let Err(error) = client.pause(&self.terms.topics.list(&[partition])) {
+            if let Err(error) = client.pause(&self.settings.topics.list(&[partition])) {
                 tracing::debug!(?partition, error = %reason(&error), "failed to pause a partition");
             }
         } else if error.rdkafka_error_code() != Some(Code::TopicAuthorizationFailed) {
-            self.note(error);
+            self.on_error(error);
         }
     }
 
-    fn note(&self, error: &KafkaError) {
+    fn on_error(&self, error: &KafkaError) {
         let text = reason(error);
         let Some(code) = error.rdkafka_error_code() else {
             return tracing::debug!(error = %text, "the client says");
@@ -242,15 +247,15 @@ impl Context {
                 self.fail(End::Stuck(format!("the group's place in its partitions is not known: {text}")));
             }
             Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownTopicId => {
-                self.is_gone.store(true, Ordering::Relaxed);
-                self.condition.set_down(Part::Topic, format!("the topic {} does not exist", self.topic()));
+                self.is_topic_missing.store(true, Ordering::Relaxed);
+                self.health.set_down(Aspect::Topic, format!("the topic {} does not exist", self.topic()));
             }
             Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed => {
                 tracing::error!(topic = self.topic(), error = %text, "reading is not allowed");
-                self.condition.set_down(Part::Access, text);
+                self.health.set_down(Aspect::Access, text);
             }
             Code::AllBrokersDown | Code::Authentication | Code::SaslAuthenticationFailed => {
-                self.condition.set_down(Part::Link, text);
+                self.health.set_down(Aspect::Link, text);
             }
             _ => tracing::debug!(error = %text, "the client says"),
         }
@@ -305,17 +310,17 @@ impl ClientContext for Context {
 
     fn stats(&self, statistics: Statistics) {
         self.served.store(true, Ordering::Relaxed);
-        if self.memory.note(&statistics) {
-            return self.fail(End::Mute("the client has forgotten all brokers".to_owned()));
+        if self.known_brokers.note(&statistics) {
+            return self.fail(End::BrokersLost("the client has forgotten all brokers".to_owned()));
         }
         if statistics.brokers.values().any(|broker| broker.state == "UP") {
-            self.condition.set_up(Part::Link);
+            self.health.set_up(Aspect::Link);
         } else {
-            self.condition.set_down(Part::Link, "no broker is connected");
+            self.health.set_down(Aspect::Link, "no broker is connected");
         }
         // A member that is denied the group or the topic's metadata cannot stay joined.
         if statistics.cgrp.as_ref().is_some_and(|group| group.state == "up" && group.join_state == "steady") {
-            self.condition.set_up(Part::Access);
+            self.health.set_up(Aspect::Access);
         }
         if let Some(client) = self.client.get().and_then(Weak::upgrade) {
             self.pass(&client);

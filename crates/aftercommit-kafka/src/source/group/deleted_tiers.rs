@@ -14,19 +14,19 @@ use crate::source::group::context::Context;
 use crate::source::topics::{Partition, Topics};
 
 /// A topic whose place is kept for longer was not deleted: a broker did not know it for a moment.
-const FORGOTTEN_WITHIN: Duration = Duration::from_secs(10);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(crate) struct Vanished(Mutex<State>);
+pub(crate) struct DeletedTiers(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     partitions: Vec<Partition>,
     since: Option<Instant>,
-    is_forgotten: bool,
+    must_rejoin: bool,
 }
 
-impl Vanished {
+impl DeletedTiers {
     /// Partitions with a place of the group's are not there any more.
     pub(crate) fn add(&self, partitions: Vec<Partition>) {
         let mut state = self.state();
@@ -35,29 +35,29 @@ impl Vanished {
     }
 
     /// Asks the broker whether their places are forgotten. Blocks, for a round trip.
-    pub(crate) fn ask(
+    pub(crate) fn check_offsets(
         &self,
         client: &BaseConsumer<Context>,
         topics: &Topics,
-        within: Duration,
+        timeout: Duration,
     ) -> KafkaResult<()> {
         let (partitions, since) = {
             let state = self.state();
             (state.partitions.clone(), state.since)
         };
         let Some(since) = since else { return Ok(()) };
-        let places = client.committed_offsets(topics.list(&partitions), within)?;
-        let is_kept = places.elements().iter().any(|place| matches!(place.offset(), Offset::Offset(_)));
+        let offsets = client.committed_offsets(topics.list(&partitions), timeout)?;
+        let is_kept = offsets.elements().iter().any(|entry| matches!(entry.offset(), Offset::Offset(_)));
         let mut state = self.state();
-        if state.since == Some(since) && (!is_kept || since.elapsed() > FORGOTTEN_WITHIN) {
-            *state = State { is_forgotten: true, ..State::default() };
+        if state.since == Some(since) && (!is_kept || since.elapsed() > REMOVAL_TIMEOUT) {
+            *state = State { must_rejoin: true, ..State::default() };
         }
         Ok(())
     }
 
     /// Whether it is time to join anew. Said once.
-    pub(crate) fn are_forgotten(&self) -> bool {
-        std::mem::take(&mut self.state().is_forgotten)
+    pub(crate) fn take_rejoin(&self) -> bool {
+        std::mem::take(&mut self.state().must_rejoin)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -5,25 +5,25 @@ use aftercommit_core::{BrokerError, Delivery, Signal, SourceError};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::{ClientConfig, config::FromClientConfigAndContext as _};
 
-use super::poller::{ASK_WITHIN, Closing, Poller, Stopping};
+use super::poller::{Closing, Poller, StopSignal, VERIFY_TIMEOUT};
 use crate::client;
 use crate::config::{Assignor, Config};
 use crate::error::{self, PRODUCT};
-use crate::source::buffer::{End, Shelf};
+use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::group::context::Context;
-use crate::source::health::Condition;
+use crate::source::health::SourceHealth;
 use crate::source::topics::Topics;
-use crate::source::unparker::{Bell, Bells};
+use crate::source::unparker::{Unparker, Unparkers};
 
 /// What the source's threads may take beyond the bounds that they keep themselves.
-const LATE: Duration = Duration::from_secs(2);
+const CLOSE_MARGIN: Duration = Duration::from_secs(2);
 
 /// How long leaving the group may take after everything is committed.
-const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is consumed, and as whom. Enough to join again.
 #[derive(Clone, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct SourceSettings {
     pub(crate) config: Config,
     pub(crate) topics: Topics,
     pub(crate) group: String,
@@ -32,7 +32,7 @@ pub(crate) struct Terms {
 
 /// One client's time in the group. What it hands out is settled over it alone.
 pub(crate) struct Membership {
-    shelf: Arc<Shelf>,
+    buffer: Arc<DeliveryBuffer>,
     stop: Stop,
     closing: Closing,
     close_within: Duration,
@@ -40,53 +40,62 @@ pub(crate) struct Membership {
 
 /// Stops the polling thread, at the latest when the membership is dropped.
 struct Stop {
-    stopping: Stopping,
+    stop_signal: StopSignal,
     within: Duration,
-    bell: Bell,
+    unparker: Unparker,
 }
 
 impl Drop for Stop {
     fn drop(&mut self) {
-        self.stopping.within(self.within);
-        self.bell.ring();
+        self.stop_signal.within(self.within);
+        self.unparker.unpark();
     }
 }
 
 impl Membership {
     /// Joins the group, and answers with an error if that cannot be begun now.
-    pub(crate) fn open(terms: &Terms, signal: Signal) -> Result<Self, BrokerError> {
-        let Terms { config, topics, group, prefetch } = terms;
-        let topic = topics.own();
-        let bells = Bells::default();
-        let bell = bells.room.clone();
-        let shelf =
-            Arc::new(Shelf::new((*prefetch).into(), config.longest_hold, config.run_ahead, bells.clone()));
-        let stopping = Stopping::default();
-        let condition = Condition::new(signal);
-        let context =
-            Context::new(terms.clone(), Arc::clone(&shelf), bell.clone(), condition, stopping.clone());
-        let failed = |error| error::touching(&config.bootstrap, topic, "subscribe", error);
+    pub(crate) fn open(settings: &SourceSettings, signal: Signal) -> Result<Self, BrokerError> {
+        let SourceSettings { config, topics, group, prefetch } = settings;
+        let topic = topics.source();
+        let unparkers = Unparkers::default();
+        let unparker = unparkers.poller.clone();
+        let buffer = Arc::new(DeliveryBuffer::new(
+            (*prefetch).into(),
+            config.longest_hold,
+            config.run_ahead,
+            unparkers.clone(),
+        ));
+        let stop_signal = StopSignal::default();
+        let health = SourceHealth::new(signal);
+        let context = Context::new(
+            settings.clone(),
+            Arc::clone(&buffer),
+            unparker.clone(),
+            health,
+            stop_signal.clone(),
+        );
+        let failed = |error| error::broker_error(&config.bootstrap, topic, "subscribe", error);
         let mut client =
-            BaseConsumer::from_config_and_context(&settings(config, group), context).map_err(failed)?;
-        let ring = bell.clone();
-        client.set_nonempty_callback(move || ring.ring());
+            BaseConsumer::from_config_and_context(&client_config(config, group), context).map_err(failed)?;
+        let on_event = unparker.clone();
+        client.set_nonempty_callback(move || on_event.unpark());
         let client = Arc::new(client);
-        client.context().belong_to(&client);
+        client.context().set_client(&client);
         client.subscribe(&[topic]).map_err(failed)?;
         let close_within = config.close_within;
-        let stop = Stop { stopping: stopping.clone(), within: close_within, bell };
-        let poller = Poller { client, bells, stop: stopping, terms: terms.clone() };
+        let stop = Stop { stop_signal: stop_signal.clone(), within: close_within, unparker };
+        let poller = Poller { client, unparkers, stop: stop_signal, settings: settings.clone() };
         let closing = poller.start(topic).map_err(|source| BrokerError::Backend {
             product: PRODUCT,
             action: "start the source's threads",
             source,
         })?;
-        Ok(Self { shelf, stop, closing, close_within })
+        Ok(Self { buffer, stop, closing, close_within })
     }
 
     /// Waits for deliveries. Cancel safe.
     pub(crate) async fn take(&self, max: usize) -> Result<Vec<Delivery>, End> {
-        self.shelf.take(max).await
+        self.buffer.take(max).await
     }
 
     pub(crate) async fn close(self) -> Result<(), SourceError> {
@@ -94,9 +103,10 @@ impl Membership {
         drop(stop);
         let late =
             || SourceError::Backend { what: format!("it did not end within {close_within:?}"), source: None };
-        let flushed = tokio::time::timeout(close_within + ASK_WITHIN + LATE, closing.flushed).await;
+        let flushed =
+            tokio::time::timeout(close_within + VERIFY_TIMEOUT + CLOSE_MARGIN, closing.flushed).await;
         let flushed = flushed.map_err(|_| late())?.unwrap_or_else(|_| Err(late()));
-        if tokio::time::timeout(LEAVE_WITHIN, closing.gone).await.is_err() {
+        if tokio::time::timeout(LEAVE_TIMEOUT, closing.gone).await.is_err() {
             // Nothing is owed any more: the group notices by its session timeout.
             tracing::warn!("the consumer has not left its group yet; its partitions move later");
         }
@@ -105,7 +115,7 @@ impl Membership {
 
     /// Ends what can reach nobody, at once: what is out is lost. The group notices by its session timeout.
     pub(crate) fn forget(self) {
-        self.stop.stopping.within(Duration::ZERO);
+        self.stop.stop_signal.within(Duration::ZERO);
     }
 
     /// Ends what the group does not know any more, and waits until nothing of it speaks to the group or says
@@ -120,10 +130,10 @@ impl Membership {
     }
 }
 
-fn settings(config: &Config, group: &str) -> ClientConfig {
-    let mut settings = client::base(config);
+fn client_config(config: &Config, group: &str) -> ClientConfig {
+    let mut client_config = client::base(config);
     let millis = |duration: Duration| duration.as_millis().to_string();
-    settings
+    client_config
         .set("group.id", group)
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
@@ -149,7 +159,7 @@ fn settings(config: &Config, group: &str) -> ClientConfig {
         .set("auto.offset.reset", "earliest")
         .set("check.crcs", "true");
     if let Some(instance) = &config.instance {
-        settings.set("group.instance.id", instance);
+        client_config.set("group.instance.id", instance);
     }
-    settings
+    client_config
 }

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::source::buffer::Shelf;
+use crate::source::buffer::DeliveryBuffer;
 
 const STEP: Duration = Duration::from_millis(5);
 
@@ -14,9 +14,9 @@ const MAX_STEPS: usize = 10;
 const MIN_SETTLEMENTS: usize = 5;
 
 /// Called after a commit. Postpones the next one while settlements keep arriving.
-pub(super) fn pace(shelf: &Shelf) {
+pub(super) fn pace(buffer: &DeliveryBuffer) {
     for _ in 0..MAX_STEPS {
-        if shelf.take_settlements() < MIN_SETTLEMENTS || !shelf.can_postpone_commit() {
+        if buffer.take_settlements() < MIN_SETTLEMENTS || !buffer.can_postpone_commit() {
             return;
         }
         thread::sleep(STEP);

@@ -10,31 +10,31 @@ use aftercommit_core::{BoxError, SourceError};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use tokio::sync::oneshot;
 
-use super::commits::News;
-use super::committed::remembered;
-use super::membership::Terms;
+use super::commits::Uncommitted;
+use super::committed::verify;
+use super::membership::SourceSettings;
 use super::pacing::pace;
 use crate::source::group::context::Context;
-use crate::source::health::Part;
-use crate::source::unparker::{Bell, Bells};
+use crate::source::health::Aspect;
+use crate::source::unparker::{Unparker, Unparkers};
 
 /// How long a thread sleeps that nobody wakes.
 const IDLE: Duration = Duration::from_millis(250);
 
 /// The pause after a commit that failed.
-const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 
 /// How much longer a partition is kept for a commit that spares the next owner suspicions, and tells of nothing settled.
-pub(crate) const TIDY_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the broker is asked for what it remembers, by a client that has yet to find the group's coordinator.
-pub(super) const ASK_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a source is to end, and by when.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stopping(Arc<OnceLock<Instant>>);
+pub(crate) struct StopSignal(Arc<OnceLock<Instant>>);
 
-impl Stopping {
+impl StopSignal {
     /// To be done with everything within this time from now on. Said twice, the first counts.
     pub(crate) fn within(&self, time: Duration) {
         let _ = self.0.set(Instant::now() + time);
@@ -48,9 +48,9 @@ impl Stopping {
 /// Polls the client until it is told to stop.
 pub(crate) struct Poller {
     pub(crate) client: Arc<BaseConsumer<Context>>,
-    pub(crate) bells: Bells,
-    pub(crate) stop: Stopping,
-    pub(crate) terms: Terms,
+    pub(crate) unparkers: Unparkers,
+    pub(crate) stop: StopSignal,
+    pub(crate) settings: SourceSettings,
 }
 
 /// What a closing source hears from its threads.
@@ -63,37 +63,37 @@ pub(crate) struct Closing {
 
 impl Poller {
     pub(crate) fn start(self, name: &str) -> Result<Closing, BoxError> {
-        let (say_flushed, flushed) = oneshot::channel();
-        let (say_gone, gone) = oneshot::channel();
+        let (flushed_tx, flushed) = oneshot::channel();
+        let (gone_tx, gone) = oneshot::channel();
         let done = Arc::new(AtomicBool::new(false));
         let committer = self.committer(name, Arc::clone(&done))?;
         thread::Builder::new().name(format!("kafka {name}")).spawn(move || {
-            let flushed = self.run(|| !say_flushed.is_closed());
+            let flushed = self.run(|| !flushed_tx.is_closed());
             // Nobody may wait for it: the source was dropped.
-            let _ = say_flushed.send(flushed);
+            let _ = flushed_tx.send(flushed);
             done.store(true, Ordering::Release);
-            self.bells.news.ring();
+            self.unparkers.committer.unpark();
             if committer.join().is_err() {
                 tracing::error!("the committing thread panicked");
             }
             // The last handle: leaves the group, which takes as long as the coordinator lets it.
             drop(self.client);
-            let _ = say_gone.send(());
+            let _ = gone_tx.send(());
         })?;
         Ok(Closing { flushed, gone })
     }
 
     fn committer(&self, name: &str, done: Arc<AtomicBool>) -> Result<JoinHandle<()>, BoxError> {
-        let (client, bell) = (Arc::clone(&self.client), self.bells.news.clone());
+        let (client, unparker) = (Arc::clone(&self.client), self.unparkers.committer.clone());
         let run = move || {
-            bell.listen();
+            unparker.register();
             while !done.load(Ordering::Acquire) {
-                let shelf = &client.context().shelf;
-                shelf.take_settlements();
+                let buffer = &client.context().buffer;
+                buffer.take_settlements();
                 match client.context().commit(&client) {
-                    Ok(true) => pace(shelf),
-                    Ok(false) => Bell::sleep(IDLE),
-                    Err(_) => thread::sleep(PAUSE),
+                    Ok(true) => pace(buffer),
+                    Ok(false) => Unparker::park(IDLE),
+                    Err(_) => thread::sleep(BACKOFF),
                 }
             }
         };
@@ -101,67 +101,75 @@ impl Poller {
     }
 
     fn run(&self, is_awaited: impl Fn() -> bool) -> Result<(), SourceError> {
-        self.bells.room.listen();
+        self.unparkers.poller.register();
         let context = self.client.context();
         let deadline = loop {
             if let Some(deadline) = self.stop.deadline() {
                 break deadline;
             }
-            let due = context.turn(&self.client);
+            let due = context.poll_once(&self.client);
             let until = due.map(|due| due.saturating_duration_since(Instant::now()));
-            Bell::sleep(until.map_or(IDLE, |until| until.min(IDLE)));
+            Unparker::park(until.map_or(IDLE, |until| until.min(IDLE)));
         };
         let flushed = self.flush(deadline, is_awaited);
         context.queues.clear();
-        context.condition.set_down(Part::End, "the source is closed");
+        context.health.set_down(Aspect::End, "the source is closed");
         flushed
     }
 
     /// Waits until what is settled is committed; what is not goes back to the broker.
     fn flush(&self, deadline: Instant, is_awaited: impl Fn() -> bool) -> Result<(), SourceError> {
         let context = self.client.context();
-        let leaving = context.leave_all();
+        let revoked = context.revoke_all();
         let is_late = || Instant::now() >= deadline;
-        let tidy_by = Instant::now() + TIDY_WITHIN;
-        let is_tidy = || context.shelf.is_tidy(&leaving) || Instant::now() >= tidy_by;
-        let is_done = || context.is_flushed(&leaving) && is_tidy();
-        let mut owed = context.unflushed(&leaving);
+        let release_by = Instant::now() + RELEASE_TIMEOUT;
+        let is_released = || context.buffer.is_released(&revoked) || Instant::now() >= release_by;
+        let is_done = || context.is_flushed(&revoked) && is_released();
+        let mut pending = context.unflushed(&revoked);
         // A client that has forgotten all brokers gets no answer any more.
-        while !is_done() && !is_late() && !context.has_forgotten() {
-            context.turn(&self.client);
-            Bell::sleep(Duration::from_millis(20));
+        while !is_done() && !is_late() && !context.has_lost_brokers() {
+            context.poll_once(&self.client);
+            Unparker::park(Duration::from_millis(20));
             // The session may end before an answer comes. What was settled by then may be committed nevertheless.
-            owed = Some(context.unflushed(&leaving)).filter(|news| !news.is_empty()).unwrap_or(owed);
+            pending = Some(context.unflushed(&revoked))
+                .filter(|uncommitted| !uncommitted.is_empty())
+                .unwrap_or(pending);
         }
-        let flushed = context.is_flushed(&leaving) || self.is_remembered(&owed, is_late, is_awaited);
-        let why = context.why_unflushed(&owed);
-        context.shelf.end(&leaving);
+        let flushed = context.is_flushed(&revoked) || self.is_stored(&pending, is_late, is_awaited);
+        let why = context.diagnose(&pending);
+        context.buffer.end(&revoked);
         if flushed {
             return Ok(());
         }
-        let within = self.terms.config.close_within;
+        let within = self.settings.config.close_within;
         let what = format!("what is settled could not be committed within {within:?}: {why}");
         Err(SourceError::Backend { what, source: None })
     }
 
     /// Whether all of this is committed, as far as the client knows or the broker says: an answer can be lost after the
     /// broker did what it was asked for.
-    fn is_remembered(&self, owed: &News, is_late: impl Fn() -> bool, is_awaited: impl Fn() -> bool) -> bool {
-        let is_committed = || owed.iter().all(|(assigned, position)| assigned.committed() >= *position);
+    fn is_stored(
+        &self,
+        pending: &Uncommitted,
+        is_late: impl Fn() -> bool,
+        is_awaited: impl Fn() -> bool,
+    ) -> bool {
+        let is_committed =
+            || pending.iter().all(|(assignment, position)| assignment.committed() >= *position);
         while !is_committed() && is_awaited() {
-            match remembered(&self.terms, owed, ASK_WITHIN) {
-                Ok(is_remembered) => return is_remembered,
+            match verify(&self.settings, pending, VERIFY_TIMEOUT) {
+                Ok(is_stored) => return is_stored,
                 Err(_) if is_late() => break,
                 Err(error) => {
                     tracing::debug!(
-                        topic = self.terms.topics.own(),
+                        topic = self.settings.topics.source(),
                         error,
                         "asked in vain for the group's place"
                     );
                 }
             }
-            self.client.context().turn(&self.client);
-            thread::sleep(PAUSE);
+            self.client.context().poll_once(&self.client);
+            thread::sleep(BACKOFF);
         }
         is_committed()
     }

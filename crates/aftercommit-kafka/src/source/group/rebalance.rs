@@ -11,20 +11,20 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use crate::config::Start;
 use crate::error::reason;
-use crate::source::buffer::{End, Shelf};
+use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::group::context::Context;
-use crate::source::group::poller::TIDY_WITHIN;
-use crate::source::health::Part;
+use crate::source::group::poller::RELEASE_TIMEOUT;
+use crate::source::health::Aspect;
 use crate::source::topics::Partition;
-use crate::source::unparker::Bell;
+use crate::source::unparker::Unparker;
 
 impl Context {
     /// To be called before the client begins to fetch: what it fetches shall come by the partitions' queues.
-    fn assigned(&self, partitions: &[Partition]) {
+    fn open_partitions(&self, partitions: &[Partition]) {
         let Some(client) = self.client.get().and_then(Weak::upgrade) else { return };
         for partition in partitions {
-            self.shelf.assign(*partition);
-            self.queues.open(&client, &self.terms.topics, *partition, &self.bell);
+            self.buffer.assign(*partition);
+            self.queues.open(&client, &self.settings.topics, *partition, &self.unparker);
         }
     }
 
@@ -35,52 +35,52 @@ impl Context {
         partitions: &[Partition],
         list: &mut TopicPartitionList,
     ) -> KafkaResult<()> {
-        let starts = match self.terms.config.start {
+        let starts = match self.settings.config.start {
             Start::Earliest => Vec::new(),
             Start::Latest => self.starts.resolve(client, partitions)?,
         };
         for (partition, offset) in &starts {
             list.set_partition_offset(self.topic(), partition.number, Offset::Offset(*offset))?;
         }
-        self.assigned(partitions);
-        self.starts.commit(&starts, &self.shelf, &self.condition);
+        self.open_partitions(partitions);
+        self.starts.commit(&starts, &self.buffer, &self.health);
         Ok(())
     }
 
     /// Lets what runs finish, within a bound, and commits it, so that the next owner begins behind it.
-    fn revoked(&self, client: &BaseConsumer<Self>, partitions: &[Partition]) {
-        if self.is_gone.load(Ordering::Relaxed) {
+    fn on_revoke(&self, client: &BaseConsumer<Self>, partitions: &[Partition]) {
+        if self.is_topic_missing.load(Ordering::Relaxed) {
             // The topic may have been made again already. Who commits to the new one what is settled of the old one leaves out
             // messages.
-            self.shelf.end(&self.shelf.assigned(partitions));
+            self.buffer.end(&self.buffer.assignments(partitions));
         }
-        let leaving = self.shelf.leave(partitions);
+        let revoked = self.buffer.revoke(partitions);
         // Taken already, by time: somebody else reads them, and a commit would be refused.
         if !client.assignment_lost() {
-            let deadline = Instant::now() + self.terms.config.drain;
+            let deadline = Instant::now() + self.settings.config.drain;
             // The source may be closed meanwhile.
-            let closing = || self.stopping.deadline();
+            let closing = || self.stop_signal.deadline();
             let is_late = || Instant::now() >= closing().map_or(deadline, |closing| closing.min(deadline));
             // Who closes the source waits for nothing that is out.
-            self.turn_until(client, || closing().is_some() || Shelf::is_idle(&leaving) || is_late());
+            self.poll_until(client, || closing().is_some() || DeliveryBuffer::is_idle(&revoked) || is_late());
             if closing().is_none() {
-                self.shelf.clear(&leaving);
+                self.buffer.clear(&revoked);
             }
             let since = Instant::now();
-            let is_tidy = || self.shelf.is_tidy(&leaving) || since.elapsed() > TIDY_WITHIN;
-            let is_flushed = || self.is_flushed(&leaving) && !self.commits.is_waiting();
-            self.turn_until(client, || (is_flushed() && is_tidy()) || is_late());
+            let is_released = || self.buffer.is_released(&revoked) || since.elapsed() > RELEASE_TIMEOUT;
+            let is_flushed = || self.is_flushed(&revoked) && !self.commits.is_waiting();
+            self.poll_until(client, || (is_flushed() && is_released()) || is_late());
         }
-        let unfinished = leaving.iter().filter(|assigned| assigned.out() > 0).count();
+        let unfinished = revoked.iter().filter(|assignment| assignment.in_flight() > 0).count();
         if unfinished > 0 {
             let topic = self.topic();
             tracing::debug!(topic, unfinished, "partitions left with messages in work: they come again");
         }
-        self.shelf.end(&leaving);
+        self.buffer.end(&revoked);
         // The client would keep them paused when they are assigned again.
         let stopped = self.queues.stopped(partitions);
         if !stopped.is_empty()
-            && let Err(error) = client.resume(&self.terms.topics.list(&stopped))
+            && let Err(error) = client.resume(&self.settings.topics.list(&stopped))
         {
             self.fail(End::Stuck(format!("failed to resume a partition: {}", reason(&error))));
         }
@@ -95,37 +95,37 @@ impl Context {
     /// know: it could move the next owner's position back, and fences a static member. The client joins
     /// only when this returns.
     fn await_stale_commit(&self, client: &BaseConsumer<Self>) {
-        let config = &self.terms.config;
+        let config = &self.settings.config;
         // For so long the client may hold a commit back for want of a coordinator.
         let deadline = Instant::now() + config.session_timeout + config.request_timeout;
-        let is_over = || Instant::now() >= deadline || self.stopping.deadline().is_some();
-        self.turn_until(client, || !self.commits.is_waiting() || is_over());
+        let is_over = || Instant::now() >= deadline || self.stop_signal.deadline().is_some();
+        self.poll_until(client, || !self.commits.is_waiting() || is_over());
     }
 
-    fn turn_until(&self, client: &BaseConsumer<Self>, is_so: impl Fn() -> bool) {
-        while !is_so() {
-            self.turn(client);
-            Bell::sleep(Duration::from_millis(10));
+    fn poll_until(&self, client: &BaseConsumer<Self>, is_done: impl Fn() -> bool) {
+        while !is_done() {
+            self.poll_once(client);
+            Unparker::park(Duration::from_millis(10));
         }
     }
 
     fn change(
         &self,
         client: &BaseConsumer<Self>,
-        is_given: bool,
+        is_assigned: bool,
         given: &TopicPartitionList,
     ) -> KafkaResult<()> {
-        let partitions = self.terms.topics.with_retries(given);
-        let mut list = self.terms.topics.list(&partitions);
-        if !is_given {
-            self.revoked(client, &partitions);
+        let partitions = self.settings.topics.with_retries(given);
+        let mut list = self.settings.topics.list(&partitions);
+        if !is_assigned {
+            self.on_revoke(client, &partitions);
         } else if let Err(error) = self.begin(client, &partitions, &mut list) {
             // Any guess would either skip records or deliver old ones, so the next client tries again. This one opens none of
             // the partitions, but must accept them: the library cannot leave the group otherwise.
             self.fail(End::Stuck(format!("failed to determine the start position: {}", reason(&error))));
             list.set_all_offsets(Offset::End)?;
         }
-        match (is_given, client.rebalance_protocol()) {
+        match (is_assigned, client.rebalance_protocol()) {
             (true, RebalanceProtocol::Cooperative) => client.incremental_assign(&list),
             (true, _) => client.assign(&list),
             (false, RebalanceProtocol::Cooperative) => client.incremental_unassign(&list),
@@ -137,23 +137,23 @@ impl Context {
 impl ConsumerContext for Context {
     /// As the library does it, with the partitions that go along with those of the group.
     fn rebalance(&self, client: &BaseConsumer<Self>, event: RDKafkaRespErr, given: &mut TopicPartitionList) {
-        let is_given = Code::from(event) == Code::AssignPartitions;
-        if let Err(error) = self.change(client, is_given, given) {
+        let is_assigned = Code::from(event) == Code::AssignPartitions;
+        if let Err(error) = self.change(client, is_assigned, given) {
             tracing::warn!(topic = self.topic(), error = %reason(&error), "the group failed to rebalance");
         }
         self.served.store(true, Ordering::Relaxed);
         let numbers: Vec<_> = given.elements().iter().map(|element| element.partition()).collect();
-        if is_given {
-            self.is_gone.store(false, Ordering::Relaxed);
+        if is_assigned {
+            self.is_topic_missing.store(false, Ordering::Relaxed);
             tracing::info!(topic = self.topic(), given = ?numbers, "partitions assigned");
-            self.condition.set_up(Part::Group);
+            self.health.set_up(Aspect::Group);
             if !numbers.is_empty() {
-                self.condition.set_up(Part::Topic);
+                self.health.set_up(Aspect::Topic);
             }
         } else {
             tracing::info!(topic = self.topic(), taken = ?numbers, "partitions taken");
-            if self.shelf.partitions().is_empty() {
-                self.condition.set_down(Part::Group, "the group rebalances");
+            if self.buffer.partitions().is_empty() {
+                self.health.set_down(Aspect::Group, "the group rebalances");
             }
         }
     }

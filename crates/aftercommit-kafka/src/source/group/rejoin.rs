@@ -18,51 +18,51 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::time::sleep;
 
-use super::membership::{Membership, Terms};
+use super::membership::{Membership, SourceSettings};
 use crate::client::link::with_link;
-use crate::error::touching;
+use crate::error::broker_error;
 use crate::topology;
 
 /// Between two looks.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a broker that is at work may add to a session.
-const MORE: Duration = Duration::from_secs(2);
+const SESSION_MARGIN: Duration = Duration::from_secs(2);
 
 /// A `-` and a UUID: what the group's coordinator writes behind a static member's name.
-const SUFFIX: usize = 37;
+const SUFFIX_LEN: usize = 37;
 
 /// Joins anew as soon as nobody has the name, or says why that is not to be.
 ///
 /// # Cancel safety
 /// A dropped future leaves the group alone.
-pub(crate) async fn again(
-    before: Membership,
-    terms: Terms,
+pub(crate) async fn after_fencing(
+    previous: Membership,
+    settings: SourceSettings,
     instance: String,
     signal: Signal,
     reason: String,
 ) -> Result<Membership, String> {
-    before.abandon().await;
+    previous.abandon().await;
     signal.set_down(format!("{reason}; joining again if nobody else has it"));
-    let patience = terms.config.session_timeout + MORE;
-    let mut kept_since = None;
+    let timeout = settings.config.session_timeout + SESSION_MARGIN;
+    let mut held_since = None;
     loop {
-        sleep(PAUSE).await;
-        match holder(&terms, &instance).await {
-            Holder::Nobody => {
+        sleep(POLL_INTERVAL).await;
+        match instance_id_state(&settings, &instance).await {
+            InstanceId::Free => {
                 tracing::warn!(
-                    topic = terms.topics.own(),
+                    topic = settings.topics.source(),
                     instance,
                     "fenced by nobody; joining the group again"
                 );
-                return Ok(anew(&terms, &signal).await);
+                return Ok(join(&settings, &signal).await);
             }
-            Holder::Somebody => {
-                let since = *kept_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > patience {
+            InstanceId::Taken => {
+                let since = *held_since.get_or_insert_with(Instant::now);
+                if since.elapsed() > timeout {
                     tracing::error!(
-                        topic = terms.topics.own(),
+                        topic = settings.topics.source(),
                         instance,
                         "another process has the name: the source ends"
                     );
@@ -71,7 +71,7 @@ pub(crate) async fn again(
                 }
             }
             // The sessions begin anew when this is over.
-            Holder::Unknown => kept_since = None,
+            InstanceId::Unknown => held_since = None,
         }
     }
 }
@@ -79,71 +79,77 @@ pub(crate) async fn again(
 /// Joins with a new client in the place of one that is stuck.
 ///
 /// # Cancel safety
-/// As [`again`].
-pub(crate) async fn instead(before: Membership, terms: Terms, signal: Signal) -> Membership {
-    if let Err(error) = before.close().await {
+/// As [`after_fencing`].
+pub(crate) async fn replace_client(
+    previous: Membership,
+    settings: SourceSettings,
+    signal: Signal,
+) -> Membership {
+    if let Err(error) = previous.close().await {
         tracing::debug!(%error, "the client that is replaced did not end well");
     }
-    anew(&terms, &signal).await
+    join(&settings, &signal).await
 }
 
 /// Joins with a new client. Tries until it can be begun: it could once.
 ///
 /// # Cancel safety
-/// As [`again`].
-pub(crate) async fn anew(terms: &Terms, signal: &Signal) -> Membership {
+/// As [`after_fencing`].
+pub(crate) async fn join(settings: &SourceSettings, signal: &Signal) -> Membership {
     loop {
         // Of the others the check tells. Messages that did not fail need not wait for them.
-        let there = topology::exists(&terms.config, terms.topics.own()).await;
-        match there.and_then(|()| Membership::open(terms, signal.clone())) {
+        let exists = topology::exists(&settings.config, settings.topics.source()).await;
+        match exists.and_then(|()| Membership::open(settings, signal.clone())) {
             Ok(membership) => return membership,
             Err(error) => {
                 tracing::debug!(%error, "the group is not joined again yet");
                 signal.set_down(format!("the group cannot be joined again: {error}"));
             }
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Who has a static member's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Holder {
-    Nobody,
-    Somebody,
+enum InstanceId {
+    Free,
+    Taken,
     /// The group is changing hands, or does not answer.
     Unknown,
 }
 
-async fn holder(terms: &Terms, instance: &str) -> Holder {
-    let (group, instance) = (terms.group.clone(), instance.to_owned());
-    let within = terms.config.request_timeout;
-    let looked = with_link(&terms.config, move |link| {
-        let found = link.client().client().fetch_group_list(Some(&group), within);
+async fn instance_id_state(settings: &SourceSettings, instance: &str) -> InstanceId {
+    let (group, instance) = (settings.group.clone(), instance.to_owned());
+    let timeout = settings.config.request_timeout;
+    let result = with_link(&settings.config, move |link| {
+        let found = link.client().client().fetch_group_list(Some(&group), timeout);
         match found {
-            Ok(found) => Ok(found.groups().first().map_or(Holder::Nobody, |group| look(group, &instance))),
+            Ok(found) => {
+                Ok(found.groups().first().map_or(InstanceId::Free, |group| inspect(group, &instance)))
+            }
             // A broker of several is away, so its groups are not known. Nobody is fenced on a guess.
-            Err(KafkaError::GroupListFetch(Code::Partial)) => Ok(Holder::Somebody),
-            Err(error) => Err(touching(&link.address(), &group, "look at the group", error)),
+            Err(KafkaError::GroupListFetch(Code::Partial)) => Ok(InstanceId::Taken),
+            Err(error) => Err(broker_error(&link.address(), &group, "look at the group", error)),
         }
     });
-    looked.await.unwrap_or_else(|error| {
+    result.await.unwrap_or_else(|error| {
         tracing::debug!(%error, "it cannot be seen who has the name");
-        Holder::Unknown
+        InstanceId::Unknown
     })
 }
 
-fn look(group: &GroupInfo, instance: &str) -> Holder {
-    match (group.members().iter().any(|member| has_name(member.id(), instance)), group.state()) {
-        (true, "Stable") => Holder::Somebody,
-        (true, _) => Holder::Unknown,
-        (false, _) => Holder::Nobody,
+fn inspect(group: &GroupInfo, instance: &str) -> InstanceId {
+    match (group.members().iter().any(|member| has_instance_id(member.id(), instance)), group.state()) {
+        (true, "Stable") => InstanceId::Taken,
+        (true, _) => InstanceId::Unknown,
+        (false, _) => InstanceId::Free,
     }
 }
 
 /// The answer about a group does not have the members' names, but the coordinator makes their ids of them.
-fn has_name(member: &str, instance: &str) -> bool {
-    member.strip_prefix(instance).is_some_and(|rest| rest.len() == SUFFIX && rest.starts_with('-'))
+fn has_instance_id(member: &str, instance: &str) -> bool {
+    member.strip_prefix(instance).is_some_and(|rest| rest.len() == SUFFIX_LEN && rest.starts_with('-'))
 }
 
 #[cfg(test)]
@@ -153,11 +159,11 @@ mod tests {
     #[test]
     fn a_name_is_found_in_the_id_of_its_member_alone() {
         let id = |name: &str| format!("{name}-0b7a6f4e-5d0e-4c53-a9b1-3f1c8f0c5a11");
-        assert!(has_name(&id("one"), "one"));
-        assert!(has_name(&id("one-two"), "one-two"));
-        assert!(!has_name(&id("one-two"), "one"), "another's name begins alike");
-        assert!(!has_name(&id("one"), "one-two"));
-        assert!(!has_name(&id("someone"), "one"));
-        assert!(!has_name("one", "one") && !has_name("", "one"));
+        assert!(has_instance_id(&id("one"), "one"));
+        assert!(has_instance_id(&id("one-two"), "one-two"));
+        assert!(!has_instance_id(&id("one-two"), "one"), "another's name begins alike");
+        assert!(!has_instance_id(&id("one"), "one-two"));
+        assert!(!has_instance_id(&id("someone"), "one"));
+        assert!(!has_instance_id("one", "one") && !has_instance_id("", "one"));
     }
 }

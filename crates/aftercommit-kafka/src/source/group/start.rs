@@ -11,9 +11,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::source::buffer::Shelf;
+use crate::source::buffer::DeliveryBuffer;
 use crate::source::group::context::Context;
-use crate::source::health::{Condition, Part};
+use crate::source::health::{Aspect, SourceHealth};
 use crate::source::partition::reservation::initial_partitions;
 use crate::source::topics::Partition;
 
@@ -37,11 +37,11 @@ impl Starts {
         client: &BaseConsumer<Context>,
         given: &[Partition],
     ) -> KafkaResult<Vec<(Partition, i64)>> {
-        let own = || given.iter().copied().filter(|partition| partition.is_own());
-        let Some(highest) = own().map(|partition| partition.number).max() else { return Ok(Vec::new()) };
-        let terms = &client.context().terms;
-        let topic = terms.topics.own();
-        let deadline = Instant::now() + terms.config.request_timeout;
+        let source = || given.iter().copied().filter(|partition| partition.is_source());
+        let Some(highest) = source().map(|partition| partition.number).max() else { return Ok(Vec::new()) };
+        let settings = &client.context().settings;
+        let topic = settings.topics.source();
+        let deadline = Instant::now() + settings.config.request_timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
 
         let metadata = client.fetch_metadata(Some(topic), left())?;
@@ -55,7 +55,7 @@ impl Starts {
         let initial = stored.unwrap_or(count);
 
         let (mut starts, mut ends) = (Vec::new(), TopicPartitionList::new());
-        for partition in own() {
+        for partition in source() {
             let commit = commits.find_partition(topic, partition.number).ok_or(NO_OFFSET)?;
             commit.error()?;
             match commit.offset() {
@@ -71,7 +71,9 @@ impl Starts {
             for end in client.offsets_for_times(ends, left())?.elements() {
                 end.error()?;
                 let Offset::Offset(offset) = end.offset() else { return Err(NO_OFFSET) };
-                starts.extend(terms.topics.find(topic, end.partition()).map(|partition| (partition, offset)));
+                starts.extend(
+                    settings.topics.find(topic, end.partition()).map(|partition| (partition, offset)),
+                );
             }
         }
         self.initial.store(initial, Ordering::Release);
@@ -79,19 +81,19 @@ impl Starts {
     }
 
     /// Has the committing thread store the positions. The source is not ready until it has.
-    pub(crate) fn commit(&self, starts: &[(Partition, i64)], shelf: &Shelf, condition: &Condition) {
+    pub(crate) fn commit(&self, starts: &[(Partition, i64)], buffer: &DeliveryBuffer, health: &SourceHealth) {
         for (partition, offset) in starts {
-            shelf.skip_to(*partition, *offset);
+            buffer.skip_to(*partition, *offset);
             self.is_pending.store(true, Ordering::Relaxed);
-            condition.set_down(Part::Start, "committing the start position");
+            health.set_down(Aspect::Start, "committing the start position");
         }
     }
 
     /// Updates the health once all positions are committed.
-    pub(crate) fn check(&self, shelf: &Shelf, condition: &Condition) {
-        if self.is_pending.load(Ordering::Relaxed) && !shelf.has_uncommitted_start() {
+    pub(crate) fn check(&self, buffer: &DeliveryBuffer, health: &SourceHealth) {
+        if self.is_pending.load(Ordering::Relaxed) && !buffer.has_uncommitted_start() {
             self.is_pending.store(false, Ordering::Relaxed);
-            condition.set_up(Part::Start);
+            health.set_up(Aspect::Start);
         }
     }
 }

@@ -11,7 +11,7 @@ pub(crate) struct Unflushed {
     pub(crate) waiting: Option<Duration>,
     /// Why the last commit failed that was answered.
     pub(crate) failed: Option<String>,
-    pub(crate) has_forgotten: bool,
+    pub(crate) has_lost_brokers: bool,
 }
 
 impl fmt::Display for Unflushed {
@@ -30,7 +30,7 @@ impl fmt::Display for Unflushed {
         if let Some(failed) = &self.failed {
             write!(f, "; the last one failed: {failed}")?;
         }
-        if self.has_forgotten {
+        if self.has_lost_brokers {
             f.write_str("; the client has forgotten all brokers")?;
         }
         Ok(())
@@ -43,7 +43,7 @@ mod tests {
 
     fn unflushed(positions: &[(i32, i64)]) -> Unflushed {
         let positions = positions.iter().map(|(number, position)| (format!("partition {number}"), *position));
-        Unflushed { positions: positions.collect(), waiting: None, failed: None, has_forgotten: false }
+        Unflushed { positions: positions.collect(), waiting: None, failed: None, has_lost_brokers: false }
     }
 
     #[test]
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn it_says_why_commits_failed() {
         let failed = Some("Broker: Not coordinator".to_owned());
-        let text = Unflushed { failed, has_forgotten: true, ..unflushed(&[(1, 3)]) }.to_string();
+        let text = Unflushed { failed, has_lost_brokers: true, ..unflushed(&[(1, 3)]) }.to_string();
         assert_eq!(
             text,
             "partition 1 up to 3; no commit is under way; the last one failed: Broker: Not coordinator; \

@@ -7,13 +7,13 @@ use crate::source::topics::Partition;
 /// One assignment of one partition to this member. It ends once and for all; the next assignment of the
 /// same partition is another one, so that a late settlement of this one reaches nothing.
 #[derive(Debug)]
-pub(crate) struct Assigned {
+pub(crate) struct Assignment {
     partition: Partition,
     /// The partition is being taken from us: what runs may finish, nothing else shall begin.
-    leaving: AtomicBool,
+    revoked: AtomicBool,
     ended: AtomicBool,
     /// Deliveries in somebody's hands.
-    out: AtomicUsize,
+    in_flight: AtomicUsize,
     progress: watch::Sender<Progress>,
 }
 
@@ -23,18 +23,18 @@ struct Progress {
     /// The committed offset: every message below it is remembered as settled.
     committed: i64,
     /// How many commits the broker has answered.
-    times: u64,
+    commits: u64,
     ended: bool,
 }
 
-impl Assigned {
+impl Assignment {
     pub(crate) fn new(partition: Partition) -> Self {
-        let progress = Progress { committed: i64::MIN, times: 0, ended: false };
+        let progress = Progress { committed: i64::MIN, commits: 0, ended: false };
         Self {
             partition,
-            leaving: AtomicBool::new(false),
+            revoked: AtomicBool::new(false),
             ended: AtomicBool::new(false),
-            out: AtomicUsize::new(0),
+            in_flight: AtomicUsize::new(0),
             progress: watch::Sender::new(progress),
         }
     }
@@ -43,20 +43,20 @@ impl Assigned {
         self.partition
     }
 
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.leaving.load(Ordering::Acquire)
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.revoked.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
-    pub(crate) fn leave(&self) {
-        self.leaving.store(true, Ordering::Release);
+    pub(crate) fn revoke(&self) {
+        self.revoked.store(true, Ordering::Release);
     }
 
     pub(crate) fn end(&self) {
-        self.leave();
+        self.revoke();
         self.ended.store(true, Ordering::Release);
         self.progress.send_modify(|progress| progress.ended = true);
     }
@@ -65,8 +65,8 @@ impl Assigned {
         self.progress.borrow().committed
     }
 
-    pub(crate) fn committed_times(&self) -> u64 {
-        self.progress.borrow().times
+    pub(crate) fn commit_count(&self) -> u64 {
+        self.progress.borrow().commits
     }
 
     /// Reading begins here: committing this would say nothing.
@@ -78,7 +78,7 @@ impl Assigned {
     pub(crate) fn set_committed(&self, position: i64) {
         self.progress.send_modify(|progress| {
             progress.committed = position;
-            progress.times += 1;
+            progress.commits += 1;
         });
     }
 
@@ -89,15 +89,15 @@ impl Assigned {
         reached.is_ok_and(|progress| progress.committed > offset)
     }
 
-    pub(crate) fn out(&self) -> usize {
-        self.out.load(Ordering::Acquire)
+    pub(crate) fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::Acquire)
     }
 
-    pub(crate) fn hand_out(&self) {
-        self.out.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn deliver(&self) {
+        self.in_flight.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(crate) fn take_in(&self) {
-        self.out.fetch_sub(1, Ordering::AcqRel);
+    pub(crate) fn finish_delivery(&self) {
+        self.in_flight.fetch_sub(1, Ordering::AcqRel);
     }
 }

@@ -102,8 +102,8 @@ impl Offsets {
 
     /// One past the last offset from the lowest unsettled one on that is settled or for which this holds; without one, the
     /// [`position`](Self::position).
-    pub(crate) fn last(&self, holds: impl Fn(i64) -> bool) -> Option<i64> {
-        let last = self.window.iter().rev().find(|entry| entry.settled || holds(entry.offset));
+    pub(crate) fn last(&self, predicate: impl Fn(i64) -> bool) -> Option<i64> {
+        let last = self.window.iter().rev().find(|entry| entry.settled || predicate(entry.offset));
         last.map(|entry| entry.offset + 1).or(self.position())
     }
 

@@ -16,7 +16,7 @@ use crate::message::decode;
 pub(crate) struct Claim {
     pub(crate) queue: i64,
     pub(crate) token: Token,
-    pub(crate) most: i64,
+    pub(crate) limit: i64,
     /// Milliseconds.
     pub(crate) visibility: i64,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Claim {
 /// A message of a claim, as the table has it.
 pub(crate) struct Claimed {
     pub(crate) position: i64,
-    pub(crate) again: bool,
+    pub(crate) is_redelivery: bool,
     row: SqliteRow,
 }
 
@@ -67,7 +67,7 @@ impl Write for Claim {
             .bind(now)
             .bind(self.visibility)
             .bind(&self.token[..])
-            .bind(self.most)
+            .bind(self.limit)
             .fetch_all(&mut *conn)
             .await?;
         let deliveries: HashMap<i64, i64> = claimed.into_iter().collect();
@@ -78,8 +78,8 @@ impl Write for Claim {
         let rows = sqlx::query(CONTENTS).bind(positions).fetch_all(conn).await?;
         let claimed = rows.into_iter().map(|row| {
             let position = row.try_get("position")?;
-            let again = deliveries.get(&position).is_some_and(|count| *count > 1);
-            Ok(Claimed { position, again, row })
+            let is_redelivery = deliveries.get(&position).is_some_and(|count| *count > 1);
+            Ok(Claimed { position, is_redelivery, row })
         });
         claimed.collect()
     }
@@ -120,19 +120,19 @@ impl Write for Renew {
 }
 
 /// Lets leases and delays that begin in the future begin now: the clock has jumped back.
-pub(crate) struct Mend {
+pub(crate) struct ResetClock {
     pub(crate) queue: i64,
 }
 
-const MEND: &str = "UPDATE aftercommit_queue_messages SET visible_at = ?2 + hidden_for \
+const RESET_CLOCK: &str = "UPDATE aftercommit_queue_messages SET visible_at = ?2 + hidden_for \
     WHERE queue = ?1 AND visible_at > ?2 AND visible_at - hidden_for > ?2";
 
 #[async_trait]
-impl Write for Mend {
+impl Write for ResetClock {
     type Answer = u64;
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<u64, sqlx::Error> {
-        let mended = sqlx::query(MEND).bind(self.queue).bind(clock::now()).execute(conn).await?;
+        let mended = sqlx::query(RESET_CLOCK).bind(self.queue).bind(clock::now()).execute(conn).await?;
         Ok(mended.rows_affected())
     }
 }

@@ -33,7 +33,7 @@ impl Write for Declare {
         Ok(())
     }
 
-    fn shows((): &()) -> bool {
+    fn makes_visible((): &()) -> bool {
         true
     }
 }

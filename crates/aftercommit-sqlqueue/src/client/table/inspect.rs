@@ -30,29 +30,32 @@ impl Depth {
 
 /// What a source sees of its queue.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sight {
+pub(crate) struct QueueStatus {
     pub(crate) queue: i64,
     /// Whether a claim would find something.
-    pub(crate) something: bool,
+    pub(crate) has_ready: bool,
 }
 
-pub(super) const LOOK: &str = "SELECT id, EXISTS (SELECT 1 FROM aftercommit_queue_messages \
+pub(super) const STATUS: &str = "SELECT id, EXISTS (SELECT 1 FROM aftercommit_queue_messages \
     WHERE queue = q.id AND visible_at <= ?2) FROM aftercommit_queue_queues AS q WHERE name = ?1";
 
 /// `None`: there is no such queue.
-pub(crate) async fn look(conn: &mut SqliteConnection, queue: &str) -> Result<Option<Sight>, sqlx::Error> {
-    let row = sqlx::query(LOOK).bind(queue).bind(clock::now()).fetch_optional(conn).await?;
-    row.map(|row| Ok(Sight { queue: row.try_get(0)?, something: row.try_get(1)? })).transpose()
+pub(crate) async fn status(
+    conn: &mut SqliteConnection,
+    queue: &str,
+) -> Result<Option<QueueStatus>, sqlx::Error> {
+    let row = sqlx::query(STATUS).bind(queue).bind(clock::now()).fetch_optional(conn).await?;
+    row.map(|row| Ok(QueueStatus { queue: row.try_get(0)?, has_ready: row.try_get(1)? })).transpose()
 }
 
-pub(super) const FROM_THE_FUTURE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_messages \
+pub(super) const STARTS_IN_FUTURE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at > ?2 AND visible_at - hidden_for > ?2)";
 
 /// Whether a lease or delay begins in the future. Another process may have begun one since the time was asked for, hence
 /// the tolerance.
-pub(crate) async fn from_the_future(conn: &mut SqliteConnection, queue: i64) -> Result<bool, sqlx::Error> {
+pub(crate) async fn starts_in_future(conn: &mut SqliteConnection, queue: i64) -> Result<bool, sqlx::Error> {
     const TOLERANCE: i64 = 1000;
-    sqlx::query_scalar(FROM_THE_FUTURE).bind(queue).bind(clock::now() + TOLERANCE).fetch_one(conn).await
+    sqlx::query_scalar(STARTS_IN_FUTURE).bind(queue).bind(clock::now() + TOLERANCE).fetch_one(conn).await
 }
 
 const DEPTH: &str = "SELECT count(m.position) FILTER (WHERE visible_at <= ?2), \
@@ -71,7 +74,7 @@ pub(crate) async fn depth(conn: &mut SqliteConnection, queue: &str) -> Result<Op
 
 /// What of a subscription's topology is there.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct Inspection {
     pub(crate) source: bool,
     pub(crate) dead_letters: bool,
     /// Bindings that lead nowhere or not here.
@@ -87,10 +90,10 @@ const ROUTE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_routes AS r 
 const SHARED: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = 'table' \
     AND name NOT LIKE 'aftercommit\\_queue\\_%' ESCAPE '\\' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\')";
 
-pub(crate) async fn found(
+pub(crate) async fn inspect(
     conn: &mut SqliteConnection,
     subscription: &Subscription,
-) -> Result<Found, sqlx::Error> {
+) -> Result<Inspection, sqlx::Error> {
     let source = sqlx::query_scalar(QUEUE).bind(&subscription.source).fetch_one(&mut *conn).await?;
     let dead = dead_letter_queue(subscription);
     let dead_letters = sqlx::query_scalar(QUEUE).bind(dead).fetch_one(&mut *conn).await?;
@@ -112,5 +115,5 @@ pub(crate) async fn found(
         }
     }
     let shared = sqlx::query_scalar(SHARED).fetch_one(conn).await?;
-    Ok(Found { source, dead_letters, unbound, shared })
+    Ok(Inspection { source, dead_letters, unbound, shared })
 }

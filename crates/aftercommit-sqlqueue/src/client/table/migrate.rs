@@ -16,8 +16,8 @@ const VERSIONS: &str = "CREATE TABLE aftercommit_queue_versions (version INTEGER
 pub(crate) async fn version(conn: &mut SqliteConnection) -> Result<Option<i64>, sqlx::Error> {
     const THERE: &str =
         "SELECT count(*) > 0 FROM sqlite_schema WHERE type = 'table' AND name = 'aftercommit_queue_versions'";
-    let there: bool = sqlx::query_scalar(THERE).fetch_one(&mut *conn).await?;
-    if !there {
+    let exists: bool = sqlx::query_scalar(THERE).fetch_one(&mut *conn).await?;
+    if !exists {
         return Ok(None);
     }
     let row = sqlx::query("SELECT coalesce(max(version), 0) FROM aftercommit_queue_versions")

@@ -17,7 +17,7 @@ pub(crate) struct Publish {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Routed {
     /// Kept, here first.
-    Kept(i64),
+    Stored(i64),
     NoRoute,
     NoExchange,
 }
@@ -52,14 +52,14 @@ impl Write for Publish {
             self.insert_contents(conn, *position).await?;
         }
         if let Some(first) = positions.first() {
-            return Ok(Routed::Kept(*first));
+            return Ok(Routed::Stored(*first));
         }
-        let there: bool = sqlx::query_scalar(EXCHANGE).bind(&self.exchange).fetch_one(conn).await?;
-        Ok(if there { Routed::NoRoute } else { Routed::NoExchange })
+        let exists: bool = sqlx::query_scalar(EXCHANGE).bind(&self.exchange).fetch_one(conn).await?;
+        Ok(if exists { Routed::NoRoute } else { Routed::NoExchange })
     }
 
-    fn shows(answer: &Routed) -> bool {
-        matches!(answer, Routed::Kept(_))
+    fn makes_visible(answer: &Routed) -> bool {
+        matches!(answer, Routed::Stored(_))
     }
 }
 

@@ -43,7 +43,7 @@ impl Write for GiveBack {
         give_back(conn, &self.lease, due, self.after.unwrap_or_default()).await
     }
 
-    fn shows(ours: &bool) -> bool {
+    fn makes_visible(ours: &bool) -> bool {
         *ours
     }
 }
@@ -79,16 +79,16 @@ impl Write for Release {
         Ok(())
     }
 
-    fn shows((): &()) -> bool {
+    fn makes_visible((): &()) -> bool {
         true
     }
 }
 
 /// Changes nothing, and fails where a change would.
-pub(crate) struct TryToWrite;
+pub(crate) struct WriteProbe;
 
 #[async_trait]
-impl Write for TryToWrite {
+impl Write for WriteProbe {
     type Answer = ();
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {

@@ -14,8 +14,8 @@ async fn tables() -> sqlx::sqlite::SqliteConnection {
 async fn every_statement_that_repeats_uses_an_index() {
     let mut conn = tables().await;
     let statements = [
-        inspect::LOOK,
-        inspect::FROM_THE_FUTURE,
+        inspect::STATUS,
+        inspect::STARTS_IN_FUTURE,
         claim::DUE,
         claim::CLAIM,
         claim::RENEW,

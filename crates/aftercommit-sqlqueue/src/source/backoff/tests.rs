@@ -6,55 +6,55 @@ use crate::{Config, SqlQueue};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn pause() -> (watch::Sender<u64>, Pause) {
+fn backoff() -> (watch::Sender<u64>, PollBackoff) {
     let changes = watch::Sender::new(0);
-    let pause = Pause::new(changes.subscribe());
-    (changes, pause)
+    let backoff = PollBackoff::new(changes.subscribe());
+    (changes, backoff)
 }
 
 /// Waits and answers how long that took, in virtual time.
-async fn waited(pause: &mut Pause, longest: Duration) -> Duration {
+async fn waited(backoff: &mut PollBackoff, longest: Duration) -> Duration {
     let start = Instant::now();
-    pause.look();
-    pause.wait(longest).await;
+    backoff.begin_poll();
+    backoff.wait(longest).await;
     start.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
 async fn pauses_double_up_to_the_longest_and_begin_anew() {
-    let (_changes, mut pause) = pause();
+    let (_changes, mut backoff) = backoff();
     let longest = Duration::from_millis(250);
     let mut found = Vec::new();
     for _ in 0..6 {
-        found.push(waited(&mut pause, longest).await);
+        found.push(waited(&mut backoff, longest).await);
     }
     assert_eq!(found, [20, 40, 80, 160, 250, 250].map(Duration::from_millis));
-    pause.found();
-    assert_eq!(waited(&mut pause, longest).await, FIRST);
+    backoff.found();
+    assert_eq!(waited(&mut backoff, longest).await, FIRST);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_change_ends_a_pause_at_once() {
-    let (changes, mut pause) = pause();
-    pause.next = HOUR;
+    let (changes, mut backoff) = backoff();
+    backoff.next = HOUR;
     let start = Instant::now();
-    pause.look();
+    backoff.begin_poll();
     let change = async {
         tokio::time::sleep(FIRST).await;
         changes.send_modify(|count| *count += 1);
     };
-    tokio::join!(pause.wait(HOUR), change);
+    tokio::join!(backoff.wait(HOUR), change);
     assert_eq!(start.elapsed(), FIRST);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_change_between_the_look_and_the_wait_is_not_missed() {
-    let (changes, mut pause) = pause();
-    pause.next = HOUR;
+    let (changes, mut backoff) = backoff();
+    backoff.next = HOUR;
     let start = Instant::now();
-    pause.look();
+    backoff.begin_poll();
     changes.send_modify(|count| *count += 1);
-    pause.wait(HOUR).await;
+    backoff.wait(HOUR).await;
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 

@@ -4,12 +4,12 @@ use tokio::time::Instant;
 
 /// What a message is to the shelf.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Of {
+pub(super) enum Status {
     /// Until the broker has confirmed that somebody may have it.
     Waiting,
     Ready,
     Held(Instant),
-    Out,
+    InFlight,
     /// Nobody has it, and nobody gets it: until its partition ends it counts as open.
     Gone,
     Settled,
@@ -17,10 +17,10 @@ pub(super) enum Of {
 
 /// One assignment of a partition.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct ModelPartition {
     pub(super) serial: u64,
-    pub(super) leaving: bool,
-    pub(super) messages: BTreeMap<i64, Of>,
+    pub(super) revoked: bool,
+    pub(super) messages: BTreeMap<i64, Status>,
     pub(super) next: i64,
     pub(super) committed: i64,
     /// Below it messages were handed out before this assignment, for all that is known.
@@ -29,9 +29,9 @@ pub(super) struct Account {
     pub(super) granted: i64,
 }
 
-impl Account {
+impl ModelPartition {
     pub(super) fn lowest_open(&self) -> Option<i64> {
-        self.messages.iter().find(|(_, of)| **of != Of::Settled).map(|(offset, _)| *offset)
+        self.messages.iter().find(|(_, status)| **status != Status::Settled).map(|(offset, _)| *offset)
     }
 
     pub(super) fn position(&self) -> i64 {
@@ -39,25 +39,30 @@ impl Account {
     }
 
     pub(super) fn open(&self) -> usize {
-        self.messages.values().filter(|of| **of != Of::Settled).count()
+        self.messages.values().filter(|status| **status != Status::Settled).count()
     }
 
     pub(super) fn ahead(&self) -> usize {
         let above = self.lowest_open().map(|open| self.messages.range(open..));
-        above.map_or(0, |above| above.filter(|(_, of)| **of == Of::Settled).count())
+        above.map_or(0, |above| above.filter(|(_, status)| **status == Status::Settled).count())
     }
 
     pub(super) fn grant(&mut self, granted: i64) {
         self.granted = granted;
-        for (_, of) in self.messages.range_mut(..granted).filter(|(_, of)| **of == Of::Waiting) {
-            *of = Of::Ready;
+        for (_, status) in
+            self.messages.range_mut(..granted).filter(|(_, status)| **status == Status::Waiting)
+        {
+            *status = Status::Ready;
         }
     }
 
-    pub(super) fn forget_what_lies_here(&mut self) {
-        for of in self.messages.values_mut().filter(|of| matches!(of, Of::Waiting | Of::Ready | Of::Held(_)))
+    pub(super) fn drop_buffered(&mut self) {
+        for status in self
+            .messages
+            .values_mut()
+            .filter(|status| matches!(status, Status::Waiting | Status::Ready | Status::Held(_)))
         {
-            *of = Of::Gone;
+            *status = Status::Gone;
         }
     }
 }

@@ -3,24 +3,24 @@ use rdkafka::config::{ClientConfig, FromClientConfigAndContext as _};
 use super::*;
 use crate::config::Config;
 use crate::source::topics::Topics;
-use crate::source::unparker::Bells;
+use crate::source::unparker::Unparkers;
 
 /// A client with a fixed number of queued log events: it warns about each producer setting while it is created, and
 /// without brokers it logs nothing later.
 fn client_with_queued_events() -> BaseConsumer<Context> {
-    let bells = Bells::default();
-    let shelf = Arc::new(Shelf::new(1, Duration::ZERO, 1, bells.clone()));
-    let terms = Terms {
+    let unparkers = Unparkers::default();
+    let buffer = Arc::new(DeliveryBuffer::new(1, Duration::ZERO, 1, unparkers.clone()));
+    let settings = SourceSettings {
         config: Config::new("kafka://127.0.0.1").unwrap(),
         topics: Topics::new("t", Vec::new()),
         group: "g".to_owned(),
         prefetch: 1,
     };
-    let condition = Condition::new(aftercommit_core::Signal::new("source", "new"));
-    let context = Context::new(terms, shelf, bells.room, condition, Stopping::default());
-    let mut settings = ClientConfig::new();
-    settings.set("group.id", "g").set("acks", "1").set("retries", "1").set("linger.ms", "1");
-    BaseConsumer::from_config_and_context(&settings, context).unwrap()
+    let health = SourceHealth::new(aftercommit_core::Signal::new("source", "new"));
+    let context = Context::new(settings, buffer, unparkers.poller, health, StopSignal::default());
+    let mut config = ClientConfig::new();
+    config.set("group.id", "g").set("acks", "1").set("retries", "1").set("linger.ms", "1");
+    BaseConsumer::from_config_and_context(&config, context).unwrap()
 }
 
 /// Polls until the queue is empty.
@@ -36,6 +36,6 @@ fn one_turn_serves_all_queued_events() {
     assert!(count_events(&client_with_queued_events()) >= 3);
 
     let client = client_with_queued_events();
-    client.context().turn(&client);
+    client.context().poll_once(&client);
     assert_eq!(count_events(&client), 0);
 }

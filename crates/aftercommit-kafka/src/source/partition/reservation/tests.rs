@@ -10,38 +10,46 @@ const PREFETCH: usize = 20;
 /// One that the broker has said nothing of.
 fn fresh() -> Reservation {
     let mut reservation = Reservation::new(PREFETCH);
-    reservation.learn(None);
+    reservation.load(None);
     reservation
 }
 
 #[test]
 fn the_first_message_waits_for_a_commit_and_those_after_it_do_not() {
     let mut reservation = Reservation::new(PREFETCH);
-    assert_eq!((reservation.says(7), reservation.is_due(8)), (None, false), "the broker is asked first");
-    reservation.learn(None);
-    assert_eq!((reservation.says(7), reservation.is_due(8)), (None, true));
-    let reserved = reservation.ask(8);
-    assert_eq!(reservation.says(7), None, "it is not answered");
+    assert_eq!(
+        (reservation.redelivered(7), reservation.is_due(8)),
+        (None, false),
+        "the broker is asked first"
+    );
+    reservation.load(None);
+    assert_eq!((reservation.redelivered(7), reservation.is_due(8)), (None, true));
+    let reserved = reservation.request(8);
+    assert_eq!(reservation.redelivered(7), None, "it is not answered");
     reservation.grant(reserved);
     for offset in 7..28 {
-        assert_eq!(reservation.says(offset), Some(Redelivered::No), "{offset}");
+        assert_eq!(reservation.redelivered(offset), Some(Redelivered::No), "{offset}");
     }
-    assert_eq!(reservation.says(28), None);
+    assert_eq!(reservation.redelivered(28), None);
     assert!(!reservation.is_due(18) && reservation.is_due(19), "asked for long before it is used up");
 }
 
 #[test]
 fn what_an_earlier_owner_may_have_had_is_unknown_and_waits_for_nothing() {
     let mut reservation = Reservation::new(PREFETCH);
-    reservation.learn(Some(100));
-    assert_eq!(reservation.says(99), Some(Redelivered::Unknown));
-    assert_eq!(reservation.says(100), None);
+    reservation.load(Some(100));
+    assert_eq!(reservation.redelivered(99), Some(Redelivered::Unknown));
+    assert_eq!(reservation.redelivered(100), None);
     reservation.grant(130);
-    assert_eq!(reservation.says(99), Some(Redelivered::Unknown));
-    assert_eq!(reservation.says(100), Some(Redelivered::No));
-    let again = reservation.again();
-    assert_eq!(again.says(129), Some(Redelivered::Unknown), "read anew, it may have been handed out here");
-    assert_eq!(again.says(130), None);
+    assert_eq!(reservation.redelivered(99), Some(Redelivered::Unknown));
+    assert_eq!(reservation.redelivered(100), Some(Redelivered::No));
+    let rewound = reservation.rewound();
+    assert_eq!(
+        rewound.redelivered(129),
+        Some(Redelivered::Unknown),
+        "read anew, it may have been handed out here"
+    );
+    assert_eq!(rewound.redelivered(130), None);
 }
 
 #[test]
@@ -50,12 +58,12 @@ fn at_the_end_it_shrinks_to_what_was_handed_out() {
     reservation.grant(30);
     reservation.end(12);
     assert!(reservation.is_due(12));
-    let reserved = reservation.ask(12);
+    let reserved = reservation.request(12);
     reservation.grant(reserved);
     assert_eq!((reserved, reservation.is_due(12)), (12, false));
 
     let mut unused = Reservation::new(PREFETCH);
-    unused.learn(Some(30));
+    unused.load(Some(30));
     unused.end(12);
     assert!(!unused.is_due(12), "up to 30 an earlier owner may have had them");
 }
@@ -65,9 +73,9 @@ fn it_grows_while_messages_wait_and_shrinks_when_little_is_used() {
     let (mut reservation, mut next) = (fresh(), 0);
     // How many wait when as many come in each round trip.
     let mut waiting = |reservation: &mut Reservation, many: i64| {
-        let reserved = reservation.ask(next);
+        let reserved = reservation.request(next);
         let range = next..next + many;
-        let waiting = range.filter(|offset| reservation.says(*offset).is_none()).count();
+        let waiting = range.filter(|offset| reservation.redelivered(*offset).is_none()).count();
         (0..waiting).for_each(|_| reservation.wait());
         next += many;
         reservation.grant(reserved);
@@ -76,7 +84,7 @@ fn it_grows_while_messages_wait_and_shrinks_when_little_is_used() {
     assert!((0..10).map(|_| waiting(&mut reservation, 1000)).sum::<usize>() > 0);
     assert_eq!((0..10).map(|_| waiting(&mut reservation, 1000)).sum::<usize>(), 0, "it is far enough ahead");
     assert_eq!((0..20).map(|_| waiting(&mut reservation, 1)).sum::<usize>(), 0);
-    assert_eq!(reservation.ahead, reservation.least);
+    assert_eq!(reservation.distance, reservation.min_distance);
 }
 
 #[test]
@@ -84,21 +92,21 @@ fn a_steady_stream_stops_forcing_commits() {
     let mut reservation = fresh();
     let step = i64::try_from(PREFETCH).unwrap() * 3 / 4;
     let forced = (0..10).filter(|commit| {
-        let reserved = reservation.ask(commit * step);
+        let reserved = reservation.request(commit * step);
         reservation.grant(reserved);
         reservation.is_due((commit + 1) * step)
     });
     assert_eq!(forced.collect::<Vec<_>>(), [0]);
-    assert_eq!(reservation.ahead, 2 * reservation.least);
+    assert_eq!(reservation.distance, 2 * reservation.min_distance);
 }
 
 #[test]
 fn foreign_texts_reserve_nothing() {
-    assert_eq!(reserved(5, &text(5, 9)), Some(9));
-    assert_eq!(reserved(5, &text(9, 5)), Some(5), "all that was handed out is settled");
-    assert_eq!(reserved(5, &text(5, i64::MIN)), Some(5));
-    for text in ["", "noted by hand", "aftercommit out=", "aftercommit out=-3", "aftercommit out=3 "] {
-        assert_eq!(reserved(5, text), None, "{text:?}");
+    assert_eq!(reserved(5, &metadata(5, 9)), Some(9));
+    assert_eq!(reserved(5, &metadata(9, 5)), Some(5), "all that was handed out is settled");
+    assert_eq!(reserved(5, &metadata(5, i64::MIN)), Some(5));
+    for metadata in ["", "noted by hand", "aftercommit out=", "aftercommit out=-3", "aftercommit out=3 "] {
+        assert_eq!(reserved(5, metadata), None, "{metadata:?}");
     }
 }
 
@@ -134,46 +142,46 @@ fn step() -> impl Strategy<Value = Step> {
 struct World {
     /// Everything is read anew from here by each member: nothing is settled.
     log: Vec<i64>,
-    remembered: Option<i64>,
-    had: BTreeSet<i64>,
+    stored: Option<i64>,
+    delivered: BTreeSet<i64>,
 }
 
 /// One owner of the partition.
 struct Member {
     reservation: Reservation,
     read: usize,
-    out: usize,
+    in_flight: usize,
     sent: Option<i64>,
 }
 
 impl World {
     fn member(&self) -> Member {
         let mut reservation = Reservation::new(1);
-        reservation.learn(self.remembered);
-        Member { reservation, read: 0, out: 0, sent: None }
+        reservation.load(self.stored);
+        Member { reservation, read: 0, in_flight: 0, sent: None }
     }
 
-    fn hand_out(&mut self, member: &mut Member) -> Result<(), TestCaseError> {
-        while let Some(offset) = self.log[..member.read].get(member.out)
-            && let Some(said) = member.reservation.says(*offset)
+    fn deliver(&mut self, member: &mut Member) -> Result<(), TestCaseError> {
+        while let Some(offset) = self.log[..member.read].get(member.in_flight)
+            && let Some(answer) = member.reservation.redelivered(*offset)
         {
             prop_assert!(
-                said == Redelivered::Unknown || !self.had.contains(offset),
+                answer == Redelivered::Unknown || !self.delivered.contains(offset),
                 "{} had been out",
                 offset
             );
-            self.had.insert(*offset);
-            member.out += 1;
+            self.delivered.insert(*offset);
+            member.in_flight += 1;
         }
         Ok(())
     }
 
-    fn leave(&mut self, member: &mut Member) {
+    fn revoke(&mut self, member: &mut Member) {
         let Some(last) = self.log[..member.read].last() else { return };
-        let unseen = self.log[..member.read].get(member.out).copied().unwrap_or(last + 1);
-        member.reservation.end(unseen);
-        if member.reservation.is_due(unseen) {
-            self.remembered = Some(member.reservation.ask(unseen));
+        let first_undelivered = self.log[..member.read].get(member.in_flight).copied().unwrap_or(last + 1);
+        member.reservation.end(first_undelivered);
+        if member.reservation.is_due(first_undelivered) {
+            self.stored = Some(member.reservation.request(first_undelivered));
         }
     }
 }
@@ -191,31 +199,31 @@ proptest! {
                         world.log.push(next + gap);
                     }
                     member.read += 1;
-                    if member.reservation.says(world.log[member.read - 1]).is_none() {
+                    if member.reservation.redelivered(world.log[member.read - 1]).is_none() {
                         member.reservation.wait();
                     }
                 }
-                Step::HandOut => world.hand_out(&mut member)?,
+                Step::HandOut => world.deliver(&mut member)?,
                 Step::Send if member.sent.is_none() && member.read > 0 => {
                     let next = world.log[member.read - 1] + 1;
-                    member.sent = Some(member.reservation.ask(next));
+                    member.sent = Some(member.reservation.request(next));
                 }
                 Step::Answer => if let Some(sent) = member.sent.take() {
-                    world.remembered = Some(sent);
+                    world.stored = Some(sent);
                     member.reservation.grant(sent);
-                    world.hand_out(&mut member)?;
-                    prop_assert!(sent <= world.log[member.read - 1] || member.out == member.read, "it waits for ever");
+                    world.deliver(&mut member)?;
+                    prop_assert!(sent <= world.log[member.read - 1] || member.in_flight == member.read, "it waits for ever");
                 },
                 Step::Die { landed } => {
-                    world.remembered = member.sent.filter(|_| landed).or(world.remembered);
+                    world.stored = member.sent.filter(|_| landed).or(world.stored);
                     member = world.member();
                 }
                 // Nobody leaves with a commit on its way.
                 Step::Leave if member.sent.is_none() => {
-                    world.leave(&mut member);
+                    world.revoke(&mut member);
                     member = world.member();
-                    let is_kept = |last: &i64| world.remembered.is_some_and(|reserved| reserved > *last);
-                    prop_assert!(world.had.last().is_none_or(is_kept));
+                    let is_kept = |last: &i64| world.stored.is_some_and(|reserved| reserved > *last);
+                    prop_assert!(world.delivered.last().is_none_or(is_kept));
                 }
                 Step::Send | Step::Leave => {}
             }
@@ -225,7 +233,7 @@ proptest! {
 
 #[test]
 fn the_initial_partition_count_is_optional_and_leaves_the_reservation_readable() {
-    let plain = with_initial_partitions(text(10, 47), None);
+    let plain = with_initial_partitions(metadata(10, 47), None);
     assert_eq!((plain.as_str(), initial_partitions(&plain)), ("aftercommit out=37", None));
     let counted = with_initial_partitions(plain, Some(6));
     assert_eq!(counted, "aftercommit out=37 partitions=6");
