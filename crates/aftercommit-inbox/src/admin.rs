@@ -1,4 +1,4 @@
-//! The inbox as an operator reads it.
+//! Read-only inspection of the inbox, for operators.
 
 use std::time::Duration;
 
@@ -9,28 +9,25 @@ use time::OffsetDateTime;
 use crate::retention::{MAX_AGE, RetentionStore};
 
 /// Queries for operators. They block no consumer, and read the whole inbox unless both consumer and id are given.
+///
+/// # Cancel safety
+/// All methods are cancel safe: they change nothing.
 #[async_trait]
 pub trait InboxAdmin: RetentionStore {
-    /// At most `limit` entries, the most recent first.
+    /// Returns at most `limit` entries, the most recent first.
     ///
     /// # Errors
-    /// [`StoreError`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// [`StoreError`] if the query fails.
     async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError>;
 
-    /// The counts of one consumer or of each, sorted by name.
+    /// Returns the counts of one consumer or of all, sorted by name.
     ///
     /// # Errors
-    /// [`StoreError`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// [`StoreError`] if the query fails.
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError>;
 }
 
-/// What has become of a message.
+/// The processing state of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum State {
@@ -65,19 +62,19 @@ impl State {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filter {
-    /// Only this consumer's.
+    /// Selects this consumer.
     pub consumer: Option<String>,
-    /// Only this message's.
+    /// Selects this message id.
     pub id: Option<String>,
-    /// Only those in this state.
+    /// Selects this state.
     pub state: Option<State>,
-    /// Only those whose [`Entry::at`] is older than this.
+    /// Selects entries whose [`Entry::at`] is older than this.
     pub older_than: Option<Duration>,
-    /// Only those whose [`Entry::at`] is newer than this.
+    /// Selects entries whose [`Entry::at`] is newer than this.
     pub newer_than: Option<Duration>,
 }
 
-/// What one consumer's tables hold about one message.
+/// The stored state of one message for one consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
@@ -85,7 +82,7 @@ pub struct Entry {
     pub consumer: String,
     /// The message id.
     pub id: String,
-    /// What has become of it.
+    /// The processing state.
     pub state: State,
     /// When it was handled; otherwise when it was last leased, or last failed.
     pub at: Option<OffsetDateTime>,
@@ -140,7 +137,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// A consumer without rows.
+    /// Creates the summary of a consumer that has no rows.
     #[must_use]
     pub const fn new(consumer: String, now: OffsetDateTime) -> Self {
         Self {

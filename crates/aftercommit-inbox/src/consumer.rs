@@ -1,4 +1,4 @@
-//! A consumer: store, handler and settings, ready to be started on any product.
+//! The consumer: its builder, startup and shutdown.
 
 pub(crate) mod running;
 pub(crate) mod settings;
@@ -20,10 +20,30 @@ use crate::retention::{Retention, RetentionStore};
 use crate::settle::parked::{OnParked, Parked};
 use crate::store::InboxStore;
 
-/// The consumer core, ready to be started: what it writes to, what it calls, how it behaves.
+/// A transactional inbox consumer, configured and ready to start on any broker.
 ///
-/// The order of things, for every product and every database: begin, claim, handle, prove, commit,
-/// and only then the broker is told. A crash anywhere leaves a redelivery.
+/// For each message it begins a transaction, claims the message id, calls the handler and commits. Only then does it
+/// acknowledge the message. After a crash at any point, the broker redelivers the message, and the inbox skips it if it
+/// was committed.
+///
+/// ```no_run
+/// # use aftercommit_core::{Broker, Failure, Subscription};
+/// # use aftercommit_inbox::Handled;
+/// # struct PgConnection;
+/// # #[derive(serde::Deserialize)]
+/// # struct Order {}
+/// # async fn reserve_stock(db: &mut PgConnection, order: &Order) -> Result<Handled, Failure> { Ok(Handled::Applied) }
+/// # async fn example(
+/// #     store: impl aftercommit_inbox::InboxStore<Connection = PgConnection>,
+/// #     broker: std::sync::Arc<dyn Broker>,
+/// # ) -> Result<(), Box<dyn std::error::Error>> {
+/// use aftercommit_inbox::{Consumer, shutdown_signal, typed};
+///
+/// let orders = Subscription::new("inventory", "orders")?;
+/// let handler = typed(|db: &mut PgConnection, order: &Order, _message| Box::pin(reserve_stock(db, order)));
+/// Consumer::new(store, handler).lanes(2).run(broker, orders, shutdown_signal()).await?;
+/// # Ok(()) }
+/// ```
 pub struct Consumer<S: InboxStore> {
     pub(crate) store: Arc<S>,
     pub(crate) mode: Mode<S>,
@@ -42,21 +62,22 @@ impl<S: InboxStore> std::fmt::Debug for Consumer<S> {
 }
 
 impl<S: InboxStore> Consumer<S> {
-    /// A consumer that handles each message in its own transaction. See [`max_batch`](Self::max_batch) to share one.
+    /// Creates a consumer that handles each message in its own transaction. See [`max_batch`](Self::max_batch) to share
+    /// one.
     #[must_use]
     pub fn new(store: S, handler: impl Handler<S>) -> Self {
         Self::with(store, AnyHandler::Single(Arc::new(handler)))
     }
 
-    /// A consumer that handles up to 50 messages with one call, in one transaction. [`max_batch`](Self::max_batch) changes
-    /// the number and describes what the messages share.
+    /// Creates a consumer that handles up to 50 messages with one call, in one transaction.
+    /// [`max_batch`](Self::max_batch) changes the number and describes what the messages share.
     #[must_use]
     pub fn batch(store: S, handler: impl BatchHandler<S>) -> Self {
         Self::with(store, AnyHandler::Batch(Arc::new(handler))).max_batch(50)
     }
 
-    /// A consumer in [lease mode](crate::lease), for a handler whose effect is outside the database. The handler runs at
-    /// least once, for one instance at a time, and holds no transaction or connection.
+    /// Creates a consumer in [lease mode](crate::lease), for a handler whose effect is outside the database. The
+    /// handler runs at least once, for one instance at a time, and holds no transaction or connection.
     ///
     /// ```no_run
     /// # use aftercommit_core::{Broker, Failure, Subscription};
@@ -142,24 +163,24 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// How old the oldest message of a batch that is not full may get before it goes. Default: 0, no
-    /// message waits for another.
+    /// How long the oldest message of a batch may wait for the batch to fill. Default: 0; at most one hour.
     #[must_use]
     pub const fn max_wait(mut self, age: Duration) -> Self {
         self.settings.max_wait = age;
         self
     }
 
-    /// How long one handler call may take; `None` for as long as it likes. Default: 60 s. On expiry
-    /// its connection is closed and the message has failed once. Keep it below the broker's own
-    /// limit for unsettled messages.
+    /// The timeout of one handler call, or `None` for no timeout. Default: 60 s.
+    ///
+    /// On expiry the connection is closed and the attempt counts as failed. Keep it below the broker's acknowledgement
+    /// timeout.
     #[must_use]
     pub const fn deadline(mut self, deadline: Option<Duration>) -> Self {
         self.settings.deadline = deadline;
         self
     }
 
-    /// How long a shutdown waits for what is open. Default: 30 s.
+    /// How long a graceful shutdown waits for work in flight. Default: 30 s.
     #[must_use]
     pub const fn shutdown_within(mut self, time: Duration) -> Self {
         self.settings.shutdown = time;
@@ -173,35 +194,34 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// After how long without a step forward (a transaction begun, a handler called) a lane counts as
-    /// stuck in [`Health`](crate::Health). Default: 15 min; must be longer than the deadline.
+    /// How long a lane may go without beginning a transaction or calling a handler before [`Health`](crate::Health)
+    /// reports it as stuck. Default: 15 min; must exceed the deadline.
     #[must_use]
     pub const fn stuck_after(mut self, time: Duration) -> Self {
         self.settings.stuck_after = time;
         self
     }
 
-    /// Where the message id comes from. Default: the product's native place, and a message without
-    /// one is a dead letter.
+    /// Where the message id comes from. Default: the broker's native id field; a message without an id is
+    /// dead-lettered.
     #[must_use]
     pub fn ids(mut self, policy: IdPolicy) -> Self {
         self.settings.ids = policy;
         self
     }
 
-    /// Called for each message that became a dead letter, once the broker has confirmed that: for a pager, or a ticket. It must
-    /// not block; what it panics with is logged.
+    /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the broker has
+    /// confirmed the dead letter, and must not block. A panic in it is caught and logged.
     #[must_use]
     pub fn on_parked(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
         self.on_parked = Some(Arc::new(callback));
         self
     }
 
-    /// Checks database and broker and starts.
+    /// Checks the database and the broker, and starts consuming.
     ///
     /// # Errors
-    /// [`ConsumerError`] naming the setting, table, queue or right that is missing or wrong. Nothing
-    /// was consumed.
+    /// [`ConsumerError`], naming the setting, table, queue or privilege that is missing or wrong. Nothing was consumed.
     ///
     /// # Cancel safety
     /// A dropped future has consumed nothing.
@@ -217,7 +237,7 @@ impl<S: InboxStore> Consumer<S> {
     /// commits and acknowledges finished work, and releases the other messages for redelivery.
     ///
     /// # Errors
-    /// [`ConsumerError`], from the start, from the run, or because the shutdown took too long.
+    /// [`ConsumerError`] if startup fails, the consumer fails while running, or the shutdown times out.
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.

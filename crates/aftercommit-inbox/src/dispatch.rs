@@ -1,4 +1,4 @@
-//! Deliveries on their way from the source to the lanes.
+//! Distributes deliveries from the source to the lanes.
 
 pub(crate) mod blocked;
 mod in_flight;
@@ -21,10 +21,11 @@ use owners::Owners;
 
 const BACKLOG_PER_LANE: usize = 10;
 
-/// Hands deliveries to lanes. A key has one lane at a time, so that its messages never
-/// overtake each other; messages without a key go to whichever lane is free. It holds no more than
-/// the source's prefetch: nothing in it is settled, and what a reconnect made void goes when its
-/// successors come.
+/// The queues between the source and the lanes.
+///
+/// A key has one lane at a time, which keeps its messages in order. Messages without a key go to any free lane. The
+/// prefetch bounds the size: everything queued is unsettled, and deliveries lost in a reconnect are dropped when new
+/// ones arrive.
 #[derive(Debug)]
 pub(crate) struct Dispatch {
     state: Mutex<State>,
@@ -39,7 +40,7 @@ struct State {
     blocked: Vec<Blocked>,
     /// `None` where a key's hash chooses its lane.
     owners: Option<Owners>,
-    /// Lanes that wait, the longest waiting first. A lane that was woken stays here until it takes.
+    /// Idle lanes, the longest idle first. A woken lane stays here until it takes a batch.
     idle: VecDeque<Idle>,
     in_flight: InFlight,
     /// Lost deliveries that were dropped, and not yet reported by [`Dispatch::push`].
@@ -96,8 +97,8 @@ impl Dispatch {
         dropped
     }
 
-    /// Waits for deliveries for a lane: at least one, at most `max`; a batch that is not full waits
-    /// until its oldest delivery is `max_wait` old. `None` once closed, even if deliveries are left.
+    /// Waits for 1 to `max` deliveries for a lane. A partial batch waits until its oldest delivery is `max_wait` old.
+    /// Returns `None` once closed, even if deliveries remain.
     pub(crate) async fn take(&self, lane: usize, max: usize, max_wait: Duration) -> Option<Vec<Delivery>> {
         loop {
             let wake_at = {
@@ -124,7 +125,7 @@ impl Dispatch {
             };
             let woken = self.wake[lane].notified();
             match wake_at {
-                // Being woken early is fine: the loop looks again.
+                // A spurious wake-up is harmless: the loop checks again.
                 Some(due) => drop(tokio::time::timeout_at(due, woken).await),
                 None => woken.await,
             }
@@ -138,40 +139,41 @@ impl Dispatch {
         queued >= BACKLOG_PER_LANE * state.keyed.len()
     }
 
-    /// A lane begins with a batch. What another lane is working on is taken out of it, and handed out again when that
-    /// is done.
+    /// Marks a batch as in flight. Jobs that another lane is handling are removed, and dispatched again when it
+    /// finishes.
     pub(crate) fn begin(&self, batch: &mut PreparedBatch) -> Vec<MessageId> {
         self.lock().in_flight.enter(batch)
     }
 
-    /// The lane is done with what it began. Returns how many lost deliveries that dropped.
+    /// Marks the ids as no longer in flight. Returns the number of lost deliveries dropped.
     pub(crate) fn done(&self, ids: &[MessageId]) -> usize {
         let waiting = self.lock().in_flight.leave(ids);
         if waiting.is_empty() { 0 } else { self.push(waiting) }
     }
 
-    /// A lane leaves keys blocked at the end of its batch. What is queued of them, and what comes, stands in line.
+    /// Takes the keys that a lane's batch left blocked. Queued and future deliveries of these keys wait behind them.
     pub(crate) fn block(&self, lane: usize, blocked_keys: &mut Blocked) {
         let mut state = self.lock();
         let state = &mut *state;
         state.blocked[lane].merge(blocked_keys, &mut state.keyed[lane]);
     }
 
-    /// For a message of a lane that goes to the dead letters, with all of its key behind it.
+    /// Returns a guard for a message being dead-lettered, and the condition that blocks its key until the guard is
+    /// dropped.
     pub(crate) fn dead_letter_guard(&self, lane: usize) -> (Arc<DeadLetterGuard>, Until) {
         let key_guard = Arc::new(DeadLetterGuard(Arc::clone(&self.wake[lane])));
         let until = Until::DeadLettered(Arc::downgrade(&key_guard));
         (key_guard, until)
     }
 
-    /// How many deliveries stand in line behind one that failed, that one included, and when the first key goes on.
+    /// Returns the number of deliveries of blocked keys, the failed ones included, and when the first key unblocks.
     pub(crate) fn blocked_deliveries(&self) -> (usize, Option<Instant>) {
         let state = self.lock();
         let delivery_count = state.blocked.iter().map(Blocked::delivery_count).sum();
         (delivery_count, state.blocked.iter().filter_map(Blocked::next_due).min())
     }
 
-    /// Ends every `take` and answers what nobody took. What lanes lay down after that is answered the next time.
+    /// Ends every `take` and returns the remaining deliveries. A later call returns those that lanes have added since.
     pub(crate) fn close(&self) -> Vec<Delivery> {
         let mut state = self.lock();
         state.closed = true;
@@ -200,7 +202,7 @@ impl Dispatch {
 }
 
 impl State {
-    /// Answers how many void ones went.
+    /// Returns the number of lost deliveries dropped.
     fn push_keyed(&mut self, lane: usize, now: Instant, delivery: Delivery) -> usize {
         let (blocked, queue) = (&mut self.blocked[lane], &mut self.keyed[lane]);
         let delivery = blocked.unblock_if_lost(delivery, queue);
@@ -211,19 +213,18 @@ impl State {
         dropped
     }
 
-    /// Lets go of blocked keys whose time has come. Answers when to look again.
+    /// Unblocks the keys that are due. Returns when to check again.
     fn unblock(&mut self, lane: usize) -> Option<Instant> {
         self.blocked[lane].unblock(&mut self.keyed[lane])
     }
 
-    /// Picks a lane to wake, if one that `is_eligible` take it waits and was not woken already.
+    /// Picks an eligible idle lane that has not been woken yet.
     fn wake(&mut self, is_eligible: impl Fn(Idle) -> bool) -> Option<usize> {
         let idle = self.idle.iter_mut().find(|idle| !idle.woken && is_eligible(**idle))?;
         idle.woken = true;
         Some(idle.lane)
     }
 
-    /// The lane found nothing to take.
     fn mark_idle(&mut self, lane: usize) {
         match self.idle.iter_mut().find(|idle| idle.lane == lane) {
             Some(idle) => idle.woken = false,
@@ -235,9 +236,8 @@ impl State {
         [self.keyed[lane].front(), self.shared.front()].into_iter().flatten().map(|(at, _)| *at).min()
     }
 
-    /// The oldest first, whether keyed or shared. Of the shared ones no more than a fair part while
-    /// other lanes are idle: then the database is not the limit, and waiting in one batch only costs
-    /// time.
+    /// Takes a batch, oldest first. While other lanes are idle it takes only a fair share of the shared queue: the
+    /// database is then not the bottleneck, and a larger batch would only add latency.
     fn drain(&mut self, lane: usize, max: usize) -> Vec<Delivery> {
         self.idle.retain(|idle| idle.lane != lane);
         let others = self.idle.len();
@@ -266,7 +266,7 @@ impl State {
     }
 }
 
-/// Deliveries of one connection end together and the oldest is in front: it tells of the others.
+/// Deliveries of one connection are lost together, so checking the oldest is enough to skip the scan.
 fn drop_lost(queue: &mut Queue) -> usize {
     if !queue.front().is_some_and(|(_, delivery)| delivery.is_lost()) {
         return 0;

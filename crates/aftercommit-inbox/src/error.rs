@@ -1,4 +1,4 @@
-//! Why a consumer did not start or did not go on.
+//! The consumer's error type.
 
 use std::time::Duration;
 
@@ -6,36 +6,36 @@ use aftercommit_core::{BrokerError, ConfigError, Finding, SourceError};
 
 use crate::store::StoreError;
 
-/// Why a consumer did not start or did not go on.
+/// The reason that a consumer failed to start or stopped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumerError {
-    /// A setting cannot work.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The database cannot be used as it is.
+    /// The database is unavailable, misconfigured or not migrated.
     #[error("the database cannot be used")]
     Store(#[from] StoreError),
-    /// The broker cannot be used as it is.
+    /// The broker is unavailable or misconfigured.
     #[error("the broker cannot be used")]
     Broker(#[from] BrokerError),
-    /// Settings of the broker break the promise.
-    #[error("the broker's settings break the promise: {}", list(.0))]
+    /// The broker's topology would break the delivery guarantee.
+    #[error("the broker's settings break the delivery guarantee: {}", list(.0))]
     Topology(Vec<Finding>),
-    /// The source ended and cannot be mended by waiting.
-    #[error("the source ended")]
+    /// The source failed and cannot recover by reconnecting.
+    #[error("failed to receive from the broker")]
     Source(#[from] SourceError),
-    /// A lane ended by itself: a defect of this crate. What it held comes again.
-    #[error("a lane ended unexpectedly; start the consumer again and report this")]
+    /// A lane stopped unexpectedly, which is a bug in this crate. Its messages are redelivered.
+    #[error("a lane stopped unexpectedly; restart the consumer and report this as a bug")]
     LaneEnded,
-    /// Work that was open at shutdown did not end in time. It goes on until the process ends; what
-    /// it commits is confirmed by nobody, comes again, and is a duplicate then.
-    #[error("work was still open {0:?} after the shutdown began")]
+    /// Work in flight did not finish within the shutdown timeout. It continues until the process exits. Whatever it
+    /// commits is not acknowledged, so it is redelivered and skipped as a duplicate.
+    #[error("graceful shutdown timed out after {0:?} with work still in flight")]
     ShutdownTimedOut(Duration),
 }
 
 impl ConsumerError {
-    /// Whether starting again later may succeed without anybody changing a setting.
+    /// Whether a later start may succeed without a configuration change.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {

@@ -1,26 +1,27 @@
-//! The one place that tells a broker "done", and what it wants to see first.
+//! The only code that acknowledges a delivery, and the evidence that it requires.
 
 use aftercommit_core::{Delivery, DeliveryId, Receipt, SettleError, Settled};
 
-/// Proof that a delivery may be confirmed. Made only in this crate, for one delivery, after the
-/// fact it names; it cannot be made beforehand, copied or used for another delivery.
+/// Evidence that one delivery may be acknowledged.
+///
+/// Only this crate creates it, after the fact that it records. It cannot be cloned or used for another delivery.
 #[derive(Debug)]
 pub struct Evidence {
     delivery: DeliveryId,
     kind: EvidenceKind,
 }
 
-/// What proves that a delivery may be confirmed.
+/// The reason that a delivery may be acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EvidenceKind {
-    /// COMMIT of the transaction with the claim and the handler's writes was answered.
+    /// The transaction with the claim and the handler's writes has committed.
     Committed,
-    /// The inbox holds the id in a committed transaction.
+    /// The inbox has a committed record of the id.
     Duplicate,
-    /// A copy was published to the dead letters, a tier, or the consumer itself, and the broker confirmed and routed it.
+    /// The broker confirmed and routed a copy, published as a dead letter, to a retry tier, or to the consumer itself.
     Parked(Receipt),
-    /// Somebody who looked at it said that nobody needs it: a dead letter that an operator throws away.
+    /// An operator discarded the dead letter.
     Discarded,
 }
 
@@ -41,27 +42,21 @@ impl Evidence {
         Self { delivery: delivery.id(), kind: EvidenceKind::Discarded }
     }
 
-    /// What it proves.
+    /// The reason for the acknowledgement.
     #[must_use]
     pub const fn kind(&self) -> &EvidenceKind {
         &self.kind
     }
 }
 
-/// Confirms a delivery against its evidence.
+/// Acknowledges a delivery. Evidence for another delivery acknowledges nothing and returns [`SettleError::Lost`].
 ///
-/// # Errors
-/// As [`Acker::ack`](aftercommit_core::Acker::ack). Evidence of another delivery settles nothing
-/// and is [`SettleError::Lost`].
-///
-/// # Cancel safety
-/// As [`Acker::ack`](aftercommit_core::Acker::ack): at worst the message comes again and the inbox
-/// knows it.
+/// If this fails or is cancelled, at worst the message is redelivered and skipped as a duplicate.
 pub(crate) async fn settle(delivery: Delivery, evidence: Evidence) -> Result<Settled, SettleError> {
     if delivery.id() != evidence.delivery {
         return Err(SettleError::lost("the evidence is for another delivery"));
     }
-    #[expect(clippy::disallowed_methods, reason = "this is the place that holds the evidence")]
+    #[expect(clippy::disallowed_methods, reason = "the evidence was checked above")]
     delivery.into_acker().ack().await
 }
 

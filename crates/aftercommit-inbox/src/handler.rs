@@ -1,4 +1,4 @@
-//! What the application writes: one message or many, inside the inbox's transaction.
+//! The handler traits, which the application implements. Handlers run inside the inbox's transaction.
 
 pub(crate) mod call;
 pub(crate) mod router;
@@ -11,32 +11,33 @@ use futures_util::future::BoxFuture;
 
 use crate::store::InboxStore;
 
-/// What a handler did. All of them are committed and confirmed.
+/// The result of a successful handler call. Every variant is committed and acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Handled {
-    /// The message had its effect.
+    /// The message was applied.
     Applied,
-    /// The business says no ("not enough stock"). The handler wrote that down itself; it is
-    /// committed like a yes.
+    /// A business rule rejected the message, for example for lack of stock. The handler's writes, such as a record of
+    /// the rejection, are committed.
     Rejected,
-    /// The message had its effect earlier, though the inbox did not know its id. Nothing was written.
+    /// The handler found that the message was applied earlier, although the inbox had no record of its id, and wrote
+    /// nothing.
     Duplicate,
 }
 
-/// Handles one message.
+/// Handles one message inside the inbox's transaction.
 ///
-/// The handler sees no acker and cannot confirm: it writes with `db`, which is already inside the
-/// transaction that holds the claim, and what it wrote commits with the claim or not at all. It may
-/// use any code of its database driver; nested `begin` makes savepoints. It must not end the
-/// transaction itself: that is noticed and counts as a failure.
+/// The handler writes through `db`, and its writes commit atomically with the claim. It cannot acknowledge the message.
+/// It may use any feature of the database driver; a nested `begin` creates a savepoint. It must not end the
+/// transaction: that is detected and counts as a failure.
 ///
-/// It runs again after every failure, deadlock or crash, so everything outside `db` (HTTP, mail,
-/// another database) happens at least once and needs the message id as its own idempotency key.
+/// It runs again after a failure, deadlock or crash. So any effect outside `db` (HTTP, mail, another database) happens
+/// at least once, and needs the message id as an idempotency key.
 #[async_trait]
 pub trait Handler<S: InboxStore>: Send + Sync + 'static {
-    /// Looks at a message before anything is claimed. A failure here costs no transaction and
-    /// leaves the batch's other messages alone. The typed layer decodes the body here, the router
-    /// looks for a handler.
+    /// Validates a message before it is claimed.
+    ///
+    /// A failure here needs no transaction and does not affect the rest of the batch. [`typed`](crate::typed) decodes
+    /// the body here, and [`Router`](crate::Router) looks up the route.
     ///
     /// # Errors
     /// [`Failure`], usually poison.
@@ -48,11 +49,10 @@ pub trait Handler<S: InboxStore>: Send + Sync + 'static {
     /// Handles a message.
     ///
     /// # Errors
-    /// [`Failure`]: nothing of this call is committed.
+    /// [`Failure`]: the transaction is rolled back.
     ///
     /// # Cancel safety
-    /// The call may be dropped at its deadline; its connection is closed then, so that nothing of
-    /// it is committed.
+    /// The call may be dropped at its deadline. Its connection is then closed, so nothing is committed.
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure>;
 }
 
@@ -68,26 +68,24 @@ pub trait BatchHandler<S: InboxStore>: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Handles messages, at least one, each id once, and answers for each in the same order.
+    /// Handles one or more messages with distinct ids, and returns a result for each in the same order.
     ///
     /// # Errors
-    /// [`Failure`] for all of them: the call is repeated on halves, in the end on single messages,
-    /// so that only the failing ones pay.
+    /// [`Failure`] for the whole batch. The call is repeated on halves, down to single messages, so that only the
+    /// failing messages spend an attempt.
     ///
     /// # Cancel safety
     /// As [`Handler::handle`].
     async fn handle(&self, db: &mut S::Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure>;
 }
 
-/// A handler made of a closure; see [`handler_fn`].
+/// A handler created from a closure; see [`handler_fn`].
 #[derive(Clone, Copy, Debug)]
 pub struct HandlerFn<F>(F);
 
-/// Makes a handler of a closure that returns a boxed future:
+/// Creates a handler from a closure that takes the undecoded message and returns a boxed future.
 ///
-/// ```text
-/// handler_fn(|db: &mut PgConnection, message| Box::pin(async move { … Ok(Handled::Applied) }))
-/// ```
+/// For a JSON body, use [`typed`](crate::typed), whose example shows the form of the closure.
 pub const fn handler_fn<C, F>(f: F) -> HandlerFn<F>
 where
     F: for<'a> Fn(&'a mut C, &'a Message) -> BoxFuture<'a, Result<Handled, Failure>>,
@@ -109,11 +107,11 @@ where
     }
 }
 
-/// A batch handler made of a closure; see [`batch_fn`].
+/// A batch handler created from a closure; see [`batch_fn`].
 #[derive(Clone, Copy, Debug)]
 pub struct BatchFn<F>(F);
 
-/// Makes a batch handler of a closure that returns a boxed future.
+/// Creates a batch handler from a closure that returns a boxed future.
 pub const fn batch_fn<C, F>(f: F) -> BatchFn<F>
 where
     F: for<'a> Fn(&'a mut C, &'a [&'a Message]) -> BoxFuture<'a, Result<Vec<Handled>, Failure>>,

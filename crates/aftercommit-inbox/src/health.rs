@@ -1,4 +1,4 @@
-//! Readiness and liveness, as library calls.
+//! Readiness and liveness checks.
 
 pub(crate) mod gate;
 
@@ -11,8 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::settle::waiting::Waiting;
 
-/// What a running consumer says about itself. Clones speak for the same consumer; reading waits for
-/// nothing.
+/// The health of a running consumer. Clones observe the same consumer, and no method waits.
 #[derive(Clone, Debug)]
 pub struct Health {
     pub(crate) signals: Vec<Signal>,
@@ -23,26 +22,27 @@ pub struct Health {
     pub(crate) ended: CancellationToken,
 }
 
-/// Why a consumer does not work as it should: which part, and its reason.
+/// One reason that a consumer is not ready or not alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Complaint {
-    /// The part: `source`, `prefetch`, `database`, `dead letters`, `topology`, `consumer`, `lane`.
+    /// The component: `source`, `prefetch`, `database`, `dead letters`, `tiers`, `topology`, `consumer` or `lane`.
     pub part: &'static str,
     /// The reason, without secrets.
     pub reason: String,
 }
 
 impl Health {
-    /// Whether messages are being taken and handled right now. Empty: yes. False while the source is
-    /// not subscribed, all places of the prefetch are taken by messages that wait for their next
-    /// attempt, the database is away, a message cannot be parked, the topology breaks the promise, or
-    /// the consumer stops.
+    /// Returns the reasons that the consumer is not ready; empty if it is receiving and handling messages.
+    ///
+    /// It is not ready while the source is not subscribed, waiting retries fill the prefetch, the database is
+    /// unavailable, a dead letter or retry cannot be published, the topology breaks the delivery guarantee, or it is
+    /// shutting down.
     #[must_use]
     pub fn not_ready(&self) -> Vec<Complaint> {
         let mut complaints = self.not_alive();
         if complaints.is_empty() && self.stop.is_cancelled() {
-            complaints.push(Complaint { part: "consumer", reason: "it is shutting down".into() });
+            complaints.push(Complaint { part: "consumer", reason: "shutting down".into() });
         }
         let down = self
             .signals
@@ -54,28 +54,29 @@ impl Health {
         complaints
     }
 
-    /// Whether [`not_ready`](Self::not_ready) has nothing to say.
+    /// Whether [`not_ready`](Self::not_ready) is empty.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.not_ready().is_empty()
     }
 
-    /// Whether a restart of the process is the only thing that can help. Empty: no. An outage of
-    /// broker or database is not that: it heals by itself.
+    /// Returns the reasons that the process needs a restart; empty if it is alive.
+    ///
+    /// A broker or database outage is not such a reason, because the consumer recovers from it.
     #[must_use]
     pub fn not_alive(&self) -> Vec<Complaint> {
         if self.ended.is_cancelled() {
-            return vec![Complaint { part: "consumer", reason: "it has ended".into() }];
+            return vec![Complaint { part: "consumer", reason: "stopped".into() }];
         }
         let database_unavailable = self.signals.iter().any(|s| s.part() == "database" && !s.is_up());
         let stuck = self.lanes.iter().filter_map(Busy::busy_for).filter(|busy| *busy > self.stuck_after);
         stuck
             .filter(|_| !database_unavailable)
-            .map(|busy| Complaint { part: "lane", reason: format!("no step forward for {busy:?}") })
+            .map(|busy| Complaint { part: "lane", reason: format!("no progress for {busy:?}") })
             .collect()
     }
 
-    /// Whether [`not_alive`](Self::not_alive) has nothing to say.
+    /// Whether [`not_alive`](Self::not_alive) is empty.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.not_alive().is_empty()
@@ -87,7 +88,7 @@ impl Health {
     }
 }
 
-/// When a busy lane last went forward: a transaction begun, a handler called.
+/// When a busy lane last began a transaction or called a handler.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Busy(Arc<Mutex<Option<Instant>>>);
 
@@ -97,7 +98,7 @@ impl Busy {
         BusyGuard(self.clone())
     }
 
-    /// Something went forward: what counts as stuck starts anew.
+    /// Records progress, which restarts the stuck-lane timer.
     pub(crate) fn touch(&self) {
         self.set(Some(Instant::now()));
     }
@@ -139,12 +140,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stuck_lane_is_not_alive_unless_the_database_is_away() {
-        let database = Signal::new("database", "away");
+    async fn a_stuck_lane_is_not_alive_unless_the_database_is_unavailable() {
+        let database = Signal::new("database", "unavailable");
         let health = health(&database);
         let _busy = health.lanes[0].enter();
         tokio::time::advance(Duration::from_secs(61)).await;
-        assert!(health.is_alive(), "an outage heals by itself");
+        assert!(health.is_alive(), "an outage needs no restart");
         database.set_up();
         assert_eq!(health.not_alive()[0].part, "lane");
     }

@@ -1,4 +1,7 @@
-//! A lane: one connection, one batch at a time.
+//! A lane: a task that processes one batch at a time on one connection.
+//!
+//! [`job`] groups the deliveries by id and [`crash_loop`] guards the redelivered ones. [`execute`] runs each
+//! [`transaction`] that the [`plan`] yields, and [`disposition`] decides whether to acknowledge, retry or dead-letter.
 
 pub(crate) mod batch_size;
 mod crash_loop;
@@ -34,7 +37,7 @@ use crate::store::{InboxStore, Session, StoreError};
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
 const MAX_LOOKAHEAD: usize = 32;
 
-/// One connection and everything a batch needs on its way through it.
+/// The state of one lane.
 pub(crate) struct Lane<S: InboxStore> {
     pub(crate) index: usize,
     pub(crate) dispatch: Arc<Dispatch>,
@@ -43,11 +46,11 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Arc<Settings>,
     pub(crate) retry: RetryPolicy,
-    /// Whether messages with long delays wait in tiers at the broker.
+    /// Whether messages with long delays wait in retry tiers at the broker.
     pub(crate) has_tiers: bool,
-    /// Whether the source tells what was handed out before from what was not.
+    /// Whether the source distinguishes redeliveries from first deliveries.
     pub(crate) has_redelivery_hint: bool,
-    /// The longest delay that the source can give a message back for.
+    /// The longest redelivery delay that the source supports.
     pub(crate) max_delay: Duration,
     pub(crate) metrics: Metrics,
     pub(crate) gate: Gate,
@@ -60,13 +63,13 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) sessions: Option<Sessions<S::Session>>,
     /// In lease mode, the lease of the current message.
     pub(crate) held: Option<Held>,
-    /// Times in a row that the database was away.
+    /// How many times in a row the database was unavailable.
     pub(crate) consecutive_failures: u32,
-    /// Held from the first sign that the database is away until it has done something for us again.
+    /// Held from the first sign of a database outage until an operation succeeds again.
     pub(crate) paused: Option<Paused>,
     pub(crate) settler: Settler,
     pub(crate) busy: Busy,
-    /// What the current batch leaves in line.
+    /// The keys that the current batch has blocked.
     pub(crate) blocked: Blocked,
     pub(crate) batch_size: Arc<BatchSize>,
     /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.
@@ -74,13 +77,12 @@ pub(crate) struct Lane<S: InboxStore> {
 }
 
 impl<S: InboxStore> Lane<S> {
-    /// Works until the dispatch is closed. Nobody aborts this future: what is in a transaction is
-    /// finished.
+    /// Runs until the dispatch is closed. This future is never aborted, so an open transaction always finishes.
     pub(crate) async fn run(mut self) {
         while let Some(deliveries) = self.take().await {
             let _busy = self.busy.enter();
             self.process(deliveries).await;
-            // Nothing is known against the database any more: the next batch shall find out.
+            // Resume receiving: only the next batch can show whether the database is still unavailable.
             self.paused = None;
             if self.stop.is_cancelled() {
                 return;
@@ -132,7 +134,7 @@ impl<S: InboxStore> Lane<S> {
         self.metrics.lost(self.dispatch.done(&begun));
     }
 
-    /// Decides on the jobs, with a start on record for each suspect meanwhile.
+    /// Processes the jobs, with a start on record for each [suspect](crash_loop) meanwhile.
     pub(crate) async fn process_jobs(&mut self, jobs: Vec<Job>) {
         let (began, taken) = (Instant::now(), jobs.len());
         let started = self.record_first_starts(&jobs).await;
@@ -163,28 +165,28 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// The database did something for us.
+    /// Ends the pause after a successful database operation.
     pub(crate) fn mark_available(&mut self) {
         self.consecutive_failures = 0;
         if self.paused.take().is_some() {
-            tracing::info!(consumer = %self.consumer, lane = self.index, "the database is back");
+            tracing::info!(consumer = %self.consumer, lane = self.index, "the database is available again");
         }
     }
 
-    /// Waits with consumption paused until there is a connection again. `false`: the consumer stops
-    /// and nothing more is decided. The pause lasts until the database has done something for us.
+    /// Pauses consumption and reconnects with backoff. Returns `false` on shutdown. The pause lasts until an operation
+    /// succeeds.
     pub(crate) async fn wait_for_database(&mut self, error: &StoreError) -> bool {
         let reason = chain(error);
-        // One connection that died, of old age perhaps, is no outage yet: another one is taken at once.
+        // One dead connection may just have expired, so it is not yet an outage.
         if self.consecutive_failures > 0 {
             tracing::warn!(
                 consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %reason,
-                "the database is away; consumption pauses"
+                "the database is unavailable; pausing consumption"
             );
         } else {
             tracing::info!(
                 consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %reason,
-                "the lane's connection is lost; it takes another one"
+                "lost the lane's database connection; reconnecting"
             );
         }
         if self.paused.is_none() {
@@ -193,7 +195,7 @@ impl<S: InboxStore> Lane<S> {
         }
         loop {
             self.busy.touch();
-            // The first time at once: a connection that died while idle is no outage.
+            // The first reconnect is immediate.
             if self.consecutive_failures > 0 {
                 let (initial, max) = (Duration::from_millis(100), Duration::from_secs(5));
                 let wait = tokio::time::sleep(backoff::delay(self.consecutive_failures - 1, initial, max));
@@ -206,7 +208,7 @@ impl<S: InboxStore> Lane<S> {
             match stop.run_until_cancelled(self.ensure_session()).await {
                 Some(Ok(())) => return true,
                 Some(Err(error)) => {
-                    tracing::warn!(lane = self.index, error = %chain(&error), "still away");
+                    tracing::warn!(lane = self.index, error = %chain(&error), "the database is still unavailable");
                 }
                 None => return false,
             }

@@ -1,4 +1,4 @@
-//! A consumer's dead letters, as an operator sees them: looked at, sent to their consumer again, or thrown away.
+//! Inspects, replays and discards a consumer's dead letters.
 
 mod browsing;
 mod error;
@@ -31,9 +31,9 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The dead letters of one consumer.
 ///
-/// A letter leaves them in two ways: its message was sent to that consumer again and the broker has confirmed that, or somebody
-/// discards it. Everything else, a crash at any moment included, leaves it where it is; at worst its message comes twice,
-/// under the same id, and the inbox knows it.
+/// A dead letter is removed only when it is discarded, or when the broker has confirmed its replay to that consumer.
+/// After any error or crash it remains queued. At worst its message is delivered twice under the same id, and the inbox
+/// deduplicates it.
 ///
 /// ```no_run
 /// # async fn example(
@@ -72,16 +72,16 @@ impl std::fmt::Debug for DeadLetters {
 }
 
 impl DeadLetters {
-    /// The dead letters of this subscription's consumer. Nothing else of the subscription matters, so its retry policy may be
-    /// any.
+    /// Creates a handle for the dead letters of this subscription's consumer. The subscription's retry policy is
+    /// ignored.
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
         let (retention, idle_timeout) = (7 * DAY, Duration::from_secs(1));
         Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: 2000 }
     }
 
-    /// The consumer's inbox. It says of which messages a replay would be in vain, or dangerous ([`Objection`]), and forgets the
-    /// attempts of those that are replayed. Without it nothing is known of them.
+    /// Sets the consumer's inbox, which is used to detect useless or unsafe replays ([`Objection`]) and to reset the
+    /// attempts of replayed messages. Without it, neither happens.
     #[must_use]
     pub fn inbox<S: InboxStore>(mut self, store: S) -> Self {
         self.inbox = Some(Arc::new(StoreInbox::new(store, self.subscription.consumer.clone())));
@@ -96,30 +96,30 @@ impl DeadLetters {
         self
     }
 
-    /// How long nothing may come before the broker is asked whether letters remain; for the first one three times as long.
-    /// Default: 1 s.
+    /// The idle timeout, after which the broker is asked whether dead letters remain. Default: 1 s. It is three times
+    /// as long before the first dead letter.
     ///
-    /// While some remain ([`Source::backlog`](aftercommit_core::Source::backlog)), the reading continues, and fails with
-    /// [`LettersError::Stalled`] after a minute without a delivery. Where the broker cannot tell, this timeout ends the reading.
-    /// Dead letters that another reader holds at the same time are not delivered.
+    /// While some remain ([`Source::backlog`](aftercommit_core::Source::backlog)), the scan continues, and fails with
+    /// [`LettersError::Stalled`] after a minute without a delivery. If the broker cannot report its backlog, this
+    /// timeout ends the scan. Dead letters held by another reader are not delivered.
     #[must_use]
     pub const fn silence(mut self, time: Duration) -> Self {
         self.idle_timeout = time;
         self
     }
 
-    /// How many letters may be looked at and left where they are before the reading ends. Default: 2,000. All of them are in
-    /// the client's hands meanwhile, and as many may be in its memory.
+    /// The maximum number of skipped dead letters to hold before the scan stops. Default: 2,000. They stay
+    /// unacknowledged until the scan is closed, and all of them may be in memory.
     #[must_use]
     pub const fn look_at(mut self, letters: u16) -> Self {
         self.max_skipped = letters;
         self
     }
 
-    /// Looks at letters; none of them leaves.
+    /// Starts a read-only scan, which removes no dead letter.
     ///
     /// # Errors
-    /// [`LettersError::Broker`].
+    /// [`LettersError::Broker`] if the dead letters cannot be opened.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -127,10 +127,11 @@ impl DeadLetters {
         Ok(Browsing::new(self.open(filter).await?))
     }
 
-    /// Looks at letters with the right to replay or discard each.
+    /// Starts a scan in which each dead letter can be replayed or discarded.
     ///
     /// # Errors
-    /// [`LettersError::Broker`], [`LettersError::Store`].
+    /// [`LettersError::Broker`] if the dead letters cannot be opened, or [`LettersError::Store`] if the inbox check
+    /// fails.
     ///
     /// # Cancel safety
     /// Cancel safe.

@@ -1,16 +1,14 @@
-//! The consumer core of aftercommit: **claim, handle, commit, then settle**, for every product and
-//! every database.
+//! The transactional inbox of aftercommit: **claim, handle, commit, then settle**, on any broker and database.
 //!
 //! ```text
-//! source ─► dispatch ─► lane: begin ─ claim ─ handle ─ prove ─ commit ─► settle: ack | give back | park
+//! source ─► dispatch ─► lane: begin ─ claim ─ handle ─ prove ─ commit ─► settle: acknowledge | retry | dead-letter
 //! ```
 //!
-//! - [`Consumer`] is started on a [`Broker`](aftercommit_core::Broker) with an [`InboxStore`] and a
-//!   [`Handler`] or [`BatchHandler`].
-//! - One transaction holds the claim of the message ids and the handler's writes; it commits or
-//!   nothing of it exists.
-//! - Only [`evidence`] tells a broker "done": a commit, a duplicate, or a confirmed dead letter.
-//! - [`DeadLetters`] is for what was given up: looking at it, sending it to its consumer again, throwing it away.
+//! - A [`Consumer`] runs on a [`Broker`](aftercommit_core::Broker), with an [`InboxStore`] and a [`Handler`] or
+//!   [`BatchHandler`].
+//! - The claim of a message id and the handler's writes commit in one transaction, or not at all.
+//! - A message is acknowledged only with [`evidence`]: a commit, an existing inbox record, or a confirmed copy.
+//! - [`DeadLetters`] inspects, replays and discards the messages that failed permanently.
 //! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 //! - [`Consumer::leased`] is for effects outside the database, and [`Consumer::retention`] deletes old inbox records.
 

@@ -1,4 +1,4 @@
-//! What is counted. Labels come from closed sets and configuration, never from messages.
+//! The consumer's metrics. Label values come from closed sets and configuration, never from messages.
 
 pub(crate) mod outcome;
 
@@ -15,23 +15,23 @@ use crate::store::Fault;
 
 /// The names of the metrics, for dashboards and tests.
 pub mod name {
-    /// Messages by `outcome`: the vocabulary of [`Outcome`](crate::Outcome).
+    /// Messages by `outcome`; see [`Outcome`](crate::Outcome).
     pub const MESSAGES: &str = "aftercommit_messages_total";
-    /// Deliveries that were handed out before: flagged by the broker, or given back.
+    /// Redeliveries, whether flagged by the broker or released by this consumer.
     pub const REDELIVERED: &str = "aftercommit_redelivered_total";
-    /// Deliveries that were no longer ours when their turn came.
+    /// Deliveries that were lost, for example in a reconnect, before they could be processed.
     pub const LOST: &str = "aftercommit_lost_deliveries_total";
-    /// Messages handled under a made-up id, that is without deduplication.
+    /// Messages handled under a generated id, and so without deduplication.
     pub const MADE_UP: &str = "aftercommit_made_up_ids_total";
-    /// Messages given up by failure `class`.
+    /// Dead-lettered messages by failure `class`.
     pub const PARKED: &str = "aftercommit_parked_total";
-    /// Publishes to the dead letters or to a tier that were not confirmed.
+    /// Unconfirmed publishes of a dead letter, or of a copy to a retry tier.
     pub const NOT_PARKED: &str = "aftercommit_parking_failures_total";
     /// Settlements by `result`: staged, sent, confirmed, lost, failed.
     pub const SETTLED: &str = "aftercommit_settlements_total";
-    /// Errors of the database by `fault`.
+    /// Database errors by `fault`.
     pub const FAULTS: &str = "aftercommit_database_faults_total";
-    /// Times that a lane paused because the database was away.
+    /// How often a lane paused because the database or other infrastructure was unavailable.
     pub const PAUSES: &str = "aftercommit_pauses_total";
     /// Messages per committed transaction.
     pub const BATCH: &str = "aftercommit_transaction_messages";
@@ -39,7 +39,7 @@ pub mod name {
     pub const SECONDS: &str = "aftercommit_batch_seconds";
     /// Deliveries received and not yet settled.
     pub const IN_FLIGHT: &str = "aftercommit_in_flight";
-    /// Keys whose messages wait behind one that failed.
+    /// Keys whose messages wait behind a failed one.
     pub const BLOCKED_KEYS: &str = "aftercommit_blocked_keys";
     /// Expired leases of other attempts that this instance took over.
     pub const TAKEOVERS: &str = "aftercommit_lease_takeovers_total";
@@ -49,7 +49,7 @@ pub mod name {
     pub const PRUNED: &str = "aftercommit_inbox_pruned_total";
 }
 
-/// One consumer's instruments, looked up once.
+/// One consumer's metric handles, registered once.
 #[derive(Clone)]
 pub(crate) struct Metrics(Arc<Instruments>);
 
@@ -74,7 +74,7 @@ struct Instruments {
     pruned: Counter,
 }
 
-/// One blocked key in the count of them, for as long as this lives.
+/// Counts one blocked key until it is dropped.
 #[derive(Debug)]
 pub(crate) struct BlockedKey(Gauge);
 
@@ -163,7 +163,6 @@ impl Metrics {
         self.0.pruned.increment(records);
     }
 
-    /// No longer ours when their turn came.
     pub(crate) fn lost(&self, deliveries: usize) {
         self.0.lost.increment(deliveries as u64);
         self.dropped(deliveries);
@@ -180,7 +179,7 @@ impl Metrics {
         if batch.generated_ids > 0 {
             tracing::warn!(
                 messages = batch.generated_ids,
-                "messages without an id: deduplication is off for them"
+                "handling messages without an id; they are not deduplicated"
             );
         }
     }

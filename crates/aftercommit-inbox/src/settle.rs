@@ -1,4 +1,6 @@
-//! Settling, and moving messages to a tier or to the dead letters, outside the lanes: no connection waits for a broker's answer.
+//! Acknowledges, releases, retries and dead-letters deliveries.
+//!
+//! This runs outside the lanes, so that no database connection waits for the broker.
 
 pub(crate) mod parked;
 pub(crate) mod waiting;
@@ -26,18 +28,18 @@ use crate::metrics::outcome::Outcome;
 /// How long [`Settler::submit_soon`] collects settlements.
 const LINGER: Duration = Duration::from_millis(8);
 
-/// What the broker is told about a delivery.
+/// How to settle a delivery.
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Confirm: the transaction committed.
+    /// Acknowledge it: the transaction committed.
     Committed,
-    /// Confirm: the inbox holds it.
+    /// Acknowledge it: the inbox has its record.
     Duplicate,
-    /// Hand it out again.
+    /// Release it for redelivery.
     Release(Redelivery),
-    /// Copy it to the tier of this delay, then confirm it.
+    /// Publish a copy to the retry tier for this delay, then acknowledge it.
     MoveToTier { diagnostics: Box<Diagnostics>, delay: Duration },
-    /// Copy it to the dead letters, then confirm it. A key that waits for that goes on when it has ended.
+    /// Publish a dead letter, then acknowledge it and unblock its key.
     DeadLetter {
         diagnostics: Box<Diagnostics>,
         id: Option<MessageId>,
@@ -45,16 +47,15 @@ pub(crate) enum Action {
     },
 }
 
-/// Forgets the counters of a message; made by the consumer, which knows the store.
+/// Resets a message's counters. A callback, so that the settler does not depend on the store's type.
 pub(crate) type ResetAttempts = Arc<dyn Fn(MessageId) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Settles whole batches at once, each in a task of its own.
+/// Settles batches of deliveries in background tasks.
 #[derive(Clone)]
 pub(crate) struct Settler {
     shared: Arc<Shared>,
 }
 
-/// What a settler is made of.
 pub(crate) struct Dependencies {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) publisher: Box<dyn Publisher>,
@@ -97,7 +98,7 @@ impl Settler {
         }
     }
 
-    /// Down while a message cannot be parked, or not be moved to its tier.
+    /// Returns the health signals that are down while a dead letter, or a copy for a retry tier, cannot be published.
     pub(crate) fn signals(&self) -> [Signal; 2] {
         [self.shared.dead_letter_gate.signal(), self.shared.tier_gate.signal()]
     }
@@ -163,7 +164,7 @@ impl Settler {
 
     /// Waits until everything submitted is settled.
     ///
-    /// Cancel safe: the tasks go on.
+    /// Cancel safe: the tasks continue.
     pub(crate) async fn finished(&self) {
         self.shared.tasks.close();
         self.shared.tasks.wait().await;
@@ -192,7 +193,7 @@ impl Shared {
                 }
                 released
             }
-            // Moved elsewhere; unsettled here means that it comes again.
+            // `submit` handles these separately. An unsettled delivery would be redelivered.
             Action::DeadLetter { .. } | Action::MoveToTier { .. } => return,
         };
         self.record(&settled);
@@ -201,8 +202,8 @@ impl Shared {
     fn record(&self, settled: &Result<Settled, SettleError>) {
         self.dependencies.metrics.settled(settled);
         if let Err(error) = settled {
-            // Not a failure of the message: it comes again and the inbox knows it.
-            tracing::debug!(error = %chain(error), "not settled; the broker hands it out again");
+            // Not a failure of the message: it is redelivered, and the inbox deduplicates it.
+            tracing::debug!(error = %chain(error), "failed to settle a delivery; the broker will redeliver it");
         }
     }
 
@@ -219,8 +220,8 @@ impl Shared {
         if let Some(on_parked) = &self.dependencies.on_parked {
             parked::notify(on_parked, &diagnostics, &receipt.destination);
         }
-        // After a crash before this a replay has no attempts left, unless it forgets them itself. Before the original goes would be
-        // worse: many of them would wait for the database, and come again with a second letter.
+        // Reset after the acknowledgement. A crash in between leaves the counters for the replay to reset. In the other
+        // order, many originals would wait for the database, and could be redelivered and dead-lettered twice.
         if self.ack_original(delivery, receipt).await
             && let Some(id) = id
         {
@@ -241,8 +242,8 @@ impl Shared {
         }
     }
 
-    /// Publishes a copy until it is confirmed. A message whose copy is not stays with the broker; others are not held up.
-    /// `None`: it was given back, or is no longer ours.
+    /// Publishes a copy, with backoff, until the broker confirms it. The original stays unacknowledged meanwhile, and
+    /// blocks no other message. Returns `None` if it was released or lost.
     async fn publish(
         &self,
         delivery: Delivery,
@@ -253,17 +254,19 @@ impl Shared {
         let mut step = 0;
         let mut stuck: Option<Paused> = None;
         loop {
-            // After a reconnect the broker hands it out anew; this copy would only pile up.
+            // The broker redelivers it after a reconnect, so this copy would be a duplicate.
             if delivery.is_lost() {
-                self.record(&Err(SettleError::lost("the connection ended before its copy was kept")));
+                self.record(&Err(SettleError::lost(
+                    "the connection closed before the message's copy was confirmed",
+                )));
                 return None;
             }
-            // There was a place for it when the consumer started.
+            // `None` is not expected: startup found that the broker has this retry tier.
             let Some(outgoing) = copy(diagnostics, &delivery) else { break };
             let to = outgoing.destination.clone();
             match self.dependencies.publisher.publish(outgoing).await {
                 Ok(receipt) => return Some((delivery, receipt)),
-                // The message matters more than what we say of it.
+                // Drop diagnostics so that the message itself fits.
                 Err(PublishError::TooLarge { .. }) if diagnostics.detail != Detail::Bare => {
                     diagnostics.detail = diagnostics.detail.less();
                     continue;
@@ -285,7 +288,7 @@ impl Shared {
         None
     }
 
-    /// Confirms a message whose copy is kept elsewhere.
+    /// Acknowledges a delivery whose copy the broker has confirmed.
     async fn ack_original(&self, delivery: Delivery, receipt: Receipt) -> bool {
         let evidence = Evidence::parked(&delivery, receipt);
         let settled = settle(delivery, evidence).await;
@@ -295,7 +298,7 @@ impl Shared {
 
     fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {
         let reason = chain(error);
-        tracing::error!(place = %to, error = %reason, "its copy was not taken; the original stays with the broker");
+        tracing::error!(place = %to, error = %reason, "failed to publish a dead letter or retry; the original stays unacknowledged");
         self.dependencies.metrics.copy_failed();
         reason
     }

@@ -1,4 +1,4 @@
-//! What a database must do for the consumer core.
+//! The database interface of the inbox.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -12,64 +12,58 @@ use time::OffsetDateTime;
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
 pub const BATCH_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// A database that remembers what was handled, in the same transaction as the handler's writes.
+/// A database that records handled messages in the same transaction as the handler's writes.
 ///
-/// # What every implementation promises
-/// - **Keys byte by byte.** `A` and `a`, `é` and `e` are different, whatever the database's default
-///   collation is.
-/// - **Durable.** A COMMIT that was answered survives a crash of the database, or
-///   [`check`](Self::check) refuses to start and names the setting.
-/// - **By code.** Errors are classified by SQLSTATE or vendor code, never by text.
-/// - **Clean returns.** A connection goes back to a pool only outside a transaction and with the
-///   session settings it came with; in doubt it is closed.
-/// - **The database's clock.** Every time stored or compared is the database's.
+/// # What every implementation guarantees
+/// - **Bytewise keys.** `A` and `a`, or `é` and `e`, are different ids under any default collation.
+/// - **Durability.** A successful COMMIT survives a database crash. Otherwise [`check`](Self::check) fails and names
+///   the setting.
+/// - **Classification by code.** Errors are classified by SQLSTATE or vendor code, never by text.
+/// - **Clean connections.** A connection returns to the pool only outside a transaction and with its original session
+///   settings. In doubt, it is closed.
+/// - **The database's clock** provides every time that is stored or compared.
+///
+/// # Cancel safety
+/// All methods are cancel safe: they change nothing, and a connection that was acquired is returned or closed.
 #[async_trait]
 pub trait InboxStore: Send + Sync + 'static {
-    /// The driver's own connection, as handlers see it: already inside the transaction.
+    /// The driver's connection type, which handlers receive inside the transaction.
     type Connection: Send;
-    /// One connection with the bookkeeping around it.
+    /// A connection together with its transaction state.
     type Session: Session<Connection = Self::Connection> + 'static;
 
     /// The database's name in logs, metrics and docs.
     fn product(&self) -> &'static str;
 
-    /// How many sessions the consumer core may hold for good: at most the pool's size less two, so
-    /// that bookkeeping and the application itself always find a connection; one where the database
-    /// has one writer.
+    /// How many sessions the consumer may hold permanently.
+    ///
+    /// At most the pool size less two, so that bookkeeping and the application can always get a connection. It is 1 for
+    /// a database with a single writer.
     fn max_sessions(&self) -> usize;
 
-    /// Looks at schema and settings before anything is consumed.
+    /// Checks the schema and the database's settings before anything is consumed.
     ///
     /// # Errors
-    /// [`Fault::Unsafe`] when a COMMIT could vanish, [`Fault::Schema`] when the tables are missing
-    /// or of another version, each naming what to do; [`Fault::Unavailable`] when the database
-    /// cannot be asked.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// [`Fault::Unsafe`] if a COMMIT could be lost, or [`Fault::Schema`] if the tables are missing or of another
+    /// version, each naming the fix. [`Fault::Unavailable`] if the database cannot be reached.
     async fn check(&self) -> Result<(), StoreError>;
 
-    /// Takes a connection, waiting for one as long as the pool's own limit allows.
+    /// Acquires a connection, waiting up to the pool's timeout.
     ///
     /// # Errors
-    /// [`Fault::Unavailable`] when there is none.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: a connection that was taken is returned or closed.
+    /// [`Fault::Unavailable`] if no connection is available.
     async fn open(&self) -> Result<Self::Session, StoreError>;
 
-    /// What a handler's error means, if the database's driver has something to say about it:
-    /// [`Fault::Conflict`], [`Fault::Unavailable`] or [`Fault::Full`]; `None` for everything that is the handler's
-    /// own affair. Implementations walk the chain of sources.
+    /// Classifies a handler's error by searching its source chain for a driver error.
+    ///
+    /// Returns [`Fault::Conflict`], [`Fault::Unavailable`] or [`Fault::Full`], or `None` for an ordinary handler
+    /// failure.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault>;
 
     /// When the newest record that [retention](crate::retention) has deleted was written. Default: none was deleted.
     ///
     /// # Errors
-    /// [`StoreError`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// [`StoreError`] if the query fails.
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         let _ = consumer;
         Ok(None)
@@ -85,41 +79,34 @@ pub trait InboxStore: Send + Sync + 'static {
 /// [`commit`](Self::commit); or [`rollback`](Self::rollback) at any point after `begin`.
 /// The consumer uses the combined calls [`begin_and_claim`](Self::begin_and_claim) and
 /// [`prove_and_commit`](Self::prove_and_commit). A session that wraps another should forward the provided methods too.
-/// The counters are used outside a transaction only; each is its own commit.
+/// The counter methods are called only outside a transaction, and each commits by itself.
 ///
 /// # Cancel safety
-/// No method is cancel safe. A dropped future leaves the connection in an unknown state: the
-/// session notes that a call has not returned and closes the connection when it is dropped,
-/// instead of giving it back. Nobody should rely on that: the consumer core never drops one.
+/// No method is cancel safe. A dropped future leaves the connection in an unknown state, so a session with an
+/// unfinished call closes its connection on drop instead of returning it to the pool. This is only a safeguard: the
+/// consumer never drops these futures.
 ///
 /// # After an error
-/// After any error but those of the counters, the only calls allowed are `rollback` and
-/// [`discard`](Self::discard); after [`Fault::Unavailable`] and [`Fault::Unknown`] only `discard`.
+/// After an error from any method but the counters, only `rollback` and [`discard`](Self::discard) may be called. After
+/// [`Fault::Unavailable`] or [`Fault::Unknown`], only `discard` may be called.
 #[async_trait]
 pub trait Session: Send {
-    /// The driver's own connection.
+    /// The driver's connection type.
     type Connection: Send;
 
-    /// Begins a transaction, with write intent and server-side time limits where the database has
-    /// them.
+    /// Begins a transaction, with write intent and server-side timeouts where the database supports them.
     ///
     /// # Errors
-    /// [`StoreError`].
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`] if the statement fails.
     async fn begin(&mut self) -> Result<(), StoreError>;
 
-    /// Claims ids for a consumer with one statement: `true` for each that is ours now, `false` for
-    /// each that was handled before. Waits for a transaction of somebody else that has claimed the
-    /// same id and not ended. `ids` must be sorted and distinct: two batches that claim the same
-    /// ids in different orders would deadlock.
+    /// Claims ids for a consumer in one statement. Returns `true` for each new claim and `false` for each duplicate.
+    ///
+    /// Waits for any other open transaction that has claimed the same id. `ids` must be sorted and distinct, because
+    /// two batches that claim the same ids in different orders would deadlock.
     ///
     /// # Errors
-    /// [`StoreError`]; a duplicate is not an error and leaves the transaction alive.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`] if the statement fails. A duplicate is not an error, and leaves the transaction usable.
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError>;
 
     /// [`begin`](Self::begin) and [`claim`](Self::claim), for a transaction in which handlers will run.
@@ -129,9 +116,6 @@ pub trait Session: Send {
     ///
     /// # Errors
     /// Those of the two calls.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
     async fn begin_and_claim(
         &mut self,
         consumer: &ConsumerName,
@@ -145,84 +129,59 @@ pub trait Session: Send {
     /// without a claim. A store that cannot refuse such writes checks the transaction here.
     ///
     /// # Errors
-    /// [`Fault::Aborted`] when the transaction has ended or failed.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`Fault::Aborted`] if the transaction has ended or failed.
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// The connection for the handler, inside the transaction. Nested `begin` makes savepoints.
+    /// Returns the connection for the handler, inside the transaction. A nested `begin` creates a savepoint.
     fn connection(&mut self) -> &mut Self::Connection;
 
-    /// Begins a savepoint around one handler call.
+    /// Creates a savepoint around one handler call.
     ///
     /// # Errors
-    /// [`StoreError`].
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`] if the statement fails.
     async fn savepoint(&mut self) -> Result<(), StoreError>;
 
-    /// Keeps what was done since the savepoint.
+    /// Releases the savepoint, keeping its changes.
     ///
     /// # Errors
-    /// [`Fault::Aborted`] when the handler swallowed an error and the savepoint cannot be kept; then
-    /// [`rollback_to`](Self::rollback_to) is still allowed.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`Fault::Aborted`] if the handler ignored an SQL error, so that the savepoint cannot be released.
+    /// [`rollback_to`](Self::rollback_to) may still be called.
     async fn release(&mut self) -> Result<(), StoreError>;
 
-    /// Undoes what was done since the savepoint. The transaction goes on.
+    /// Rolls back to the savepoint. The transaction continues.
     ///
     /// # Errors
-    /// [`StoreError`]: the transaction as a whole is lost.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: the whole transaction is lost.
     async fn rollback_to(&mut self) -> Result<(), StoreError>;
 
-    /// Gives up claims of this transaction whose messages were not handled: a committed claim would make
-    /// them duplicates.
+    /// Deletes this transaction's claims of unhandled messages, which a commit would turn into duplicates.
     ///
     /// # Errors
-    /// [`StoreError`].
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`] if the statement fails.
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError>;
 
-    /// The last statement before COMMIT. Proves that this is still the transaction that made the
-    /// claims, that it is alive, and that it holds exactly the rows of `ids` (sorted, distinct).
-    /// Without it a handler that swallowed an SQL error would be confirmed and lost: PostgreSQL
-    /// answers COMMIT of a failed transaction with ROLLBACK and drivers call that success.
+    /// Proves, as the last statement before COMMIT, that the transaction is intact.
+    ///
+    /// It must be the transaction that made the claims, must not have failed, and must hold exactly the rows of `ids`
+    /// (sorted, distinct). Without this check, a message whose handler ignored an SQL error would be acknowledged and
+    /// lost: PostgreSQL turns the COMMIT of a failed transaction into a ROLLBACK, and drivers report success.
     ///
     /// # Errors
-    /// [`Fault::Aborted`] when the proof fails.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`Fault::Aborted`] if the proof fails.
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError>;
 
-    /// Commits.
+    /// Commits the transaction.
     ///
     /// # Errors
-    /// [`Fault::Conflict`] or [`Fault::Refused`] when the database answered that it did not commit;
-    /// [`Fault::Unknown`] for everything else: it may have committed.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`Fault::Conflict`] or [`Fault::Refused`] if the database reports that it did not commit. Otherwise [`Fault::Unknown`]: it may have committed.
     async fn commit(&mut self) -> Result<(), StoreError>;
 
     /// [`prove`](Self::prove) and [`commit`](Self::commit), in one round trip where the database allows it.
     ///
     /// # Errors
     /// Those of the two calls.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
     async fn prove_and_commit(
         &mut self,
         consumer: &ConsumerName,
@@ -232,22 +191,16 @@ pub trait Session: Send {
         self.commit().await
     }
 
-    /// Ends the transaction without its writes.
+    /// Rolls the transaction back.
     ///
     /// # Errors
-    /// [`StoreError`]: discard the session. [`Fault::Aborted`] when a handler had already ended the transaction.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: discard the session. [`Fault::Aborted`] if a handler had already ended the transaction.
     async fn rollback(&mut self) -> Result<(), StoreError>;
 
-    /// Counts one failure of a message in a commit of its own, and answers all of them.
+    /// Records one failure of a message, and returns its failures so far.
     ///
     /// # Errors
-    /// [`StoreError`]: not counted, or unknown.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: the failure may or may not have been recorded.
     async fn record_failure(
         &mut self,
         consumer: &ConsumerName,
@@ -255,23 +208,17 @@ pub trait Session: Send {
         error: &str,
     ) -> Result<Failures, StoreError>;
 
-    /// Counts one start of a message in a commit of its own, unless the message is handled already,
-    /// and answers the number of starts counted so far (0: handled already). Used for suspects only.
+    /// Records one start of a redelivered message, for crash-loop detection. Returns its starts so far, or 0 without
+    /// recording one if the message is already handled.
     ///
     /// # Errors
-    /// [`StoreError`]: not counted, or unknown.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: the start may or may not have been recorded.
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError>;
 
-    /// Forgets the starts of a message, and no failure: what was begun has ended, whatever came of it.
+    /// Resets a message's starts, but not its failures, after an attempt that ended without a crash.
     ///
     /// # Errors
-    /// [`StoreError`]: not forgotten, or unknown.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: the starts may or may not have been reset.
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
 
     /// Records a first start for each of `ids` (sorted, distinct) that has none, in one commit. Returns `true` for those
@@ -280,10 +227,7 @@ pub trait Session: Send {
     /// The default records nothing, so the consumer handles every redelivered message in isolation.
     ///
     /// # Errors
-    /// [`StoreError`]: not recorded, or unknown.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: the starts may or may not have been recorded.
     async fn record_first_starts(
         &mut self,
         consumer: &ConsumerName,
@@ -296,10 +240,7 @@ pub trait Session: Send {
     /// [`forget_starts`](Self::forget_starts) for several messages.
     ///
     /// # Errors
-    /// [`StoreError`]: not all forgotten, or unknown.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: some of the starts may not have been reset.
     async fn forget_starts_of(
         &mut self,
         consumer: &ConsumerName,
@@ -311,13 +252,10 @@ pub trait Session: Send {
         Ok(())
     }
 
-    /// Forgets failures and starts of a message: after a confirmed parking or a replay.
+    /// Resets a message's failures and starts, when it is dead-lettered or replayed.
     ///
     /// # Errors
-    /// [`StoreError`]: not forgotten, or unknown.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see the trait.
+    /// [`StoreError`]: the counters may or may not have been reset.
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
 
     /// When the consumer should replace this session, so that the pool's maximum lifetime applies to it. Default: never.
@@ -325,14 +263,14 @@ pub trait Session: Send {
         None
     }
 
-    /// Closes the connection instead of giving it back. The server rolls back what was open.
+    /// Closes the connection instead of returning it to the pool. The server rolls back any open transaction.
     fn discard(self);
 }
 
 /// The failures of one message so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failures {
-    /// How many, this one included.
+    /// The number of failures, including the latest.
     pub count: u32,
     /// When the first was recorded, by the database's clock.
     pub first_at: OffsetDateTime,

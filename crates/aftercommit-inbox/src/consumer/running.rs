@@ -1,4 +1,4 @@
-//! A consumer at work, and how it ends.
+//! The running consumer: its receive loop and graceful shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,7 @@ pub struct Running {
     task: JoinHandle<Result<(), ConsumerError>>,
 }
 
-/// What the supervising task holds.
+/// The state of the task that receives deliveries and performs the shutdown.
 pub(crate) struct Supervisor {
     pub(crate) source: Box<dyn Source>,
     pub(crate) dispatch: Arc<Dispatch>,
@@ -52,21 +52,21 @@ impl Running {
         Self { health, stop, task }
     }
 
-    /// Readiness and liveness.
+    /// Returns a handle for readiness and liveness checks.
     #[must_use]
     pub fn health(&self) -> Health {
         self.health.clone()
     }
 
-    /// Begins a graceful shutdown; [`ended`](Self::ended) waits for its end.
+    /// Begins a graceful shutdown; [`ended`](Self::ended) waits for it to finish.
     pub fn shut_down(&self) {
         self.stop.cancel();
     }
 
-    /// Waits until the consumer has ended, by a shutdown or an error.
+    /// Waits until the consumer has stopped, after a shutdown or an error.
     ///
     /// # Errors
-    /// [`ConsumerError`].
+    /// [`ConsumerError`] if the source or a lane failed, or the shutdown timed out.
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.
@@ -74,16 +74,16 @@ impl Running {
         (&mut self.task).await.unwrap_or(Err(ConsumerError::LaneEnded))
     }
 
-    /// Waits until `until` is ready, then shuts down; or until the consumer ends by itself.
+    /// Runs until `until` is ready, then shuts down gracefully. Returns earlier if the consumer stops by itself.
     ///
     /// # Errors
-    /// [`ConsumerError`].
+    /// As [`ended`](Self::ended).
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.
     pub async fn until(self, until: impl Future<Output = ()> + Send) -> Result<(), ConsumerError> {
         let ended = self.health.ended.clone();
-        // Either of the two is enough; the shutdown is a no-op for a consumer that has ended.
+        // Shutting down is a no-op if the consumer has already stopped.
         let _ = ended.run_until_cancelled(until).await;
         self.shut_down();
         self.ended().await
@@ -98,26 +98,22 @@ impl Drop for Running {
 
 impl Supervisor {
     async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
-        // Also if the source panics: lanes that wait for ever would keep their connections.
+        // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
         let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
         let taken = self.receive(prefetch).await;
         self.stop.cancel();
         let limit = Instant::now() + self.shutdown;
         let left = self.dispatch.close();
-        tracing::info!(
-            not_started = left.len(),
-            "the consumer stops: no more is taken, what is open is finished"
-        );
+        tracing::info!(not_started = left.len(), "shutting down; finishing messages in flight");
         self.settler.submit(released(left));
         let open = async {
             self.lanes.wait().await;
             self.settler.submit(released(self.dispatch.close()));
             self.settler.finished().await;
         };
-        // Nothing is cut off here: after the limit the tasks go on, but nobody waits for them.
+        // The timeout only ends the wait; it does not abort the tasks.
         let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
-        // Whatever is not settled goes back to the broker with this; it does so as well if the broker
-        // does not answer and the connection just ends.
+        // Closing releases all unsettled deliveries. If the broker does not respond, dropping the connection does.
         let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
         let closed = tokio::time::timeout_at(limit, self.source.close()).await;
         taken?;
@@ -128,7 +124,7 @@ impl Supervisor {
             Ok(closed) if in_time => closed?,
             _ => return Err(ConsumerError::ShutdownTimedOut(self.shutdown)),
         }
-        tracing::info!("the consumer has stopped; everything it finished is settled");
+        tracing::info!("the consumer has stopped; all finished messages are settled");
         Ok(())
     }
 
@@ -156,10 +152,10 @@ fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
     deliveries.into_iter().map(|delivery| (delivery, Action::Release(Redelivery::Now))).collect()
 }
 
-/// What closing the source may take even when the time for the shutdown is used up.
+/// The time allowed for closing the source even after the shutdown timeout has expired.
 const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Lets the lanes end when intake has ended, however it ended.
+/// Stops the lanes when the receive loop ends for any reason.
 struct IntakeGuard(Arc<Dispatch>, CancellationToken);
 
 impl Drop for IntakeGuard {
@@ -169,8 +165,7 @@ impl Drop for IntakeGuard {
     }
 }
 
-/// Notices a lane that ends by a panic of our own: the consumer stops instead of going on with
-/// fewer lanes than it says.
+/// Stops the consumer when a lane panics, so that it does not silently continue with fewer lanes.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneFailure {
     failed: Arc<AtomicBool>,

@@ -1,4 +1,4 @@
-//! What a consumer can be told, and what cannot work.
+//! Consumer settings, their defaults and their validation.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl Default for Settings {
     }
 }
 
-/// The most lanes that are chosen without being asked for.
+/// The default number of lanes, if the pool is large enough.
 const DEFAULT_LANES: usize = 4;
 
 /// The minimum default prefetch per lane. It covers the broker's round trip and retries that wait in the client. With
@@ -54,10 +54,9 @@ const PREFETCH_PER_LEASE_LANE: usize = 5;
 const MIN_LEASE: Duration = Duration::from_millis(100);
 const MAX_LEASE: Duration = Duration::from_hours(24);
 
-/// The longest that a batch may be told to wait.
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(3600);
 
-/// Lanes and prefetch, worked out and checked against each other.
+/// The validated number of lanes and prefetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     pub(crate) lanes: usize,
@@ -100,11 +99,9 @@ impl Settings {
 
     fn transactional_lanes(&self, most: usize) -> Result<usize, ConfigError> {
         match self.lanes.unwrap_or_else(|| most.min(DEFAULT_LANES)) {
-            found if found > most => Err(ConfigError::TooLarge {
-                what: "lanes (the pool's size less two is the most)",
-                found,
-                most,
-            }),
+            found if found > most => {
+                Err(ConfigError::TooLarge { what: "lanes (limited to the pool size less two)", found, most })
+            }
             lanes => Ok(lanes),
         }
     }
@@ -115,7 +112,7 @@ impl Settings {
         } else if self.max_batch > 1 {
             ("max batch", "lease mode handles each message separately; set lanes for concurrency".to_owned())
         } else if self.ids.missing == MissingId::MakeUp {
-            let reason = "a made-up id changes on redelivery, so it can be neither leased nor used as an idempotency key; \
+            let reason = "a generated id changes on redelivery, so it can be neither leased nor used as an idempotency key; \
                 derive the id from the message with IdSource";
             ("MissingId::MakeUp in lease mode", reason.to_owned())
         } else {
@@ -128,25 +125,26 @@ impl Settings {
         for (what, zero) in [
             ("lanes", self.lanes == Some(0)),
             ("max batch", self.max_batch == 0),
-            ("the handler's deadline", self.deadline == Some(Duration::ZERO)),
-            ("the time for shutdown", self.shutdown.is_zero()),
-            ("the time between topology checks", self.check_every.is_zero()),
-            ("the time after which a lane counts as stuck", self.stuck_after.is_zero()),
+            ("the handler deadline", self.deadline == Some(Duration::ZERO)),
+            ("the shutdown timeout", self.shutdown.is_zero()),
+            ("the topology check interval", self.check_every.is_zero()),
+            ("stuck_after", self.stuck_after.is_zero()),
         ] {
             if zero {
                 return Err(ConfigError::Zero { what });
             }
         }
         if self.max_wait > MAX_BATCH_WAIT {
-            let reason = format!("a message would wait {:?} for a full batch", self.max_wait);
+            let reason =
+                format!("{:?} is too long to wait for a full batch; use at most one hour", self.max_wait);
             return Err(ConfigError::Invalid { what: "max wait", reason });
         }
         match self.deadline {
             Some(deadline) if deadline >= self.stuck_after => Err(ConfigError::Invalid {
-                what: "the time after which a lane counts as stuck",
+                what: "stuck_after",
                 reason: format!(
-                    "{:?} is not longer than the handler's deadline of {deadline:?}: a slow handler would \
-                     look like a stuck lane",
+                    "{:?} does not exceed the handler deadline of {deadline:?}, so a slow handler would be \
+                     reported as a stuck lane; raise it or lower the deadline",
                     self.stuck_after
                 ),
             }),

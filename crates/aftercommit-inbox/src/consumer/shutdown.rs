@@ -1,9 +1,9 @@
-//! When a process is asked to end.
+//! Process termination signals.
 
-/// Waits until this process is asked to end: by Ctrl-C (SIGINT), or by SIGTERM, which is how service managers and
-/// containers ask. For [`Consumer::run`](crate::Consumer::run) and [`Running::until`](crate::Running::until).
+/// Waits for SIGINT (Ctrl-C) or SIGTERM, which service managers and container runtimes send.
 ///
-/// Once it has been polled the signals do not end the process by themselves any more, also after it was dropped.
+/// Pass it to [`Consumer::run`](crate::Consumer::run) or [`Running::until`](crate::Running::until). Once it has been
+/// polled, these signals no longer terminate the process, even after the future is dropped.
 ///
 /// # Cancel safety
 /// Cancel safe.
@@ -11,7 +11,7 @@ pub async fn shutdown_signal() {
     #[cfg(unix)]
     {
         use tokio::signal::unix::{SignalKind, signal};
-        // Without a handler the signal ends the process as ever, so there is nothing to wait for.
+        // If no handler can be installed, SIGTERM keeps its default action and terminates the process.
         if let Ok(mut term) = signal(SignalKind::terminate()) {
             tokio::select! {
                 _ = tokio::signal::ctrl_c() => {}

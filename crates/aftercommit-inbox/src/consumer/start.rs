@@ -1,4 +1,4 @@
-//! From settings to running tasks.
+//! Checks the database and the broker, and spawns the consumer's tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +102,7 @@ pub(crate) async fn start<S: InboxStore>(
     let sessions = mode.is_leased().then(|| Sessions::new(store.max_sessions()));
     let mut ready = Vec::with_capacity(sizes.lanes);
     for (index, busy) in busy.into_iter().enumerate() {
-        // Opened now, so that a pool that cannot give so many says so at the start.
+        // Opened now, so that a pool that is too small fails at startup.
         let session = if sessions.is_none() { Some(store.open().await?) } else { None };
         let lane = Lane {
             index,
@@ -167,7 +167,7 @@ pub(crate) async fn start<S: InboxStore>(
     Ok(Running::new(supervisor, health, usize::from(sizes.prefetch)))
 }
 
-/// Whether messages can wait in tiers at the broker: it has none where the source itself keeps them for later.
+/// Whether the broker has retry tiers. A broker that delays redeliveries in the source itself has none.
 fn has_tiers(broker: &dyn Broker, subscription: &Subscription) -> bool {
     let has = |tier: &Duration| broker.again(subscription, Message::default(), *tier).is_some();
     subscription.retry.tiers().iter().all(has)
@@ -180,14 +180,15 @@ fn warn_of_shortened_delays(retry: &RetryPolicy, has_tiers: bool, longest: Durat
         tracing::warn!(
             ?wanted,
             ?longest,
-            "the broker cannot hold a failing message as long as the retry policy says: it comes back earlier"
+            "the broker cannot delay a retry as long as the retry policy specifies; it will be redelivered earlier"
         );
     }
 }
 
-/// Forgetting needs a connection, but no lane's: this runs after settling, and holds none yet.
+/// Returns the callback that resets a dead-lettered message's counters. It runs outside the lanes, on its own
+/// connection.
 fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> ResetAttempts {
-    // One at a time: a stream of poison must not take the application's connections.
+    // One at a time, so that a stream of poison messages cannot exhaust the application's pool.
     let lock = Arc::new(tokio::sync::Mutex::new(()));
     Arc::new(move |id: MessageId| {
         let (store, consumer, lock) = (Arc::clone(&store), consumer.clone(), Arc::clone(&lock));
@@ -198,21 +199,21 @@ fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Reset
                 Err(error) => Err(error),
             };
             if let Err(error) = result {
-                // A replay starts with used-up attempts then, and resets them itself.
-                tracing::warn!(message_id = %id, error = %error, "parked, but its attempts are not forgotten");
+                // Harmless: a replay resets the counters too.
+                tracing::warn!(message_id = %id, error = %error, "failed to reset the attempts of a dead-lettered message");
             }
         })
     })
 }
 
-/// How long a check of the topology may take.
+/// The timeout of one topology check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn check_timed_out(broker: &dyn Broker) -> BrokerError {
     BrokerError::Backend {
         product: broker.product(),
         action: "check the topology",
-        source: format!("no answer within {CHECK_TIMEOUT:?}").into(),
+        source: format!("timed out after {CHECK_TIMEOUT:?}").into(),
     }
 }
 
@@ -243,8 +244,8 @@ async fn check_topology(
     Ok(())
 }
 
-/// Somebody may delete a binding while we run. That is an alarm and "not ready"; consumption goes
-/// on, since what still arrives is handled correctly.
+/// Repeats the topology check, since a binding may be deleted at any time. A refusal is logged and makes the consumer
+/// not ready. Consumption continues, because messages that still arrive are handled correctly.
 async fn monitor_topology(
     broker: Arc<dyn Broker>,
     subscription: Subscription,
@@ -257,12 +258,12 @@ async fn monitor_topology(
             Ok(()) => {}
             Err(CheckError::Refused(findings)) => {
                 for finding in findings {
-                    tracing::error!(consumer = %subscription.consumer, "the topology breaks the promise: {finding}");
+                    tracing::error!(consumer = %subscription.consumer, "the topology breaks the delivery guarantee: {finding}");
                 }
             }
-            // An unreachable broker is the source's to report.
+            // The source's health already reports an unreachable broker.
             Err(CheckError::Failed(error)) => {
-                tracing::warn!(consumer = %subscription.consumer, error = %error, "the topology could not be checked");
+                tracing::warn!(consumer = %subscription.consumer, error = %error, "failed to check the topology");
             }
         }
     }

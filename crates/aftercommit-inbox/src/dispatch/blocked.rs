@@ -1,8 +1,8 @@
-//! Keys that are blocked.
+//! Blocked keys, which keep a key's order across retries.
 //!
-//! Where the retry policy [blocks keys](aftercommit_core::RetryPolicy::blocking_keys), a message that failed keeps its place:
-//! whatever comes after it of its key stands in line behind it, from the same batch, from the queue, from the source. Nothing in a
-//! line is settled. When the connection has ended it is void, and all of it comes again in order.
+//! If the retry policy [blocks keys](aftercommit_core::RetryPolicy::blocking_keys), later deliveries of a failed
+//! message's key wait behind it, whether they are in the same batch, queued or not yet received. All of them are
+//! unsettled, so after a reconnect they are lost and the broker redelivers them in order.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -14,13 +14,13 @@ use tokio::time::Instant;
 
 use crate::metrics::{BlockedKey, Metrics};
 
-/// How often a lane looks whether what it keeps in line is still ours. A partition that moves waits for what is out.
+/// How often a lane checks its blocked deliveries for loss. A partition rebalance waits until they are dropped.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a lane takes from, each with the time at which it came.
+/// Deliveries with their arrival times, oldest first.
 pub(super) type Queue = VecDeque<(Instant, Delivery)>;
 
-/// The blocked keys of one lane: those of the batch that it works on, and those that it laid down in the dispatch.
+/// The blocked keys of one lane. The lane has one set for its current batch, and the dispatch has the rest.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked(HashMap<Box<[u8]>, KeyQueue>);
 
@@ -34,15 +34,15 @@ struct KeyQueue {
 /// What a key waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum Until {
-    /// The next attempt of the first in line.
+    /// The next attempt of the first delivery.
     Due(Instant),
-    /// The dead letter of a message that was given up.
+    /// The end of dead-lettering the failed message.
     DeadLettered(Weak<DeadLetterGuard>),
-    /// The end of the consumer, which gives everything back.
+    /// The shutdown, which releases all deliveries.
     Stopped,
 }
 
-/// A message on its way to the dead letters. Whatever comes of it, its key goes on when this is dropped.
+/// Keeps a key blocked while its message is dead-lettered. Dropping it unblocks the key, whatever the result.
 #[derive(Debug)]
 pub(crate) struct DeadLetterGuard(pub(super) Arc<Notify>);
 
@@ -53,7 +53,7 @@ impl Drop for DeadLetterGuard {
 }
 
 impl KeyQueue {
-    /// Those of one connection are lost together, and the oldest is in front.
+    /// Deliveries of one connection are lost together, so the oldest decides.
     fn is_lost(&self) -> bool {
         self.deliveries.front().is_some_and(Delivery::is_lost)
     }
@@ -74,7 +74,7 @@ impl KeyQueue {
         }
     }
 
-    /// Puts a delivery in the place that its message had, if that is void.
+    /// Replaces a lost delivery with its redelivery. Returns the delivery if it replaces none.
     fn replace_lost(&mut self, delivery: Delivery) -> Option<Delivery> {
         let is_original = |old: &&mut Delivery| old.is_lost() && is_same(&old.message, &delivery.message);
         let Some(original) = self.deliveries.iter_mut().find(is_original) else { return Some(delivery) };
@@ -82,9 +82,9 @@ impl KeyQueue {
         None
     }
 
-    /// Puts its deliveries before everything that is queued.
+    /// Moves the deliveries to the front of the queue.
     fn requeue(self, queue: &mut Queue) {
-        // A queue is in the order of age, so they are as old as what they come before.
+        // The queue is sorted by arrival time, so they take the time of its first entry.
         let at = queue.front().map_or_else(Instant::now, |(at, _)| *at);
         for delivery in self.deliveries.into_iter().rev() {
             queue.push_front((at, delivery));
@@ -92,7 +92,7 @@ impl KeyQueue {
     }
 }
 
-/// Whether the broker hands out the same message again. Its headers may say so and differ.
+/// Whether `new` is a redelivery of `old`. Headers are ignored, because a redelivery may change them.
 fn is_same(old: &Message, new: &Message) -> bool {
     (&old.id, &old.body, &old.event_type) == (&new.id, &new.body, &new.event_type)
 }
@@ -102,9 +102,9 @@ impl Blocked {
         self.0.is_empty()
     }
 
-    /// Whether a message has to stand in line.
+    /// Whether the message's key is blocked.
     pub(crate) fn has(&self, message: &Message) -> bool {
-        // Nearly always nothing is blocked, and then nothing shall be hashed.
+        // Avoids hashing in the common case that no key is blocked.
         !self.0.is_empty() && message.key.as_deref().is_some_and(|key| self.has_key(key))
     }
 
@@ -112,7 +112,7 @@ impl Blocked {
         self.0.contains_key(key)
     }
 
-    /// Blocks a key, unless it is blocked already, and puts deliveries at the end of its line.
+    /// Blocks a key, unless it is already blocked, and appends the deliveries to its queue.
     pub(crate) fn block(&mut self, key: &[u8], until: Until, deliveries: Vec<Delivery>, metrics: &Metrics) {
         let held = self.0.entry(key.into()).or_insert_with(|| KeyQueue {
             until,
@@ -122,14 +122,14 @@ impl Blocked {
         held.deliveries.extend(deliveries);
     }
 
-    /// Takes over what a lane kept in line. What was queued of the same keys meanwhile goes behind that.
+    /// Takes over the keys that a batch blocked, and moves their queued deliveries behind them.
     pub(super) fn merge(&mut self, blocked_keys: &mut Self, queue: &mut Queue) {
         self.0.extend(blocked_keys.0.drain());
         let queued = std::mem::take(queue).into_iter();
         queue.extend(queued.filter_map(|(at, delivery)| Some((at, self.hold(delivery)?))));
     }
 
-    /// Puts a delivery at the end of its key's line. One whose key is not blocked is answered.
+    /// Holds a delivery if its key is blocked, and returns it otherwise.
     pub(super) fn hold(&mut self, delivery: Delivery) -> Option<Delivery> {
         if !self.has(&delivery.message) {
             return Some(delivery);
@@ -140,7 +140,7 @@ impl Blocked {
         None
     }
 
-    /// Ends the lines of keys that may go on. Answers when to look again.
+    /// Unblocks the keys that are due or lost. Returns when to check again.
     pub(super) fn unblock(&mut self, queue: &mut Queue) -> Option<Instant> {
         if self.0.is_empty() {
             return None;
@@ -154,9 +154,11 @@ impl Blocked {
         next.min()
     }
 
-    /// Ends the line of a delivery's key if its first place is void. A delivery that has its place there again is not answered.
+    /// Unblocks the delivery's key if its first held delivery is lost. Returns the delivery unless it replaced a lost
+    /// one.
     ///
-    /// Others in line may be of other connections, or not know of their loss yet: some sources learn of each by the redelivery.
+    /// The other held deliveries are kept. They may belong to other connections, or to a source that detects each loss
+    /// only by its redelivery.
     pub(super) fn unblock_if_lost(&mut self, delivery: Delivery, queue: &mut Queue) -> Option<Delivery> {
         if !self.has(&delivery.message) {
             return Some(delivery);
@@ -169,18 +171,18 @@ impl Blocked {
         rest
     }
 
-    /// Everything in line, in order for each key.
+    /// Removes all held deliveries, in order within each key.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Delivery> {
         self.0.drain().flat_map(|(_, held)| held.deliveries)
     }
 
-    /// How many deliveries stand in line.
+    /// The number of held deliveries that are not lost.
     pub(super) fn delivery_count(&self) -> usize {
         let is_live = |delivery: &&Delivery| !delivery.is_lost();
         self.0.values().map(|held| held.deliveries.iter().filter(is_live).count()).sum()
     }
 
-    /// When the next key goes on by itself.
+    /// The earliest time at which a key's retry delay ends.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.0.values().filter_map(KeyQueue::due).min()
     }

@@ -1,4 +1,4 @@
-//! Ids that are being worked on.
+//! Tracks the message ids that lanes are handling.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -7,15 +7,15 @@ use aftercommit_core::{Delivery, MessageId};
 
 use crate::lane::job::PreparedBatch;
 
-/// Which ids the lanes are working on, and what came of the same ids meanwhile.
+/// The ids in flight, each with the redeliveries that arrived meanwhile.
 ///
-/// A broker hands a message out anew while its handler still runs: after a reconnect, or when its patience is over. The
-/// redelivery would wait in the database for the claim of the first, and its whole lane with it. So it waits here.
+/// After a reconnect or an acknowledgement timeout, a broker may redeliver a message whose handler is still running.
+/// The redelivery waits here, because in the database it would block a whole lane on the first delivery's claim.
 #[derive(Debug, Default)]
 pub(super) struct InFlight(HashMap<MessageId, Vec<Delivery>>);
 
 impl InFlight {
-    /// Enters the ids of a batch. What another lane is working on is taken out of it and waits.
+    /// Registers a batch's ids. Jobs whose id is already in flight are removed from the batch and held.
     pub(super) fn enter(&mut self, batch: &mut PreparedBatch) -> Vec<MessageId> {
         let mut entered = Vec::with_capacity(batch.jobs.len());
         batch.jobs.retain_mut(|job| match self.0.entry(job.id.clone()) {
@@ -26,7 +26,7 @@ impl InFlight {
             }
             Entry::Occupied(occupied) => {
                 let waiting = occupied.into_mut();
-                // Each reconnect brings another one, and voids those before.
+                // Each reconnect adds a redelivery and loses the earlier ones.
                 batch.lost += waiting.extract_if(.., |delivery| delivery.is_lost()).count();
                 waiting.append(&mut job.deliveries);
                 false
@@ -35,12 +35,12 @@ impl InFlight {
         entered
     }
 
-    /// Takes ids out again, and answers what came of them meanwhile.
+    /// Unregisters the ids, and returns the redeliveries held for them.
     pub(super) fn leave(&mut self, ids: &[MessageId]) -> Vec<Delivery> {
         ids.iter().filter_map(|id| self.0.remove(id)).flatten().collect()
     }
 
-    /// Everything that waits.
+    /// Removes all held redeliveries.
     pub(super) fn take_waiting(&mut self) -> Vec<Delivery> {
         self.0.values_mut().flat_map(std::mem::take).collect()
     }

@@ -88,7 +88,7 @@ async fn a_batch_waits_for_the_age_of_its_oldest_only() {
 }
 
 #[tokio::test]
-async fn closing_ends_takers_and_answers_the_rest() {
+async fn closing_ends_takers_and_returns_the_rest() {
     let dispatch = Arc::new(Dispatch::new(1));
     let taker = {
         let dispatch = Arc::clone(&dispatch);

@@ -1,4 +1,4 @@
-//! One call of the application's code, bounded in time and with its panics caught.
+//! Calls a handler with a deadline, and catches its panics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -41,13 +41,13 @@ impl<S: InboxStore> Clone for Mode<S> {
     }
 }
 
-/// The application's code in either form.
+/// A type-erased handler of either kind.
 pub(crate) enum AnyHandler<S: InboxStore> {
     Single(Arc<dyn Handler<S>>),
     Batch(Arc<dyn BatchHandler<S>>),
 }
 
-/// How a call did not succeed.
+/// The reason that a handler call failed.
 pub(crate) enum CallError {
     /// The handler returned an error; the connection is in a known state.
     Failed(Failure),
@@ -68,7 +68,7 @@ impl<S: InboxStore> AnyHandler<S> {
         matches!(self, Self::Batch(_))
     }
 
-    /// Handles all messages, in order, and answers for each.
+    /// Handles the messages in order, and returns a result for each.
     pub(crate) async fn call(
         &self,
         db: &mut S::Connection,
@@ -82,7 +82,7 @@ impl<S: InboxStore> AnyHandler<S> {
                     return Ok(handled);
                 }
                 let failure = Failure::transient(format!(
-                    "the batch handler answered for {} of {} messages",
+                    "the batch handler returned {} results for {} messages; it must return one for each",
                     handled.len(),
                     messages.len()
                 ));
@@ -99,17 +99,17 @@ impl<S: InboxStore> AnyHandler<S> {
     }
 }
 
-/// The deadline wraps the handler's call and nothing else: whoever sees it pass closes the
-/// connection, so no transaction is ever cut off in an unknown state and used again.
+/// The deadline covers only the handler call. On expiry the caller closes the connection, so a transaction in an
+/// unknown state is never reused.
 pub(crate) async fn call_with_deadline<T>(
     call: BoxFuture<'_, Result<T, Failure>>,
     deadline: Option<Duration>,
 ) -> Result<T, CallError> {
     let caught = AssertUnwindSafe(call).catch_unwind();
     let ended = match deadline {
-        Some(limit) => tokio::time::timeout(limit, caught).await.map_err(|_| {
-            CallError::Interrupted(format!("the handler took longer than its deadline of {limit:?}"))
-        })?,
+        Some(limit) => tokio::time::timeout(limit, caught)
+            .await
+            .map_err(|_| CallError::Interrupted(format!("the handler exceeded its deadline of {limit:?}")))?,
         None => caught.await,
     };
     match ended {
@@ -124,7 +124,7 @@ pub(crate) async fn call_with_deadline<T>(
 pub(crate) fn store_failure(error: StoreError) -> Failure {
     match error.fault() {
         Fault::Schema | Fault::Refused => {
-            Failure::infrastructure("the inbox's own statement was refused").with_source(error)
+            Failure::infrastructure("the database refused an inbox statement").with_source(error)
         }
         _ => error.into(),
     }

@@ -8,22 +8,31 @@ use async_trait::async_trait;
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
-/// Routes messages by (type, version). What nobody handles is poison: it becomes a dead letter
-/// before anything is claimed.
+/// A handler that routes messages by event type and schema version.
+///
+/// A message without a matching route is poison, and is dead-lettered before it is claimed.
+///
+/// ```
+/// # use aftercommit_inbox::{Consumer, Handler, InboxStore, Router};
+/// # fn example<S: InboxStore>(store: S, created: impl Handler<S>, paid: impl Handler<S>) -> Consumer<S> {
+/// let router = Router::new().on("order.created", 1, created).on("order.paid", 2, paid);
+/// Consumer::new(store, router)
+/// # }
+/// ```
 pub struct Router<S: InboxStore> {
-    // By type, then by version: a lookup allocates nothing.
+    // Nested by type and then version, so that a lookup does not allocate.
     routes: HashMap<String, HashMap<String, Box<dyn Handler<S>>>>,
 }
 
 impl<S: InboxStore> Router<S> {
-    /// A router without routes.
+    /// Creates a router without routes.
     #[must_use]
     pub fn new() -> Self {
         Self { routes: HashMap::new() }
     }
 
-    /// Adds the handler of one type in one version; the version is compared in plain decimal. A second handler for the same pair replaces the
-    /// first.
+    /// Sets the handler for an event type and schema version, replacing any earlier one. The version is compared as a
+    /// plain decimal string.
     #[must_use]
     pub fn on(mut self, event_type: impl Into<String>, version: u32, handler: impl Handler<S>) -> Self {
         self.routes.entry(event_type.into()).or_default().insert(version.to_string(), Box::new(handler));

@@ -1,4 +1,4 @@
-//! Events of an aggregate, applied once each and in the order of their numbers.
+//! Applies each aggregate's events once, in sequence order.
 
 use aftercommit_core::envelope::{self, header};
 use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
@@ -8,26 +8,25 @@ use crate::handler::call::store_failure;
 use crate::handler::{Handled, Handler};
 use crate::store::{InboxStore, StoreError};
 
-/// The most bytes an aggregate's id may have.
+/// The maximum length of an aggregate id, in bytes.
 const MAX_AGGREGATE_ID: usize = 255;
 
-/// A database that keeps the number of the last event that a consumer has applied of each aggregate.
+/// A database that stores, per consumer and aggregate, the sequence number of the last applied event.
 ///
-/// # What every implementation promises
-/// - **With its transaction.** A number advances with the handler's writes or not at all.
-/// - **One after the other.** Of two transactions with events of one aggregate the second waits for the end of the first,
-///   or is run again.
-/// - **Byte by byte.** `A` and `a` are two aggregates.
+/// # What every implementation guarantees
+/// - **Atomicity.** The number advances in the same transaction as the handler's writes.
+/// - **Serialisation.** Of two transactions on one aggregate, the second waits for the first or is retried.
+/// - **Bytewise ids.** `A` and `a` are different aggregates.
 #[async_trait]
 pub trait SequenceStore: InboxStore {
-    /// Takes the place of an event in the transaction that is open on this connection, if it is the next one of its
-    /// aggregate. With `anywhere`, an aggregate of which nothing is known begins with whatever comes.
+    /// Advances the aggregate to `sequence` in the open transaction, if that is its next number. With `anywhere`, an
+    /// unknown aggregate may start at any number.
     ///
     /// # Errors
     /// [`StoreError`]: the transaction must not be committed.
     ///
     /// # Cancel safety
-    /// As any statement of the driver's: roll the transaction back.
+    /// As any statement of the driver: roll the transaction back.
     async fn advance(
         &self,
         db: &mut Self::Connection,
@@ -37,24 +36,24 @@ pub trait SequenceStore: InboxStore {
         anywhere: bool,
     ) -> Result<Advance, StoreError>;
 
-    /// Counts the events of an aggregate up to this one as applied, so that the consumer goes on behind a gap that nobody
-    /// will fill. Never goes back; `false` if the consumer has come as far already.
+    /// Marks an aggregate's events up to `sequence` as applied, so that the consumer continues after a permanent gap.
+    /// Never moves backwards; returns `false` if the consumer has already reached that number.
     ///
     /// # Errors
-    /// [`StoreError`]: not done, or unknown. Doing it again is right.
+    /// [`StoreError`]: the update may or may not have happened. It is safe to retry.
     ///
     /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// The update is atomic.
     async fn skip(&self, consumer: &ConsumerName, aggregate: &str, sequence: i64)
     -> Result<bool, StoreError>;
 }
 
-/// What a database says to the number of an event.
+/// The result of [`SequenceStore::advance`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advance {
-    /// It is the next one, and is applied when the transaction commits.
+    /// The event is the next one, and counts as applied when the transaction commits.
     Next,
-    /// It is not. The last one that was applied had this number; 0 if there was none.
+    /// The event is not the next one. Holds the number of the last applied event, or 0 if there is none.
     After(i64),
 }
 
@@ -69,17 +68,21 @@ pub struct Sequenced<Q, H> {
     begins_anywhere: bool,
 }
 
-/// Wraps a handler, so that it is called once for each event of an aggregate, in the order of their numbers: those that an
-/// outbox gives them, or any producer in the header [`SEQUENCE`](header::SEQUENCE), from 1 on and without gaps. `store` is the consumer's own, and `consumer` its subscription's.
+/// Wraps a handler so that it is called once for each event of an aggregate, in sequence order.
 ///
-/// ```text
-/// let handler = sequenced(inbox.clone(), &orders.consumer, typed(…));
-/// Consumer::new(inbox, handler)
+/// Sequence numbers start at 1 and have no gaps. The outbox assigns them, or any producer sets the
+/// [`SEQUENCE`](header::SEQUENCE) header. `store` and `consumer` must be the consumer's own store and name.
+///
+/// - An event that is **ahead** fails transiently, and is retried under the subscription's retry policy.
+/// - An event that is **behind** is committed and acknowledged as [`Handled::Duplicate`] without a handler call.
+/// - An event **without** an aggregate id or a sequence number is passed to the handler.
+///
 /// ```
-///
-/// An event that is **ahead** fails transiently, and comes again after the delays of the subscription's retry policy. One that is
-/// **behind** is committed and confirmed as [`Handled::Duplicate`] without a call. One **without** an aggregate or a number is
-/// handed through.
+/// # use aftercommit_inbox::{Consumer, Handler, SequenceStore, sequenced};
+/// # fn example<S: SequenceStore + Clone>(inbox: S, orders: aftercommit_core::Subscription, handler: impl Handler<S>) -> Consumer<S> {
+/// Consumer::new(inbox.clone(), sequenced(inbox, &orders.consumer, handler))
+/// # }
+/// ```
 pub fn sequenced<Q: SequenceStore, H>(store: Q, consumer: &ConsumerName, handler: H) -> Sequenced<Q, H> {
     Sequenced {
         store,
@@ -92,35 +95,35 @@ pub fn sequenced<Q: SequenceStore, H>(store: Q, consumer: &ConsumerName, handler
 }
 
 impl<Q, H> Sequenced<Q, H> {
-    /// Makes what is ahead a failure of class invariant: a dead letter at once, unless the retry policy has delays for that
-    /// class.
+    /// Fails an event that is ahead with class invariant. It is dead-lettered at once, unless the retry policy has
+    /// delays for that class.
     #[must_use]
     pub const fn reject_ahead(mut self) -> Self {
         self.rejects_ahead = true;
         self
     }
 
-    /// Makes an event without an aggregate or a number poison: a dead letter at once.
+    /// Treats an event without an aggregate id or a sequence number as poison.
     #[must_use]
     pub const fn reject_unnumbered(mut self) -> Self {
         self.rejects_unnumbered = true;
         self
     }
 
-    /// Begins each aggregate with whatever event of it comes first, not with number 1: for a new consumer of a stream whose
-    /// beginning is gone. What is earlier and comes later is behind, and has no effect.
+    /// Starts each aggregate at the first event received instead of at 1, for a new consumer of a stream whose
+    /// beginning is gone. Earlier events that arrive later are behind, and are skipped.
     #[must_use]
     pub const fn begin_anywhere(mut self) -> Self {
         self.begins_anywhere = true;
         self
     }
 
-    /// The aggregate and the number of an event that has both.
+    /// Returns the event's aggregate id and sequence number, if it has both.
     fn position<'a>(&self, message: &'a Message) -> Result<Option<(&'a str, i64)>, Failure> {
         let number = message.headers.get(header::SEQUENCE).filter(|value| **value != HeaderValue::Null);
         let (Some(aggregate), Some(_)) = (message.aggregate_id.as_deref(), number) else {
             if self.rejects_unnumbered {
-                return Err(Failure::poison("the event has no aggregate id or no number in a sequence"));
+                return Err(Failure::poison("the event has no aggregate id or no sequence number"));
             }
             return Ok(None);
         };
@@ -128,11 +131,11 @@ impl<Q, H> Sequenced<Q, H> {
             let rule = format!("the aggregate id must have 1 to {MAX_AGGREGATE_ID} bytes, none of them NUL");
             return Err(Failure::poison(rule));
         }
-        // A text where the product's headers are all texts.
+        // Parsed from text, because some brokers have only text headers.
         let number = envelope::text(&message.headers, header::SEQUENCE).and_then(|text| text.parse().ok());
         match number {
             Some(number @ 1..) => Ok(Some((aggregate, number))),
-            _ => Err(Failure::poison(format!("the header {} is no number from 1 on", header::SEQUENCE))),
+            _ => Err(Failure::poison(format!("the header {} is not a positive integer", header::SEQUENCE))),
         }
     }
 
@@ -167,7 +170,7 @@ where
             Advance::After(last) if sequence <= last => {
                 tracing::info!(
                     consumer = %self.consumer, aggregate, sequence, last,
-                    "passed over an event that is behind"
+                    "skipped an event that is behind its aggregate's sequence"
                 );
                 Ok(Handled::Duplicate)
             }

@@ -22,11 +22,27 @@ impl<T, F> std::fmt::Debug for Typed<T, F> {
     }
 }
 
-/// Makes a handler of a closure that takes the JSON body decoded as `T`. A body that does not
-/// decode is poison and becomes a dead letter before anything is claimed; the handler is not called.
+/// Creates a handler from a closure that takes the JSON body decoded as `T`.
 ///
-/// ```text
-/// typed(|db: &mut PgConnection, order: &Order, message| Box::pin(async move { … }))
+/// A body that does not decode is poison: the message is dead-lettered before it is claimed, and the closure is not
+/// called.
+///
+/// ```
+/// # struct PgConnection;
+/// # async fn insert_invoice(db: &mut PgConnection, cents: i64) -> std::io::Result<()> { Ok(()) }
+/// use aftercommit_inbox::{Handled, typed};
+///
+/// #[derive(serde::Deserialize)]
+/// struct Order {
+///     cents: i64,
+/// }
+///
+/// let handler = typed(|db: &mut PgConnection, order: &Order, _message| {
+///     Box::pin(async move {
+///         insert_invoice(db, order.cents).await?;
+///         Ok(Handled::Applied)
+///     })
+/// });
 /// ```
 pub const fn typed<C, T, F>(handle: F) -> Typed<T, F>
 where
@@ -38,7 +54,7 @@ where
 /// Decodes a JSON body.
 ///
 /// # Errors
-/// Poison, with the place in the body, when the body is absent, empty or not a `T`.
+/// A poison [`Failure`] if the body is absent, empty or not a `T`. A parse error gives its position in the body.
 pub fn json<T: DeserializeOwned>(message: &Message) -> Result<T, Failure> {
     let body = message.body.as_deref().ok_or_else(|| Failure::poison("the message has no body"))?;
     if body.is_empty() {

@@ -1,9 +1,10 @@
-//! What waits until something of ours works again, counted, so that health tells the truth.
+//! Tracks the tasks that are paused by an outage, and reports them to the health check.
 
 use aftercommit_core::Signal;
 use tokio::sync::watch;
 
-/// Counts who waits: lanes for the database, messages for the dead letters. Down while anybody does.
+/// Counts paused tasks, such as lanes waiting for the database. The gate is closed and its signal down while there are
+/// any.
 #[derive(Clone, Debug)]
 pub(crate) struct Gate {
     waiting: watch::Sender<usize>,
@@ -21,9 +22,9 @@ impl Gate {
         self.signal.clone()
     }
 
-    /// Closes the gate until the answer is dropped.
+    /// Closes the gate until the returned guard is dropped.
     pub(crate) fn pause(&self, reason: &str) -> Paused {
-        // In one step: set down before, the last one to go could set it up again in between.
+        // Under the lock, so that dropping the last other guard cannot set the signal up in between.
         self.waiting.send_modify(|waiting| {
             *waiting += 1;
             self.signal.set_down(reason);
@@ -31,14 +32,14 @@ impl Gate {
         Paused(self.clone())
     }
 
-    /// Waits until nobody waits.
+    /// Waits until no task is paused.
     pub(crate) async fn opened(&self) {
-        // Fails only when the sender is gone, and we hold it.
+        // Cannot fail: `self` holds the sender.
         let _ = self.waiting.subscribe().wait_for(|waiting| *waiting == 0).await;
     }
 }
 
-/// One who waits.
+/// Keeps a [`Gate`] closed.
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct Paused(Gate);
@@ -61,31 +62,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_signal_agrees_with_the_gate_whoever_comes_and_goes() {
+    fn the_signal_agrees_with_the_gate_under_concurrent_pauses() {
         let gate = Gate::new("database");
-        let come_and_go = |gate: &Gate| {
+        let pause_and_resume = |gate: &Gate| {
             for _ in 0..50_000 {
-                let paused = gate.pause("away");
-                assert!(!gate.signal.is_up(), "up although somebody waits");
+                let paused = gate.pause("unavailable");
+                assert!(!gate.signal.is_up(), "up although a task is paused");
                 drop(paused);
             }
         };
         std::thread::scope(|scope| {
             for _ in 0..3 {
-                scope.spawn(|| come_and_go(&gate));
+                scope.spawn(|| pause_and_resume(&gate));
             }
         });
         assert!(gate.signal.is_up());
     }
 
     #[tokio::test]
-    async fn the_gate_opens_when_the_last_lane_goes_on() {
+    async fn the_gate_opens_when_the_last_lane_resumes() {
         let gate = Gate::new("database");
-        let (first, second) = (gate.pause("away"), gate.pause("away"));
+        let (first, second) = (gate.pause("unavailable"), gate.pause("unavailable"));
         assert!(gate.opened().now_or_never().is_none());
         drop(first);
         assert!(gate.opened().now_or_never().is_none());
-        assert_eq!(gate.signal().reason().as_deref(), Some("away"));
+        assert_eq!(gate.signal().reason().as_deref(), Some("unavailable"));
         drop(second);
         gate.opened().await;
         assert!(gate.signal().is_up());

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_falls_at_once_stays_low_and_recovers_gradually() {
+    async fn the_size_falls_at_once_stays_low_and_recovers_gradually() {
         let size = BatchSize::new(50);
         size.contended(50);
         size.contended(50);

@@ -37,7 +37,7 @@ async fn admit(started: &[MessageId]) -> Option<RwLockReadGuard<'static, ()>> {
     if started.is_empty() { None } else { Some(SUSPECTS.read().await) }
 }
 
-/// Takes the turn, until the guard is dropped or [`MAX_ISOLATION`] has passed.
+/// Takes the isolation lock, until the guard is dropped or [`MAX_ISOLATION`] has passed.
 async fn lock_isolation() -> DropGuard {
     let lock = ISOLATION.lock().await;
     let done = CancellationToken::new();
@@ -104,7 +104,7 @@ impl<S: InboxStore> Lane<S> {
             None => return self.settle_jobs(vec![(job, Verdict::Stopped)]).await,
             Some(0) if job.generated_key.is_none() => self.settle_jobs(vec![(job, Verdict::Duplicate)]).await,
             Some(starts) if starts > self.retry.starts() => {
-                let error = format!("its process ended {starts} times while it was handled");
+                let error = format!("the process crashed {starts} times while handling the message");
                 let failed = Failed::new(FailureClass::Crash, error);
                 let _alone = timeout(MAX_DEAD_LETTER_WAIT, SUSPECTS.write()).await;
                 self.settle_jobs(vec![(job, Verdict::Failed(failed))]).await;

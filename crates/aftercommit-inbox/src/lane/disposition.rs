@@ -1,4 +1,4 @@
-//! From a verdict to what the broker is told.
+//! Turns each verdict into an acknowledgement, a retry or a dead letter.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,16 +15,15 @@ use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
 use crate::store::{Failures, Fault, InboxStore, Session as _, StoreError};
 
-/// How long a message waits that conflicted too often.
+/// The redelivery delay of a message that conflicted too often.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
 
 impl<S: InboxStore> Lane<S> {
-    /// Settles what was decided: confirmations first, since counting a failure may have to wait for
-    /// the database. Failures are counted here, on the lane's connection, after its transaction has
-    /// ended.
+    /// Settles the jobs. Acknowledgements go first, because recording a failure may have to wait for the database.
+    /// Failures are recorded on the lane's connection, after its transaction has ended.
     pub(crate) async fn settle_jobs(&mut self, decided: Vec<(Job, Verdict)>) {
         let mut actions = Vec::with_capacity(decided.len());
         let mut failures = Vec::new();
@@ -70,8 +69,8 @@ impl<S: InboxStore> Lane<S> {
         None
     }
 
-    /// A message that its handler cannot read. One that the inbox knows is a duplicate whatever
-    /// today's code thinks of its body: what is done is never parked.
+    /// Settles a message that failed to decode. If the inbox has its record it is a duplicate, so that a message that
+    /// was already applied is never dead-lettered.
     pub(crate) async fn settle_undecodable(&mut self, job: Job, failed: Failed) {
         let Some(job) = self.hold_blocked(vec![job]).pop() else { return };
         let known = if self.stop.is_cancelled() { None } else { self.is_recorded(&job).await };
@@ -115,7 +114,7 @@ impl<S: InboxStore> Lane<S> {
                 (Redelivery::After(delay), Until::Due(Instant::now() + delay))
             }
         };
-        // The broker hands out anew by itself what is lost, and what becomes of it is counted then.
+        // The broker redelivers lost deliveries by itself, and their outcome is counted then.
         let all = job.deliveries.len();
         job.deliveries.retain(|delivery| !delivery.is_lost());
         self.metrics.lost(all - job.deliveries.len());
@@ -152,7 +151,7 @@ impl<S: InboxStore> Lane<S> {
                 tracing::warn!(
                     consumer = %self.consumer, message_id = %job.counter_key(), attempt = failures.count,
                     class = failed.class.as_str(), error = %failed.error, delay = ?delay,
-                    blocks_key = self.keeps_order(&job), "failed; comes again"
+                    blocks_key = self.keeps_order(&job), "failed to handle the message; retrying"
                 );
                 if self.has_tiers && self.retry.is_tier(delay) {
                     self.move_to_tier(job, failed, failures, delay, actions);
@@ -173,7 +172,7 @@ impl<S: InboxStore> Lane<S> {
     ) {
         tracing::error!(
             consumer = %self.consumer, message_id = %job.counter_key(), attempts = failures.count,
-            class = failed.class.as_str(), error = %failed.error, "failed for good; goes to the dead letters"
+            class = failed.class.as_str(), error = %failed.error, "failed to handle the message; dead-lettering it"
         );
         let diagnostics = self.diagnostics(&job, failed, failures);
         let key_guard = self.block_until_dead_lettered(&job);
@@ -184,7 +183,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// One copy waits in the tier. Further deliveries of the same message are its duplicates, and go like it.
+    /// Moves every delivery of the job to the retry tier. The inbox deduplicates the copies when they return.
     fn move_to_tier(
         &self,
         job: Job,
@@ -208,21 +207,21 @@ impl<S: InboxStore> Lane<S> {
         Box::new(diagnostics)
     }
 
-    /// A message without a usable id: nothing can be counted for it, and nothing can be claimed.
+    /// Dead-letters a message without a usable id, which can be neither claimed nor counted.
     pub(crate) fn dead_letter_unidentified(
         &self,
         (delivery, failed): (Delivery, Failed),
     ) -> (Delivery, Action) {
-        tracing::error!(consumer = %self.consumer, error = %failed.error, "no usable id; goes to the dead letters");
+        tracing::error!(consumer = %self.consumer, error = %failed.error, "the message has no usable id; dead-lettering it");
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), FailureClass::Poison, failed.error);
-        // No row of the database knows this message, so the process's clock has to do.
+        // The database has no row for this message, so the local clock is used.
         let now = Some(SystemTime::now().into());
         diagnostics.first_failed_at = now;
         diagnostics.last_failed_at = now;
         (delivery, Action::DeadLetter { diagnostics: Box::new(diagnostics), id: None, key_guard: None })
     }
 
-    /// Whether the inbox knows a message. `None`: the consumer stops.
+    /// Whether the inbox has a record of the message. Returns `None` on shutdown.
     async fn is_recorded(&mut self, job: &Job) -> Option<bool> {
         let mut conflicts = 0;
         loop {
@@ -241,7 +240,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Counts a failure. `None`: the consumer stops, and the message is given back without.
+    /// Records a failure. Returns `None` on shutdown, and the message is then released without spending an attempt.
     async fn record_failure(&mut self, job: &Job, error: &str) -> Option<Failures> {
         self.call_with_retry(&(job.counter_key(), error), |session, consumer, (id, error)| {
             session.record_failure(consumer, id, error)
@@ -249,7 +248,7 @@ impl<S: InboxStore> Lane<S> {
         .await
     }
 
-    /// Makes a counter's call until it is answered. `None`: the consumer stops.
+    /// Retries a session call until it succeeds. Returns `None` on shutdown.
     pub(crate) async fn call_with_retry<A: Sync + ?Sized, T: Send>(
         &mut self,
         arguments: &A,
@@ -272,7 +271,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Waits out a conflict or an outage. `false`: the consumer stops.
+    /// Backs off after a conflict or an outage. Returns `false` on shutdown.
     async fn wait_to_retry(&mut self, error: &StoreError, conflicts: &mut u32) -> bool {
         if error.fault() != Fault::Conflict {
             return self.wait_for_database(error).await;
@@ -302,14 +301,14 @@ impl<S: InboxStore> Lane<S> {
     }
 }
 
-/// A call of the store's counters.
+/// A session call that runs outside the handler's transaction.
 type SessionCall<S, A, T> = for<'a> fn(
     &'a mut <S as InboxStore>::Session,
     &'a ConsumerName,
     &'a A,
 ) -> BoxFuture<'a, Result<T, StoreError>>;
 
-/// Up to a tenth less, so that messages that failed together do not come back together.
+/// Shortens a delay by up to 10%, so that messages that failed together are not retried together.
 fn jitter(delay: Duration) -> Duration {
     use rand::RngExt as _;
     delay.mul_f64(rand::rng().random_range(0.9..=1.0))

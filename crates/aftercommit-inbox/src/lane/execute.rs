@@ -1,4 +1,7 @@
-//! A lane's work on its jobs: transaction after transaction, each result told at once.
+//! Runs a lane's jobs, one transaction after another.
+//!
+//! Order within a key: a key has one lane, and a lane has one batch. So it is enough that the lane starts no job behind
+//! a failed one of the same key, and passes the blocked jobs to the dispatch before it takes the next batch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +31,8 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Runs transactions until each job has a verdict. What a transaction decided is counted and
-    /// settled before the next one begins, so that a slow neighbour withholds nobody's confirmation.
+    /// Runs transactions until each job has a verdict. Each transaction's jobs are settled before the next begins, so
+    /// that a slow handler delays no earlier acknowledgement.
     pub(crate) async fn run_transactions(&mut self, handler: &AnyHandler<S>, jobs: Vec<Job>) {
         let mut plan = BatchPlan::new(jobs);
         while let Some(mut group) = plan.next(self.batch_size.get()) {
@@ -56,8 +59,8 @@ impl<S: InboxStore> Lane<S> {
                     if slow {
                         self.batch_size.contended(group.jobs.len());
                     }
-                    // The connection is gone with the call; if no other can be had, it may have been
-                    // the database's doing, and no attempt is charged for that.
+                    // The call may have lost the connection. If no new one can be opened, the database may have caused
+                    // the failure, so no attempt is spent.
                     match self.ensure_session().await {
                         Ok(()) => plan.after_failure(group, job, failed),
                         Err(error) => self.after_fault(&mut plan, group, error, false).await,
@@ -78,7 +81,7 @@ impl<S: InboxStore> Lane<S> {
             let done = plan.take_done();
             self.settle_jobs(done).await;
         }
-        // What `next` set aside as lost, and what is not begun any more.
+        // Jobs that `next` found to be lost, or that the shutdown prevented from starting.
         let done = plan.take_done();
         self.settle_jobs(done).await;
     }
@@ -98,7 +101,7 @@ impl<S: InboxStore> Lane<S> {
         transaction.run(&mut self.session, &group.jobs).await
     }
 
-    /// `handled`: whether a handler ran before, which may have brought the database to say so.
+    /// `handled`: whether a handler had run, and so may have caused the error.
     async fn after_fault(
         &mut self,
         plan: &mut BatchPlan,
@@ -130,7 +133,7 @@ impl<S: InboxStore> Lane<S> {
                     group.after_unknown_commit();
                 }
                 let recovered = self.wait_for_database(&error).await;
-                // A setting, a table or a full disk is nobody's doing; a connection may have died of what the handler did.
+                // A handler can kill its connection, but does not cause a bad setting, a missing table or a full disk.
                 let may_be_handler = handled && matches!(error.fault(), Fault::Unavailable | Fault::Unknown);
                 match recovered {
                     true if may_be_handler => plan.after_outage(group, false, &error),
@@ -146,7 +149,7 @@ impl<S: InboxStore> Lane<S> {
         self.retry.blocks_keys() && job.message.key.is_some()
     }
 
-    /// Answers the jobs that may begin. Those whose key is blocked by now stand in line.
+    /// Holds back the jobs whose key is blocked, and returns the others.
     pub(crate) fn hold_blocked(&mut self, jobs: Vec<Job>) -> Vec<Job> {
         if self.blocked.is_empty() {
             return jobs;
@@ -160,14 +163,14 @@ impl<S: InboxStore> Lane<S> {
         free
     }
 
-    /// Blocks the key of a job that is to come again, with its deliveries first in line. Returns them if it has no key.
+    /// Blocks the key of a job that will be retried, and holds its deliveries. Returns them instead if it has no key.
     pub(crate) fn block_key(&mut self, job: Job, until: Until) -> Vec<Delivery> {
         let Some(key) = job.message.key.as_deref() else { return job.deliveries };
         self.blocked.block(key, until, job.deliveries, &self.metrics);
         Vec::new()
     }
 
-    /// Blocks the key of a message that goes to the dead letters, until the answer is dropped.
+    /// Blocks the key of a message being dead-lettered, until the returned guard is dropped.
     pub(crate) fn block_until_dead_lettered(&mut self, job: &Job) -> Option<Arc<DeadLetterGuard>> {
         let key = job.message.key.as_deref().filter(|_| self.retry.blocks_keys())?;
         let (key_guard, until) = self.dispatch.dead_letter_guard(self.index);
@@ -176,7 +179,7 @@ impl<S: InboxStore> Lane<S> {
     }
 }
 
-/// A short wait between conflicting transactions. `false`: the consumer stops.
+/// Backs off between conflicting transactions. Returns `false` on shutdown.
 pub(crate) async fn conflict_backoff(stop: &CancellationToken, step: u32) -> bool {
     let (initial, max) = (Duration::from_millis(2), Duration::from_millis(500));
     let wait = tokio::time::sleep(backoff::delay(step, initial, max));

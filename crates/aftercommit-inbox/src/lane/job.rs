@@ -1,4 +1,4 @@
-//! A batch, sorted into what can be claimed and what cannot.
+//! Groups a batch's deliveries into jobs, one per message id.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +13,7 @@ use aftercommit_core::{
 
 use super::generated_id;
 
-/// All deliveries of one id in a batch. The first is handled, the others share its fate.
+/// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) id: MessageId,
@@ -25,7 +25,7 @@ pub(crate) struct Job {
     pub(crate) has_effect: bool,
 }
 
-/// What is known about a job after its transaction.
+/// The result of a job's transaction.
 #[derive(Debug)]
 pub(crate) enum Verdict {
     Applied,
@@ -34,12 +34,11 @@ pub(crate) enum Verdict {
     /// Claimed, and found by the handler to be a duplicate.
     HandlerDuplicate,
     Failed(Failed),
-    /// The database refused to serialize it again and again: given back without an attempt.
+    /// Conflicted too often: released without spending an attempt.
     Busy,
-    /// Its lease is live elsewhere: checked again after this time, without an attempt.
+    /// Its lease is live elsewhere: checked again after this time, without spending an attempt.
     InFlight(Duration),
-    /// Not decided, because the consumer stops or the delivery is no longer ours: given back without
-    /// an attempt.
+    /// Not handled, because of a shutdown or a lost delivery: released without spending an attempt.
     Stopped,
 }
 
@@ -49,13 +48,13 @@ impl Job {
         self.generated_key.as_ref().unwrap_or(&self.id)
     }
 
-    /// Whether none of its deliveries is ours any more: the broker hands it out anew.
+    /// Whether all its deliveries are lost, so that the broker will redeliver the message.
     pub(crate) fn is_lost(&self) -> bool {
         self.deliveries.iter().all(Delivery::is_lost)
     }
 }
 
-/// A failure that counts.
+/// A failure that spends an attempt.
 #[derive(Debug)]
 pub(crate) struct Failed {
     pub(crate) class: FailureClass,
@@ -80,20 +79,20 @@ impl From<Failure> for Failed {
     }
 }
 
-/// A batch after looking at each message, before anything is claimed.
+/// A batch whose ids are resolved and not yet claimed.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedBatch {
-    /// They have an id; ids are distinct.
+    /// One job per distinct id.
     pub(crate) jobs: Vec<Job>,
-    /// They have no usable id.
+    /// Deliveries without a usable id.
     pub(crate) unidentified: Vec<(Delivery, Failed)>,
-    /// No longer ours: dropped, they come again.
+    /// The number of lost deliveries that were dropped.
     pub(crate) lost: usize,
-    /// Handled under a made-up id.
+    /// The number of jobs with a generated id.
     pub(crate) generated_ids: usize,
 }
 
-/// Sorts a batch. The same id twice becomes one job: the first delivery counts.
+/// Resolves the ids of a batch, and merges deliveries of the same id into one job.
 pub(crate) fn prepare(
     deliveries: Vec<Delivery>,
     policy: &IdPolicy,
@@ -126,7 +125,7 @@ pub(crate) fn prepare(
     batch
 }
 
-/// The id to claim and, if that is made up, the key of the message's counters.
+/// Returns the id to claim and, if that is generated, the key of the message's counters.
 fn identify(delivery: &Delivery, policy: &IdPolicy) -> Result<(MessageId, Option<MessageId>), IdError> {
     Ok(match policy.resolve(&delivery.message)? {
         Resolved::Own(id) => (id, None),
@@ -137,12 +136,12 @@ fn identify(delivery: &Delivery, policy: &IdPolicy) -> Result<(MessageId, Option
     })
 }
 
-/// The message with the origin of its first delivery to this consumer.
+/// Restores the origin of the first delivery to this consumer, so that the handler does not see a retry tier's.
 fn with_first_origin(message: &Arc<Message>, consumer: &ConsumerName) -> Arc<Message> {
     // Another consumer's diagnostics, which its handler forwarded, describe another publish.
-    let is_ours =
+    let is_own_header =
         message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
-    let Some(first) = is_ours.then(|| origin::recorded(&message.headers)).flatten() else {
+    let Some(first) = is_own_header.then(|| origin::recorded(&message.headers)).flatten() else {
         return Arc::clone(message);
     };
     let mut copy = Message::clone(message);
@@ -150,7 +149,7 @@ fn with_first_origin(message: &Arc<Message>, consumer: &ConsumerName) -> Arc<Mes
     Arc::new(copy)
 }
 
-/// Decodes a message. A panic is a failure, too.
+/// Decodes a message, and treats a panic as poison.
 pub(crate) fn decode_caught(
     message: &Message,
     decode: impl Fn(&Message) -> Result<(), Failure>,
@@ -163,11 +162,11 @@ pub(crate) fn decode_caught(
     }
 }
 
-/// What a panic said.
+/// Returns a panic's message.
 pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
     panic
         .downcast_ref::<&str>()
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no text")
+        .unwrap_or("no message")
 }

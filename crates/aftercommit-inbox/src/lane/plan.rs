@@ -1,4 +1,4 @@
-//! From a batch to a verdict for each job: which transaction follows the one that just ended.
+//! Plans a batch's transactions: after each one, decides which jobs are finished, run again or split up.
 
 use std::collections::VecDeque;
 
@@ -7,16 +7,16 @@ use aftercommit_core::chain;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::StoreError;
 
-/// How often one message alone is run again after a conflict over its claim before it is given back, so that a lane
-/// is never caught in one conflict for good.
+/// How often a single message is rerun after a conflict on its claim before it is released, so that no lane is stuck in
+/// one conflict.
 const MAX_RERUNS: u32 = 16;
 
-/// The same after a conflict that came when its handler had run. That may be the handler's own doing, so in the end it
-/// counts as the message's failure; far more often than the worst contention conflicts in a row.
+/// The same limit for conflicts after the handler ran. The handler may be the cause, so the message then fails. The
+/// limit is far above the longest run of conflicts under heavy contention.
 const MAX_HANDLED_RERUNS: u32 = 48;
 
-/// How often the database may be away once a handler has run, and be back at once, before the messages are taken one by
-/// one; alone, before it counts as the message's failure: there are statements that end the connection each time.
+/// How many brief outages may follow a handler call before a batch is split into single messages, or a single message
+/// fails. Some statements kill the connection every time.
 const MAX_OUTAGES: u32 = 3;
 
 /// Jobs that go through one transaction together.
@@ -25,7 +25,7 @@ pub(crate) struct Group {
     pub(crate) jobs: Vec<Job>,
     pub(crate) reruns: u32,
     outages: u32,
-    /// A COMMIT of these jobs was not answered: what is a duplicate now was committed by us.
+    /// A COMMIT of these jobs had an unknown outcome, so a duplicate found now counts as applied by this consumer.
     unknown: bool,
 }
 
@@ -34,7 +34,7 @@ impl Group {
         Self { jobs, reruns: 0, outages: 0, unknown: false }
     }
 
-    /// Jobs of this group in a smaller one.
+    /// Creates a subgroup that inherits the outage count and the unknown commit.
     const fn part(&self, jobs: Vec<Job>) -> Self {
         Self { jobs, reruns: 0, outages: self.outages, unknown: self.unknown }
     }
@@ -44,7 +44,7 @@ impl Group {
     }
 }
 
-/// What is still to do and what was decided since somebody last asked.
+/// The groups still to run, and the verdicts not yet taken.
 #[derive(Debug, Default)]
 pub(crate) struct BatchPlan {
     todo: VecDeque<Group>,
@@ -57,8 +57,8 @@ impl BatchPlan {
         Self { todo, done: Vec::new() }
     }
 
-    /// The next group, of at most `limit` jobs. Jobs whose deliveries are no longer ours are not run: the broker hands them
-    /// out anew, perhaps to somebody who waits for our claim.
+    /// Returns the next group, of at most `limit` jobs. Lost jobs are not run: the broker redelivers them, perhaps to
+    /// an instance that would wait for this claim.
     pub(crate) fn next(&mut self, limit: usize) -> Option<Group> {
         while let Some(mut group) = self.todo.pop_front() {
             self.postpone(&mut group, limit);
@@ -71,7 +71,7 @@ impl BatchPlan {
         None
     }
 
-    /// What was decided since the last call.
+    /// Takes the verdicts reached since the last call.
     pub(crate) fn take_done(&mut self) -> Vec<(Job, Verdict)> {
         std::mem::take(&mut self.done)
     }
@@ -100,7 +100,7 @@ impl BatchPlan {
         }
     }
 
-    /// Gives back the group and, if the consumer stops, everything after it.
+    /// Releases this group and all later ones, on shutdown.
     pub(crate) fn stop(&mut self, group: Group) {
         let groups = std::iter::once(group).chain(std::mem::take(&mut self.todo));
         let jobs: Vec<Job> = groups.flat_map(|group| group.jobs).collect();
@@ -120,7 +120,7 @@ impl BatchPlan {
         } else if !handled && group.reruns > MAX_RERUNS {
             tracing::warn!(
                 messages = group.jobs.len(),
-                "conflicts do not end; given back without an attempt"
+                "the transaction keeps conflicting; releasing the message without spending an attempt"
             );
             self.done.extend(group.jobs.into_iter().map(|job| (job, Verdict::Busy)));
         } else {
@@ -128,12 +128,11 @@ impl BatchPlan {
         }
     }
 
-    /// The database was away once a handler had run, and now it is not. It may be so for what that handler does alone (a
-    /// foreign table, a temporary file too large, a statement that kills its server process), so it must not hold up
-    /// others for good. What the handler itself states is believed for a message alone as long as it says so.
+    /// The database was unavailable after a handler ran, and is available again. The handler may be the cause (a
+    /// foreign table, an oversized temporary file, a statement that kills its server process), so it must not block
+    /// other messages for ever. A single message whose handler reports the outage explicitly is rerun without limit.
     ///
-    /// A database that takes connections and commits nothing spends no attempt by this: the attempt is counted in a
-    /// commit of its own, and waits for that.
+    /// A database that accepts connections but commits nothing costs no attempt, because recording one needs a commit.
     pub(crate) fn after_outage(&mut self, mut group: Group, explicit: bool, error: &StoreError) {
         group.outages += 1;
         if group.outages <= MAX_OUTAGES {

@@ -1,5 +1,4 @@
-//! One transaction: claim, handle, prove, commit. What follows from its end is decided in
-//! [`plan`](crate::lane::plan).
+//! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
 use std::time::Duration;
 
@@ -16,22 +15,22 @@ use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError};
 /// After this long a batch starts no further handler and commits, so that it releases its locks.
 pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
 
-/// How a transaction ended. In every case but `Committed` nothing of it is in the database, except
-/// that [`Fault::Unknown`] means that nobody knows.
+/// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
+/// is unknown.
 pub(crate) enum TransactionEnd {
     /// Committed, or ended with nothing to commit. The verdicts belong to the first jobs; the other jobs were not started.
     Committed { verdicts: Vec<Verdict>, wrote: bool },
     /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
     /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
-    /// A handler says, or met an error that says, that our own infrastructure is away.
+    /// A handler found the infrastructure unavailable. `explicit`: it stated so itself, or the disk is full.
     Unavailable { explicit: bool, error: StoreError },
-    /// The database, in a statement of ours or a conflict in one of the handler's. `handled`: after a handler ran, so
-    /// that it may be the handler's doing.
+    /// An inbox statement failed, or a handler's statement conflicted. `handled`: a handler had run and may be the
+    /// cause.
     Store { error: StoreError, handled: bool },
 }
 
-/// What one transaction needs beside its session.
+/// The context of one transaction, apart from its session.
 pub(crate) struct Transaction<'a, S: InboxStore> {
     pub(crate) store: &'a S,
     pub(crate) handler: &'a AnyHandler<S>,
@@ -127,8 +126,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         Ok(handled)
     }
 
-    /// What a handler's failure means for the whole transaction: the database's word, or the
-    /// handler's own about our infrastructure. `None`: it is the message's failure.
+    /// Returns the store error that a handler's failure amounts to, or `None` if the message itself failed.
     fn fault_of(&self, failure: &Failure) -> Option<StoreError> {
         if failure.class() == FailureClass::Infrastructure {
             return Some(StoreError::new(Fault::Unavailable, failure.chain()));
@@ -150,7 +148,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         let mut ended = self.ended(abort);
         let usable = match &ended {
             TransactionEnd::Failed { .. } => !interrupted,
-            // After an abort nobody knows what the handler did to the connection.
+            // After an abort, the handler may have left the connection in any state.
             TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
             TransactionEnd::Committed { .. } | TransactionEnd::Unavailable { .. } => false,
         };
@@ -178,7 +176,7 @@ impl<S: InboxStore> Transaction<'_, S> {
                 Some(error) if error.fault() == Fault::Conflict => {
                     TransactionEnd::Store { error, handled: true }
                 }
-                // A full disk is full for all of them, however large this one's rows are.
+                // A full disk affects every message, so this one is not charged.
                 Some(error) => TransactionEnd::Unavailable {
                     explicit: failure.is_stated() || error.fault() == Fault::Full,
                     error,
@@ -194,8 +192,8 @@ impl<S: InboxStore> Transaction<'_, S> {
     }
 }
 
-/// Whether the inbox holds an id, asked with a claim that is undone. Waits for a transaction of
-/// somebody else that has claimed it.
+/// Whether the inbox has a record of an id, tested with a claim that is rolled back. Waits for any other transaction
+/// that has claimed it.
 pub(crate) async fn has_record<S: InboxStore>(
     slot: &mut Option<S::Session>,
     consumer: &ConsumerName,
@@ -222,9 +220,8 @@ pub(crate) async fn has_record<S: InboxStore>(
     }
 }
 
-/// Begins a transaction and claims, with an answer for each id. No handler has run yet, so whatever
-/// the database refuses here is no message's fault: a missing right or table stops consumption, it
-/// does not make dead letters of a healthy stream.
+/// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing
+/// privilege or table pauses consumption instead of dead-lettering healthy messages.
 async fn claim<S: Session>(
     session: &mut S,
     consumer: &ConsumerName,
@@ -232,14 +229,14 @@ async fn claim<S: Session>(
 ) -> Result<Vec<bool>, StoreError> {
     let claimed = session.begin_and_claim(consumer, ids).await.map_err(|error| match error.fault() {
         Fault::Refused | Fault::Aborted => {
-            StoreError::new(Fault::Schema, "the inbox's own statement was refused").with_source(error)
+            StoreError::new(Fault::Schema, "the database refused an inbox statement").with_source(error)
         }
         _ => error,
     })?;
     if claimed.len() == ids.len() {
         return Ok(claimed);
     }
-    let what = format!("the store answered for {} of {} claims", claimed.len(), ids.len());
+    let what = format!("the store returned {} results for {} claims", claimed.len(), ids.len());
     Err(StoreError::new(Fault::Schema, what))
 }
 

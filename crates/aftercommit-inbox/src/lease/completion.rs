@@ -32,7 +32,7 @@ impl<S: InboxStore> Leasing<S> {
         self.handler.decode(message)
     }
 
-    /// Calls the handler, and returns the work that completes its lease.
+    /// Calls the lease handler, and returns the transactional handler that completes its lease.
     pub(super) async fn call(&self, lease: &Lease) -> Result<AnyHandler<S>, Failure> {
         Arc::clone(&self.handler).call(Arc::clone(&self.store), lease).await
     }

@@ -10,7 +10,7 @@ use crate::handler::Handled;
 use crate::handler::typed::json;
 use crate::store::InboxStore;
 
-/// Handles one message under a [`Lease`]. [`leased`] and [`lease_fn`] make one from a function.
+/// Handles one message under a [`Lease`]. [`leased`] and [`lease_fn`] create one from a function.
 #[async_trait]
 pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
     /// What [`handle`](Self::handle) passes to [`complete`](Self::complete), such as a receipt.
@@ -50,16 +50,26 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
     ) -> Result<Handled, Failure>;
 }
 
-/// A lease handler made from a function; see [`leased`].
+/// A lease handler created from a function; see [`leased`].
 pub struct Leased<T, F> {
     decode: fn(&Message) -> Result<T, Failure>,
     handle: F,
 }
 
-/// Makes a lease handler from an async function that takes the JSON body as a `T`. A body that does not decode is poison.
+/// Creates a lease handler from an async function that takes the JSON body as a `T`.
 ///
-/// The function returns [`Handled`], or any value for [`commit_with`](Leased::commit_with). See
-/// [`Consumer::leased`](crate::Consumer::leased) for an example.
+/// A body that does not decode is poison. The function returns [`Handled`], or any value for
+/// [`commit_with`](Leased::commit_with). Pass the handler to [`Consumer::leased`](crate::Consumer::leased).
+///
+/// ```
+/// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
+/// use aftercommit_inbox::{Handled, Lease, leased};
+///
+/// let handler = leased(|phone: String, lease: Lease| async move {
+///     send_sms(&phone, lease.idempotency_key()).await?;
+///     Ok(Handled::Applied)
+/// });
+/// ```
 pub const fn leased<T, O, F, Fut>(handle: F) -> Leased<T, F>
 where
     T: DeserializeOwned,

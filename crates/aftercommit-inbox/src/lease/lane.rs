@@ -58,7 +58,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Requests a lease in a group, and alone if that fails. `None`: the consumer stops.
+    /// Requests a lease in a group, and alone if that fails. Returns `None` on shutdown.
     async fn request(&mut self, leasing: &Leasing<S>, key: &Arc<LeaseKey>) -> Option<Reply> {
         let (started_at, (group, reply)) = (Instant::now(), leasing.groups.join(Arc::clone(key)));
         if let Some(group) = group
@@ -138,7 +138,7 @@ impl<S: InboxStore> Lane<S> {
         if failed.class != FailureClass::Infrastructure {
             return Verdict::Failed(failed);
         }
-        tracing::warn!(consumer = %self.consumer, error = %failed.error, "infrastructure is unavailable; consumption pauses");
+        tracing::warn!(consumer = %self.consumer, error = %failed.error, "infrastructure is unavailable; pausing consumption");
         self.metrics.paused();
         let _paused = self.gate.pause(&failed.error);
         self.stop.run_until_cancelled(tokio::time::sleep(OUTAGE_PAUSE)).await;
@@ -156,7 +156,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Returns `false` if the lane had a lease that another instance has taken over, and `None` if the consumer stops.
+    /// Returns `false` if the lane had a lease that another instance has taken over, and `None` on shutdown.
     async fn release_lease(&mut self) -> Option<bool> {
         let (Some(held), Mode::Leased(leasing)) = (self.held.take(), self.mode.clone()) else {
             return Some(true);

@@ -1,4 +1,4 @@
-//! What a database must do for lease mode.
+//! The database interface of lease mode.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -47,10 +47,10 @@ pub trait LeaseStore: InboxStore {
     /// [`acquire_leases`](Self::acquire_leases) for one message.
     ///
     /// # Errors
-    /// As there.
+    /// As [`acquire_leases`](Self::acquire_leases).
     ///
     /// # Cancel safety
-    /// As there.
+    /// Not cancel safe, see [`Session`](crate::Session).
     async fn acquire_lease(
         &self,
         session: &mut Self::Session,
@@ -67,16 +67,17 @@ pub trait LeaseStore: InboxStore {
     /// It takes its own connection, so that a heartbeat does not queue behind slow completions.
     ///
     /// # Errors
-    /// [`StoreError`]: not renewed, or unknown.
+    /// [`StoreError`]: the lease may or may not have been renewed.
     ///
     /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// The update is atomic.
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError>;
 
-    /// Gives up the lease, and allows the next attempt `after` this time. Returns `false` if the token no longer held it.
+    /// Releases the lease, and allows the next attempt `after` this time. Returns `false` if the token no longer held
+    /// it.
     ///
     /// # Errors
-    /// [`StoreError`]: not released, or unknown.
+    /// [`StoreError`]: the lease may or may not have been released.
     ///
     /// # Cancel safety
     /// Not cancel safe, see [`Session`](crate::Session).
@@ -114,7 +115,7 @@ pub struct LeaseKey {
 }
 
 impl LeaseKey {
-    /// A key with a fresh token.
+    /// Creates a key with a new token.
     #[must_use]
     pub fn new(consumer: ConsumerName, id: MessageId) -> Self {
         static PROCESS: LazyLock<String> = LazyLock::new(|| {

@@ -6,18 +6,18 @@ use super::error::LettersError;
 use super::letter::Letter;
 use super::reader::{End, Reader};
 
-/// Dead letters that are looked at. They stay where they are.
+/// A read-only scan of dead letters.
 pub struct Browsing {
     reader: Reader,
 }
 
-/// A letter that was looked at.
+/// A dead letter returned by [`Browsing::next`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Seen {
-    /// What is known of it.
+    /// Its diagnostics.
     pub letter: Letter,
-    /// Its message, with the headers of the letter.
+    /// Its message, including the dead-letter headers.
     pub message: Arc<Message>,
 }
 
@@ -26,7 +26,7 @@ impl Browsing {
         Self { reader }
     }
 
-    /// The next letter that is meant; `None` when there are no more, for the reason that [`end`](Self::end) gives.
+    /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
     ///
     /// # Errors
     /// [`LettersError::Away`], [`LettersError::Stalled`], [`LettersError::Source`].
@@ -35,7 +35,7 @@ impl Browsing {
     /// Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Seen>, LettersError> {
         while let Some(delivery) = self.reader.next().await? {
-            // Not settled, it goes back in the end.
+            // The delivery is left unsettled, so closing the source releases it.
             if let Some(letter) = self.reader.select(&delivery) {
                 return Ok(Some(Seen { letter, message: Arc::clone(&delivery.message) }));
             }
@@ -43,19 +43,19 @@ impl Browsing {
         Ok(None)
     }
 
-    /// Why there are no more; `None` while there may be.
+    /// The reason that the scan ended, or `None` if it has not.
     #[must_use]
     pub const fn end(&self) -> Option<End> {
         self.reader.end()
     }
 
-    /// Gives all letters back.
+    /// Ends the scan and releases all dead letters.
     ///
     /// # Errors
-    /// [`LettersError::Source`].
+    /// [`LettersError::Source`] if closing the source fails.
     ///
     /// # Cancel safety
-    /// They go back in any case.
+    /// Cancel safe: the dead letters are released in any case.
     pub async fn close(self) -> Result<(), LettersError> {
         self.reader.close().await
     }

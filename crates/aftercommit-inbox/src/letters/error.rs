@@ -4,46 +4,44 @@ use aftercommit_core::{BrokerError, PublishError, SettleError, SourceError};
 
 use crate::store::StoreError;
 
-/// Why something could not be done with dead letters. The letter in question is still there.
+/// An error in an operation on dead letters. The affected dead letter remains queued.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LettersError {
-    /// They cannot be opened.
-    #[error("the dead letters cannot be opened")]
+    /// The dead letters could not be opened.
+    #[error("failed to open the dead letters")]
     Broker(#[from] BrokerError),
-    /// They were opened, and nobody lets us read them.
-    #[error("the dead letters cannot be read: {reason}")]
+    /// The dead letters were opened, but the broker is unavailable or denies access.
+    #[error("failed to read the dead letters: {reason}")]
     Away {
-        /// What the source says.
+        /// The reason that the source reports.
         reason: String,
     },
     /// The broker reports more dead letters and does not deliver them.
     #[error("the broker has more dead letters but delivered none for {} s", idle.as_secs())]
     Stalled {
-        /// For how long nothing arrived.
+        /// The time since the last delivery.
         idle: Duration,
     },
-    /// The source ended.
-    #[error("the dead letters cannot be read any more")]
+    /// The source failed.
+    #[error("the dead-letter source failed")]
     Source(#[from] SourceError),
-    /// The inbox cannot be asked, or does not forget the attempts.
-    #[error("the inbox cannot be asked")]
+    /// Querying the inbox or resetting the attempts failed.
+    #[error("failed to access the inbox")]
     Store(#[from] StoreError),
-    /// The broker has not confirmed the message.
-    #[error("the message was not taken, and its letter stays")]
+    /// The broker did not confirm the replayed message.
+    #[error("failed to publish the replayed message; the dead letter remains queued")]
     NotSent(#[source] PublishError),
-    /// The broker remembers a position only, and a letter that stays is in the way.
-    #[error(
-        "an earlier letter, which stays, could not be moved out of the way; nothing was done with this one"
-    )]
+    /// The broker stores only an offset, and an earlier, skipped dead letter could not be moved to the end.
+    #[error("failed to move an earlier, skipped dead letter to the end of the queue; this one is unchanged")]
     NotMoved(#[source] PublishError),
-    /// It was replayed or discarded, and the broker does not know it.
-    #[error("it was done, but the broker did not hear of it, and the letter stays")]
+    /// The dead letter was replayed or discarded, but its acknowledgement failed.
+    #[error("failed to acknowledge the dead letter after replay or discard; it remains queued")]
     NotSettled(#[source] SettleError),
 }
 
 impl LettersError {
-    /// Whether the same call may succeed later without anybody changing a setting.
+    /// Whether the same call may succeed later without a configuration change.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
@@ -54,7 +52,7 @@ impl LettersError {
         }
     }
 
-    /// Whether it is about one letter, so that another one may fare better.
+    /// Whether the error affects only one dead letter, so that the scan can continue with the next.
     #[must_use]
     pub const fn is_of_one_letter(&self) -> bool {
         matches!(self, Self::NotSent(error) if !error.is_retryable())

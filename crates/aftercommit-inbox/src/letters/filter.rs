@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 
 use super::letter::Letter;
 
-/// Which dead letters are meant. Without anything said: all of them.
+/// Selects dead letters. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     class: Option<FailureClass>,
@@ -18,62 +18,63 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// All of them.
+    /// Creates a filter that selects all dead letters.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Those that failed in this way.
+    /// Selects this failure class.
     #[must_use]
     pub const fn class(mut self, class: FailureClass) -> Self {
         self.class = Some(class);
         self
     }
 
-    /// Those of this event type.
+    /// Selects this event type.
     #[must_use]
     pub fn event_type(mut self, event_type: impl Into<String>) -> Self {
         self.event_type = Some(event_type.into());
         self
     }
 
-    /// Those of the message with this id, by which the consumer knows it. There may be copies.
+    /// Selects the message with this inbox id. It may have several dead letters.
     #[must_use]
     pub fn message_id(mut self, id: impl Into<String>) -> Self {
         self.message_id = Some(id.into());
         self
     }
 
-    /// The one at this place ([`Letter::position`]), where the product has such: for messages without an id.
+    /// Selects this [`Letter::position`], on brokers that have positions. Use it for messages without an id.
     #[must_use]
     pub fn position(mut self, position: impl Into<String>) -> Self {
         self.position = Some(position.into());
         self
     }
 
-    /// Those that failed for the last time before this much time. A letter that does not say when is neither old nor new.
+    /// Selects dead letters whose last failure is older than `age`. One without a failure time matches neither age
+    /// filter.
     #[must_use]
     pub const fn older_than(mut self, age: Duration) -> Self {
         self.older_than = Some(age);
         self
     }
 
-    /// Those that failed for the last time within this much time.
+    /// Selects dead letters whose last failure is at most `age` old.
     #[must_use]
     pub const fn newer_than(mut self, age: Duration) -> Self {
         self.newer_than = Some(age);
         self
     }
 
-    /// The first so many of those.
+    /// Stops after this many matches.
     #[must_use]
     pub const fn limit(mut self, letters: usize) -> Self {
         self.limit = Some(letters);
         self
     }
 
-    /// Whether all letters are meant, or the first of them.
+    /// Whether the filter has no condition other than a limit.
     #[must_use]
     pub fn is_all(&self) -> bool {
         *self == Self { limit: self.limit, ..Self::default() }
@@ -83,7 +84,7 @@ impl Filter {
         self.limit.is_some_and(|limit| found >= limit)
     }
 
-    /// How many letters are to be in hand at once. No more than can be wanted.
+    /// Returns the prefetch for a scan: `max`, or the limit if that is lower and every dead letter matches.
     pub(super) fn prefetch(&self, max: u16) -> u16 {
         let wanted = self.limit.filter(|_| self.is_all()).and_then(|limit| u16::try_from(limit).ok());
         wanted.map_or(max, |wanted| wanted.min(max)).max(1)
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_narrows_it() {
+    fn each_condition_narrows_the_filter() {
         let now = OffsetDateTime::now_utc();
         let letter = letter(now);
         let all = Filter::new;
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_in_hand_than_can_be_wanted() {
+    fn a_limit_without_conditions_bounds_the_prefetch() {
         assert_eq!(Filter::new().limit(3).prefetch(2000), 3);
         assert_eq!(Filter::new().limit(0).prefetch(2000), 1);
         assert_eq!(Filter::new().limit(usize::MAX).prefetch(2000), 2000);

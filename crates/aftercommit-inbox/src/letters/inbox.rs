@@ -1,4 +1,4 @@
-//! What the consumer's inbox has to say of a message.
+//! The inbox queries that a replay needs.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tokio::time::sleep;
 use crate::lane::transaction::has_record;
 use crate::store::{Fault, InboxStore, Session as _, StoreError};
 
-/// A store whose type nobody needs to know.
+/// A type-erased inbox of one consumer.
 #[async_trait]
 pub(super) trait AnyInbox: Send + Sync {
     async fn check(&self) -> Result<(), StoreError>;
     async fn has_record(&self, id: &MessageId) -> Result<bool, StoreError>;
     async fn pruned_through(&self) -> Result<Option<OffsetDateTime>, StoreError>;
-    /// Forgets failures and starts, so that a replay begins anew.
+    /// Resets failures and starts, so that a replayed message has all its attempts.
     async fn reset_attempts(&self, id: &MessageId) -> Result<(), StoreError>;
 }
 
@@ -25,7 +25,7 @@ pub(super) struct StoreInbox<S> {
     consumer: ConsumerName,
 }
 
-/// How often a conflict is waited out: about 10 s in all.
+/// How often a conflict is retried; the backoff totals about 10 s.
 const MAX_CONFLICTS: u32 = 16;
 
 impl<S: InboxStore> StoreInbox<S> {
@@ -74,7 +74,7 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
     }
 }
 
-/// Waits a moment for the consumer, which may be at work on the same rows or the same file.
+/// Backs off after a conflict: a running consumer may be using the same rows or SQLite file.
 async fn wait_to_retry(error: &StoreError, conflicts: &mut u32) -> bool {
     if error.fault() != Fault::Conflict || *conflicts >= MAX_CONFLICTS {
         return false;

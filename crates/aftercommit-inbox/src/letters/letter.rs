@@ -3,18 +3,20 @@ use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin, or
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// What is known of a dead letter beside its message: small, however large that is. Fields are `None` where the letter does
-/// not say: few of them fit beside a very large message, and somebody else may have put it there.
+/// The diagnostics of a dead letter. Their size is bounded, however large the message is.
+///
+/// A field is `None` if its header is missing: a very large message leaves room for few headers, and another client may
+/// have published the dead letter.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Letter {
-    /// The id by which the consumer knows the message. `None`: it has none that can be used.
+    /// The message's inbox id, or `None` if it has no usable id.
     pub message_id: Option<MessageId>,
-    /// What kind of event it is.
+    /// The event type.
     pub event_type: Option<String>,
-    /// The entity that the event speaks of.
+    /// The id of the aggregate that the event belongs to.
     pub aggregate_id: Option<String>,
-    /// Why it was given up.
+    /// The class of the last failure.
     pub class: Option<FailureClass>,
     /// The last error.
     pub error: Option<String>,
@@ -24,17 +26,17 @@ pub struct Letter {
     pub first_failed_at: Option<OffsetDateTime>,
     /// When the last attempt failed.
     pub last_failed_at: Option<OffsetDateTime>,
-    /// When it happened, as the producer says.
+    /// When the event occurred, according to the producer.
     pub occurred_at: Option<OffsetDateTime>,
-    /// Who gave up.
+    /// The consumer that dead-lettered it.
     pub consumer: Option<String>,
-    /// Where the message was found when it failed first.
+    /// Where the message was delivered from when it first failed.
     pub origin: Option<Origin>,
-    /// Fields that commanded the broker, which are not sent again.
+    /// Fields that were instructions to the broker. A replay does not send them again.
     pub commands: Option<String>,
-    /// What identifies the letter among the others, where the product has that.
+    /// The dead letter's position, on brokers that have positions.
     pub position: Option<String>,
-    /// The bytes of the body. `None`: there is no body, which is not the same as an empty one.
+    /// The body's size in bytes, or `None` if there is no body. An empty body has size 0.
     pub size: Option<usize>,
 }
 
@@ -47,7 +49,7 @@ const CLASSES: [FailureClass; 5] = [
 ];
 
 impl Letter {
-    /// Reads what a message from the dead letters says of itself.
+    /// Reads the diagnostics from a dead letter's headers.
     #[must_use]
     pub fn of(message: &Message) -> Self {
         let text = |name| message.headers.get(name).and_then(HeaderValue::as_str);
@@ -79,13 +81,14 @@ impl Letter {
     }
 }
 
-/// What the letter notes is a readable copy of the id. Where the message's own id reads the same, that one is exact.
+/// The header holds a sanitised copy of the id. If the message's own id sanitises to the same text, that is the exact
+/// id.
 fn message_id(message: &Message) -> Option<MessageId> {
     let text = |name| message.headers.get(name).and_then(HeaderValue::as_str);
     let own = message.id.as_deref().and_then(|id| std::str::from_utf8(id).ok());
     let id = match (text(header::MESSAGE_ID), text(header::CONSUMER)) {
         (Some(noted), _) => own.filter(|own| readable(own, MAX_FIELD) == noted).unwrap_or(noted),
-        // It was given up for the lack of one.
+        // A consumer dead-lettered it for having no id.
         (None, Some(_)) => return None,
         (None, None) => own?,
     };
@@ -121,7 +124,7 @@ mod tests {
     fn an_id_is_exact_where_it_can_be() {
         let odd = "evt\n1";
         assert_eq!(letter(&Message::new("").with_id(odd), Some(odd)).message_id.unwrap().as_str(), odd);
-        // The message has one, but another place was asked.
+        // The message has a native id, but the consumer took the id from elsewhere.
         assert_eq!(
             letter(&Message::new("").with_id("native"), Some("a:7")).message_id.unwrap().as_str(),
             "a:7"

@@ -4,16 +4,16 @@ use time::OffsetDateTime;
 
 use super::letter::Letter;
 
-/// What speaks against a replay.
+/// A reason not to replay a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Objection {
-    /// The inbox holds the id: the message was handled meanwhile, and its consumer would skip it. The letter can be discarded.
+    /// The inbox has a record of the id, so the consumer would skip the message. The dead letter can be discarded.
     Applied,
-    /// The inbox does not hold the id, but the letter is older than what the inbox remembers, or does not say how old it is. If
-    /// the message was handled meanwhile, it would be handled again.
+    /// The inbox has no record of the id, but the dead letter is older than the inbox's retention or has no timestamp.
+    /// If the message was handled since, a replay would handle it twice.
     Forgotten,
-    /// A letter like this was replayed by the same [`Taking`](super::Taking): it has failed again, or is a copy.
+    /// The same [`Taking`](super::Taking) has already replayed this message: it failed again, or this is a copy.
     Again,
 }
 
@@ -29,13 +29,13 @@ impl Objection {
     }
 }
 
-/// Whether the inbox has forgotten what may have been done with the message since it is known.
+/// Whether the message's inbox record, if it ever had one, may have been pruned.
 pub(super) fn is_forgotten(
     letter: &Letter,
     retention: Duration,
     pruned_through: Option<OffsetDateTime>,
 ) -> bool {
-    // It was not handled when it failed, so it was afterwards or not at all.
+    // It had no record when it failed, so any record is newer than that.
     let since = letter.first_failed_at.or(letter.last_failed_at).or(letter.occurred_at);
     since.is_none_or(|since| OffsetDateTime::now_utc() - since > retention || Some(since) <= pruned_through)
 }

@@ -1,4 +1,4 @@
-//! Reading a source that has no end to its end.
+//! Scans a dead-letter source, and detects its end.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,24 +12,24 @@ use super::filter::Filter;
 use super::letter::Letter;
 
 const BATCH: usize = 100;
-/// Between two looks at whether the source is subscribed.
+/// The interval between checks that the source is subscribed.
 const TICK: Duration = Duration::from_millis(20);
-/// How much longer than between two letters nothing may come before the first.
+/// Multiplies the idle timeout before the first dead letter.
 const FIRST_TIMEOUT_FACTOR: u32 = 3;
-/// For how long the source may not be subscribed, or deliver nothing although letters remain. A broker may keep letters as long
-/// for a reader that has died.
+/// How long the source may stay unsubscribed, or deliver nothing although dead letters remain. A broker may reserve
+/// them that long for a reader that has died.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why there are no more letters to look at.
+/// The reason that a scan of dead letters ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum End {
-    /// Nothing came for a while ([`DeadLetters::silence`](super::DeadLetters::silence)), and the broker reports no more: these
-    /// were all, except those that another reader holds.
+    /// The [idle timeout](super::DeadLetters::silence) expired, and the broker reports no more. Every dead letter was
+    /// read, except those that another reader holds.
     Silence,
-    /// As many were there as the [`Filter`](super::Filter) allows. There may be more.
+    /// The limit of the [`Filter`](super::Filter) was reached. More may remain.
     Limit,
-    /// As many are left where they are as may be ([`DeadLetters::look_at`](super::DeadLetters::look_at)). There may be more.
+    /// The [maximum number of skipped dead letters](super::DeadLetters::look_at) was reached. More may remain.
     Full,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Reader {
     filter: Filter,
     idle_timeout: Duration,
     received: VecDeque<Delivery>,
-    /// Received and not settled, wherever they are.
+    /// The number of deliveries received and not settled.
     unsettled: usize,
     found: usize,
     has_begun: bool,
@@ -55,7 +55,7 @@ impl Reader {
         self.source.capabilities()
     }
 
-    /// The next letter, whether it is meant or not. Cancel safe.
+    /// Returns the next dead letter, whether or not it matches the filter. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Delivery>, LettersError> {
         loop {
             if self.end.is_none() && self.filter.is_reached(self.found) {
@@ -71,7 +71,7 @@ impl Reader {
         }
     }
 
-    /// What is known of a letter, if the filter means it; then it counts against the limit.
+    /// Returns the diagnostics if the filter matches, and counts the match against the limit.
     pub(super) fn select(&mut self, delivery: &Delivery) -> Option<Letter> {
         let letter = Letter::of(&delivery.message);
         let is_match = self.filter.matches(&letter, OffsetDateTime::now_utc());
@@ -79,12 +79,12 @@ impl Reader {
         is_match.then_some(letter)
     }
 
-    /// One that was received is no longer open.
+    /// Records that a delivery was settled.
     pub(super) const fn settled(&mut self) {
         self.unsettled = self.unsettled.saturating_sub(1);
     }
 
-    /// No more may be held than already is.
+    /// Ends the scan because no more deliveries can be held.
     pub(super) const fn mark_full(&mut self) {
         self.end = Some(End::Full);
     }
@@ -98,7 +98,7 @@ impl Reader {
     }
 
     async fn receive(&mut self) -> Result<(), LettersError> {
-        // The source would wait for room.
+        // With a full prefetch, `recv` would wait for ever.
         if self.unsettled >= self.capabilities().prefetch {
             self.mark_full();
             return Ok(());
@@ -125,7 +125,7 @@ impl Reader {
             let idle = since.elapsed();
             let backlog =
                 timeout(STALL_TIMEOUT, self.source.backlog()).await.map_err(|_| LettersError::Away {
-                    reason: format!("the broker did not say within {STALL_TIMEOUT:?} whether more remain"),
+                    reason: format!("the broker did not report its backlog within {STALL_TIMEOUT:?}"),
                 })?;
             if backlog? != Backlog::Remaining {
                 self.end = Some(End::Silence);
@@ -138,9 +138,9 @@ impl Reader {
     }
 }
 
-/// Ready after the source was subscribed for so long in one piece. An error if it is not subscribed at all.
+/// Waits until the source has been subscribed for `idle_timeout` without a break. Fails if it stays unsubscribed.
 async fn wait_idle(health: &Signal, idle_timeout: Duration) -> Result<(), String> {
-    // Ticks are counted, not time: where everything takes longer, this does.
+    // Counts ticks instead of elapsed time, so that the timeout stretches on an overloaded machine.
     let (mut up, mut down) = (Duration::ZERO, Duration::ZERO);
     loop {
         sleep(TICK).await;

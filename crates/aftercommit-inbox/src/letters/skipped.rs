@@ -1,8 +1,8 @@
-//! Letters that stay, where the broker remembers a position only.
+//! Skipped dead letters on a broker that stores only an offset.
 //!
-//! The position does not move past a letter that stays, so that all that was done behind it would be forgotten. Before anything
-//! is done with a letter, those in front of it go to the end of the dead letters: published there again, then confirmed. A crash
-//! in between doubles a letter and loses none.
+//! The offset cannot pass a skipped dead letter, so later acknowledgements would not be stored. Before a dead letter is
+//! replayed or discarded, the skipped ones ahead of it are therefore republished at the end and acknowledged. A crash
+//! in between duplicates a dead letter and loses none.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -11,29 +11,29 @@ use aftercommit_core::{Delivery, Destination, Message, Outgoing, Publisher};
 use super::error::LettersError;
 use crate::evidence::{Evidence, settle};
 
-/// The most bytes of bodies that wait here, because they may have to be published again.
+/// The maximum total size of the bodies held for republishing.
 const MAX_BYTES: usize = 256 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Skipped {
     letters: VecDeque<Delivery>,
     bytes: usize,
-    /// Where copies went.
+    /// The positions of the republished copies.
     copies: HashSet<String>,
-    /// The parts of the source in which a copy was met.
+    /// The partitions in which the scan has reached a copy.
     ended: HashSet<String>,
 }
 
 impl Skipped {
-    /// Whether a letter came after copies of ours, and so after the reading began. It is left for another time: otherwise there
-    /// would be no end to it.
+    /// Whether a dead letter is one of this scan's copies or follows one. It is left for a later scan, so that this one
+    /// ends.
     pub(super) fn is_after_copies(&mut self, message: &Message) -> bool {
         let Some(position) = &message.origin.position else { return false };
-        let part = part(position);
+        let partition = partition(position);
         if self.copies.contains(position) {
-            self.ended.insert(part.to_owned());
+            self.ended.insert(partition.to_owned());
         }
-        self.ended.contains(part)
+        self.ended.contains(partition)
     }
 
     pub(super) fn push(&mut self, delivery: Delivery) {
@@ -45,14 +45,14 @@ impl Skipped {
         self.bytes > MAX_BYTES
     }
 
-    /// Moves one letter to the end. `false`: there is none in the way.
+    /// Moves the first skipped dead letter to the end. Returns `false` if there is none.
     pub(super) async fn requeue_one(
         &mut self,
         publisher: &dyn Publisher,
         to: &Destination,
     ) -> Result<bool, LettersError> {
         let Some(letter) = self.letters.front() else { return Ok(false) };
-        // One that is no longer ours comes again by itself.
+        // The broker redelivers a lost delivery by itself.
         if !letter.is_lost() {
             let copy = Outgoing::new(to.clone(), (*letter.message).clone());
             let receipt = publisher.publish(copy).await.map_err(LettersError::NotMoved)?;
@@ -78,7 +78,7 @@ fn size(delivery: &Delivery) -> usize {
     delivery.message.body.as_ref().map_or(0, |body| body.len())
 }
 
-/// What stands before the last `/` of a position: each such part has an order and an end of its own.
-fn part(position: &str) -> &str {
-    position.rsplit_once('/').map_or("", |(part, _)| part)
+/// Returns the partition of a position: the text before its last `/`. Each has its own order and end.
+fn partition(position: &str) -> &str {
+    position.rsplit_once('/').map_or("", |(partition, _)| partition)
 }

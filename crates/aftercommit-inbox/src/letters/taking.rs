@@ -14,34 +14,34 @@ use super::reader::{End, Reader};
 use super::skipped::Skipped;
 use crate::evidence::{Evidence, settle};
 
-/// Dead letters that are taken in hand one after the other. Those with which nothing is done stay.
+/// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
 pub struct Taking {
     dead_letters: DeadLetters,
     publisher: Box<dyn Publisher>,
     reader: Reader,
-    /// In hand.
+    /// The delivery behind the latest [`Taken`].
     current: Option<Delivery>,
-    /// Only where letters that stay are in the way of others.
+    /// Only on brokers that store an offset.
     skipped: Option<Skipped>,
-    /// What was replayed, by its [`fingerprint`].
+    /// The [`fingerprint`] of each replayed message.
     replayed: HashSet<u64>,
 }
 
-/// A letter in hand. Dropped, it stays.
+/// The current dead letter of a [`Taking`]. Dropping it leaves the dead letter queued.
 pub struct Taken<'a> {
     taking: &'a mut Taking,
-    /// What is known of it.
+    /// Its diagnostics.
     pub letter: Letter,
-    /// Its message, with the headers of the letter.
+    /// Its message, including the dead-letter headers.
     pub message: Arc<Message>,
 }
 
-/// What became of a letter that was to be replayed.
+/// The result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replayed {
-    /// Its consumer has the message again, and the letter is gone.
+    /// The message was published to its consumer, and the dead letter was removed.
     Sent(Receipt),
-    /// It stays, for this reason.
+    /// The dead letter remains queued, for this reason.
     Kept(Objection),
 }
 
@@ -51,7 +51,7 @@ impl Taking {
         Self { dead_letters, publisher, reader, current: None, skipped, replayed: HashSet::new() }
     }
 
-    /// The next letter that is meant; `None` when there are no more, for the reason that [`end`](Self::end) gives.
+    /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
     ///
     /// # Errors
     /// [`LettersError::Away`], [`LettersError::Stalled`], [`LettersError::Source`].
@@ -76,19 +76,19 @@ impl Taking {
         Ok(None)
     }
 
-    /// Why there are no more; `None` while there may be.
+    /// The reason that the scan ended, or `None` if it has not.
     #[must_use]
     pub const fn end(&self) -> Option<End> {
         self.reader.end()
     }
 
-    /// Gives back what stays.
+    /// Ends the scan and releases the skipped dead letters.
     ///
     /// # Errors
-    /// [`LettersError::Source`]: some of the letters that were replayed or discarded may still be there.
+    /// [`LettersError::Source`]: some replayed or discarded dead letters may remain queued.
     ///
     /// # Cancel safety
-    /// What was replayed or discarded may still be there.
+    /// If cancelled, some replayed or discarded dead letters may remain queued.
     pub async fn close(self) -> Result<(), LettersError> {
         self.reader.close().await
     }
@@ -111,7 +111,7 @@ impl Taking {
     }
 
     async fn settle(&mut self, evidence: impl FnOnce(&Delivery) -> Evidence) -> Result<(), LettersError> {
-        // It is there until somebody settles it, which consumes the right to.
+        // Always present: settling consumes the `Taken`.
         if let Some(delivery) = self.current.take() {
             let evidence = evidence(&delivery);
             settle(delivery, evidence).await.map_err(LettersError::NotSettled)?;
@@ -122,10 +122,10 @@ impl Taking {
 }
 
 impl Taken<'_> {
-    /// What speaks against a replay, as far as can be known. Changes nothing.
+    /// Returns the known reason not to replay this dead letter, if any. Changes nothing.
     ///
     /// # Errors
-    /// [`LettersError::Store`].
+    /// [`LettersError::Store`] if the inbox query fails.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -133,7 +133,7 @@ impl Taken<'_> {
         if self.was_replayed() {
             return Ok(Some(Objection::Again));
         }
-        // What has no id is in no inbox.
+        // A message without an id has no inbox record.
         let (Some(inbox), Some(id)) = (&self.taking.dead_letters.inbox, &self.letter.message_id) else {
             return Ok(None);
         };
@@ -146,15 +146,17 @@ impl Taken<'_> {
         Ok(is_forgotten.then_some(Objection::Forgotten))
     }
 
-    /// Sends the message to the consumer that gave it up, and to nobody else; when the broker has confirmed that, the letter goes.
-    /// Its attempts begin anew. Where something speaks against it, nothing is done.
+    /// Replays the message, unless there is an [`Objection`].
+    ///
+    /// Resets its attempts and publishes it only to the consumer that dead-lettered it. The dead letter is removed once
+    /// the broker has confirmed the publish.
     ///
     /// # Errors
-    /// [`LettersError::Store`], [`LettersError::NotSent`], [`LettersError::NotMoved`], [`LettersError::NotSettled`]. The letter is
-    /// still there, and the consumer may have the message.
+    /// [`LettersError::Store`], [`LettersError::NotSent`], [`LettersError::NotMoved`] or [`LettersError::NotSettled`].
+    /// The dead letter remains queued, and the consumer may still receive the message.
     ///
     /// # Cancel safety
-    /// As after an error. Whatever else was taken stays, until this [`Taking`] is closed.
+    /// Cancelling has the same effect as an error. Skipped dead letters are held until the [`Taking`] is closed.
     pub async fn replay(mut self) -> Result<Replayed, LettersError> {
         match self.objection().await? {
             Some(objection) => Ok(Replayed::Kept(objection)),
@@ -162,8 +164,9 @@ impl Taken<'_> {
         }
     }
 
-    /// The same, whatever the inbox says. A message that it knows is skipped by the consumer; one that it has forgotten may be
-    /// **handled twice**. Only what was replayed by the same [`Taking`] before still stays.
+    /// Like [`replay`](Self::replay), but only [`Objection::Again`] prevents it.
+    ///
+    /// The consumer skips a message that has an inbox record. One whose record was pruned may be **handled twice**.
     ///
     /// # Errors
     /// As [`replay`](Self::replay).
@@ -174,13 +177,13 @@ impl Taken<'_> {
         if self.was_replayed() { Ok(Replayed::Kept(Objection::Again)) } else { self.send().await }
     }
 
-    /// Throws the letter away, and the message with it.
+    /// Deletes the dead letter without replaying its message.
     ///
     /// # Errors
-    /// [`LettersError::NotMoved`], [`LettersError::NotSettled`]. The letter is still there.
+    /// [`LettersError::NotMoved`] or [`LettersError::NotSettled`]. The dead letter remains queued.
     ///
     /// # Cancel safety
-    /// It may be gone or not.
+    /// If cancelled, the dead letter may or may not have been deleted.
     pub async fn discard(self) -> Result<(), LettersError> {
         self.taking.requeue_skipped().await?;
         self.taking.settle(Evidence::discarded).await
@@ -193,7 +196,7 @@ impl Taken<'_> {
     async fn send(self) -> Result<Replayed, LettersError> {
         let Self { taking, letter, message } = self;
         taking.requeue_skipped().await?;
-        // First: left behind, they would end the replay at its first failure.
+        // Reset before publishing, or the replayed message would be dead-lettered at its first failure.
         if let (Some(inbox), Some(id)) = (&taking.dead_letters.inbox, &letter.message_id) {
             inbox.reset_attempts(id).await?;
         }
@@ -207,7 +210,7 @@ impl Taken<'_> {
 }
 
 impl DeadLetters {
-    /// The message as it was before it failed.
+    /// Builds the message to replay, without the dead-letter headers.
     fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();
         message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
@@ -216,14 +219,14 @@ impl DeadLetters {
         }
         let outgoing = self.broker.again(&self.subscription, message, Duration::ZERO);
         outgoing.ok_or_else(|| {
-            let reason = format!("{} has no way to this consumer alone", self.broker.product());
+            let reason = format!("{} cannot publish to this consumer alone", self.broker.product());
             let destination = self.broker.dead_letter(&self.subscription);
             LettersError::NotSent(PublishError::Refused { destination, reason, later: false })
         })
     }
 }
 
-/// What tells one message from another. Two that are taken for one are not lost: the second waits for another reading.
+/// Identifies a message within one scan. After a hash collision, the second message only waits for a later scan.
 fn fingerprint(letter: &Letter, message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &letter.message_id {

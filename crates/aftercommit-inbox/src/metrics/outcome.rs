@@ -1,29 +1,29 @@
-//! The one vocabulary for what happened to a message.
+//! The outcome of a message, as logs and metrics report it.
 
-/// What happened to a message, in logs, metrics and docs.
+/// The outcome of processing a message, as it appears in logs and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Handled, committed, to be confirmed.
+    /// Handled and committed; it is then acknowledged.
     Applied,
-    /// The inbox knew it, or its handler did; nothing was done, to be confirmed.
+    /// Already applied, according to the inbox or the handler; it is acknowledged without effect.
     Duplicate,
-    /// Its lease is live elsewhere. It is checked again later, without an attempt. Lease mode only.
+    /// Its lease is live elsewhere. It is checked again later, without spending an attempt. Lease mode only.
     InFlight,
-    /// Failed or interrupted; given back for another attempt.
+    /// Failed or interrupted, and released for another attempt.
     Retried,
-    /// The business said no; committed, to be confirmed.
+    /// Rejected by a business rule; it is committed and acknowledged.
     Rejected,
-    /// Goes to the dead letters; confirmed after its copy is.
+    /// Dead-lettered; it is acknowledged once the broker has confirmed the dead letter.
     Parked,
 }
 
 impl Outcome {
-    /// Every outcome, in the order of the docs.
+    /// Every outcome.
     pub const ALL: [Self; 6] =
         [Self::Applied, Self::Duplicate, Self::InFlight, Self::Retried, Self::Rejected, Self::Parked];
 
-    /// The word.
+    /// The outcome's name, as used in the `outcome` label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

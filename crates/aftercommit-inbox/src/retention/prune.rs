@@ -18,13 +18,13 @@ const MAX_CONFLICTS: u32 = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Prune {
-    /// Only this consumer's.
+    /// The consumer whose records are deleted.
     pub consumer: ConsumerName,
-    /// Only those handled before this time.
+    /// The cutoff: only records of messages handled before it are deleted.
     pub before: OffsetDateTime,
-    /// Copy them to the archive table, in the same transaction.
+    /// Whether to copy them to the archive table, in the same transaction.
     pub archive: bool,
-    /// Count them and change nothing.
+    /// Whether to count them and change nothing.
     pub dry_run: bool,
 }
 
@@ -39,7 +39,7 @@ pub struct Pruned {
 }
 
 impl Prune {
-    /// Deletes without archiving.
+    /// Creates a prune that deletes without archiving.
     #[must_use]
     pub const fn new(consumer: ConsumerName, before: OffsetDateTime) -> Self {
         Self { consumer, before, archive: false, dry_run: false }

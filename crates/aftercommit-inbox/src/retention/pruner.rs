@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 /// Samples per report.
 const SAMPLES: u32 = 20;
 
-/// What an instance looks like at one moment.
+/// An instance's state at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sample {
     NotReady,

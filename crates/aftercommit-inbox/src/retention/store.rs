@@ -1,4 +1,4 @@
-//! What a database must do for retention.
+//! The database interface of retention.
 
 use std::time::Duration;
 
@@ -11,45 +11,36 @@ use super::Prune;
 /// An inbox that can delete old records. Any number of instances may call it concurrently.
 ///
 /// It also implements [`InboxStore::pruned_through`](crate::InboxStore::pruned_through).
+///
+/// # Cancel safety
+/// All methods are cancel safe: each change is atomic.
 #[async_trait]
 pub trait RetentionStore: Send + Sync + 'static {
     /// Checks the retention tables and the privileges on them.
     ///
     /// # Errors
     /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
     async fn check_retention(&self) -> Result<(), StoreError>;
 
     /// Records one instance's report. Returns the database's time if the caller is to prune now: no instance has been behind
     /// for [`Report::quiet`], and none was told to prune within [`Report::interval`].
     ///
     /// # Errors
-    /// [`StoreError`]: not recorded, or unknown.
-    ///
-    /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// [`StoreError`]: the report may or may not have been recorded.
     async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError>;
 
     /// Deletes one small batch of records, with their leases, in one transaction, and returns how many. `cursor` is `None` for
     /// the first batch, and is `None` again after the last. An error leaves it unchanged.
     ///
     /// # Errors
-    /// [`StoreError`]: not deleted, or unknown.
-    ///
-    /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// [`StoreError`]: the batch may or may not have been deleted.
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError>;
 
     /// Deletes one small batch of attempt counters that have no failure since the cutoff, and returns how many. A dry run
     /// counts all of them.
     ///
     /// # Errors
-    /// [`StoreError`]: not deleted, or unknown.
-    ///
-    /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// [`StoreError`]: the batch may or may not have been deleted.
     async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError>;
 }
 
@@ -72,7 +63,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The report of an instance that has just started.
+    /// Creates the report of an instance that has just started.
     #[must_use]
     pub fn new(consumer: ConsumerName, retention: Duration) -> Self {
         // Two minutes cover the brokers' session timeouts. A prune reads the whole inbox, so it runs only hourly.

@@ -1,4 +1,4 @@
-//! Telling somebody that a message was given up.
+//! The `on_parked` callback.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -7,21 +7,21 @@ use aftercommit_core::{ConsumerName, Destination, Diagnostics, FailureClass};
 
 use crate::lane::job::panic_text;
 
-/// A message that became a dead letter.
+/// A dead-lettered message, as passed to [`Consumer::on_parked`](crate::Consumer::on_parked).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Parked {
-    /// Who gave up.
+    /// The consumer that dead-lettered it.
     pub consumer: ConsumerName,
     /// The id that deduplication used, if there was one.
     pub message_id: Option<String>,
-    /// Why.
+    /// The class of the last failure.
     pub class: FailureClass,
     /// How many attempts failed.
     pub attempts: u32,
     /// The last error; may be long.
     pub error: String,
-    /// Where the dead letter is.
+    /// The destination of the dead letter.
     pub place: Destination,
 }
 
@@ -37,6 +37,6 @@ pub(crate) fn notify(on_parked: &OnParked, diagnostics: &Diagnostics, place: &De
         place: place.clone(),
     };
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| on_parked(&parked))) {
-        tracing::error!(panic = panic_text(&*panic), "whoever is told of dead letters panicked");
+        tracing::error!(panic = panic_text(&*panic), "on_parked callback panicked");
     }
 }

@@ -1,4 +1,4 @@
-//! Messages that wait for their next attempt in the client, where each takes a place of the prefetch.
+//! Tracks the retries that wait in the client, where each occupies a prefetch slot.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,17 +8,17 @@ use tokio::time::Instant;
 
 use crate::dispatch::Dispatch;
 
-/// Counts them, to say so when they have taken all places and nothing else can come. Clones count together.
+/// Counts waiting retries, so that the health check can report a full prefetch. Clones share the count.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     prefetch: usize,
-    /// Whether the source holds in the client what is given back for later. What the broker keeps takes no place.
+    /// Whether the source holds delayed redeliveries in the client. Those that the broker holds occupy no slot.
     is_held_in_client: bool,
     due: Mutex<Vec<Instant>>,
-    /// Where those of blocked keys stand in line.
+    /// Holds the deliveries of blocked keys, which occupy slots too.
     dispatch: Arc<Dispatch>,
 }
 
@@ -36,14 +36,13 @@ impl Waiting {
     pub(crate) fn released(&self, delay: Duration) {
         if self.0.is_held_in_client {
             let (mut due, now) = (self.due(), Instant::now());
-            // Where nobody asks for complaints and nothing says that it comes again, they would pile up.
+            // Bounds the list when health is never polled and the source does not flag redeliveries.
             due.retain(|due| *due > now);
             due.push(now + delay);
         }
     }
 
-    /// A delivery came that had been handed out before: one of those that wait, most likely, early perhaps because the
-    /// connection was lost.
+    /// Records a redelivery. It is most likely the earliest waiting retry, which may arrive early after a reconnect.
     pub(crate) fn redelivered(&self) {
         let mut due = self.due();
         if let Some((first, _)) = due.iter().enumerate().min_by_key(|(_, due)| **due) {
@@ -57,7 +56,7 @@ impl Waiting {
         self.0.dispatch.blocked_deliveries().0 > 0 || self.due().iter().any(|due| *due > limit)
     }
 
-    /// What there is to say, if they take all places.
+    /// Returns the health reason if waiting messages occupy every prefetch slot.
     pub(crate) fn full_reason(&self) -> Option<String> {
         let (prefetch, now) = (self.0.prefetch, Instant::now());
         let (blocked_deliveries, next_key) = self.0.dispatch.blocked_deliveries();
@@ -66,15 +65,14 @@ impl Waiting {
         if due.len() + blocked_deliveries < prefetch {
             return None;
         }
-        let behind = if blocked_deliveries > 0 { ", and by those behind them of the same keys" } else { "" };
+        let behind = if blocked_deliveries > 0 { " or behind a blocked key" } else { "" };
         let next = due.iter().copied().chain(next_key).min().map(|next| {
             let seconds = next.saturating_duration_since(now).as_secs() + 1;
-            format!(", the next one for {seconds} s more")
+            format!("; the next retry is due in {seconds} s")
         });
         let next = next.unwrap_or_default();
         Some(format!(
-            "all {prefetch} places of the prefetch are taken by messages that wait for their next attempt{behind}{next}; \
-             nothing else can come"
+            "no message can be received: all {prefetch} prefetch slots hold messages waiting for a retry{behind}{next}"
         ))
     }
 
@@ -96,13 +94,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_complains_while_they_take_all_places() {
+    async fn a_prefetch_full_of_retries_is_reported() {
         let waiting = waiting(Delay::Held { longest: MINUTE });
         waiting.released(MINUTE);
         assert_eq!(waiting.full_reason(), None);
         waiting.released(MINUTE / 2);
         let reason = waiting.full_reason().unwrap();
-        assert!(reason.starts_with("all 2 places") && reason.contains("31 s"), "{reason}");
+        assert!(reason.contains("all 2 prefetch slots") && reason.contains("31 s"), "{reason}");
         waiting.redelivered();
         assert_eq!(waiting.full_reason(), None, "one of them is back");
         waiting.released(MINUTE / 2);
@@ -111,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_broker_keeps_takes_no_place() {
+    async fn retries_held_by_the_broker_occupy_no_slot() {
         let waiting = waiting(Delay::Native { longest: MINUTE });
         (0..5).for_each(|_| waiting.released(MINUTE));
         waiting.redelivered();

@@ -50,7 +50,7 @@ fn take(dispatch: &Dispatch) -> Vec<String> {
     }
 }
 
-/// A lane's batch ends with a key blocked and these in line.
+/// Ends a lane's batch with one key blocked and these deliveries held.
 fn block(dispatch: &Dispatch, until: Until, deliveries: Vec<Delivery>) {
     let metrics = Metrics::new(&ConsumerName::new("billing").unwrap(), "any");
     let mut blocked_keys = Blocked::default();
@@ -64,7 +64,7 @@ fn in_a_minute() -> Until {
 }
 
 #[tokio::test(start_paused = true)]
-async fn later_ones_of_a_key_wait_behind_the_one_that_failed() {
+async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     for (id, key) in [("3", "k"), ("other", "o"), ("4", "k")] {
         dispatch.push([connection.delivery(id, key)]);
@@ -84,7 +84,7 @@ async fn later_ones_of_a_key_wait_behind_the_one_that_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_is_void_with_its_connection() {
+async fn held_deliveries_are_lost_with_their_connection() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
     connection.end();
@@ -98,7 +98,7 @@ async fn a_line_is_void_with_its_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_void_line_goes_though_nothing_comes_again() {
+async fn a_lost_key_unblocks_without_a_redelivery() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
     let start = Instant::now();
@@ -108,9 +108,9 @@ async fn a_void_line_goes_though_nothing_comes_again() {
     assert!(start.elapsed() <= CHECK_INTERVAL);
 }
 
-/// As where a lease is found to be lost when somebody has the next one.
+/// Models a queue lease whose loss is detected only when the message is leased again.
 #[tokio::test(start_paused = true)]
-async fn the_first_that_comes_again_goes_before_those_that_do_not_know_yet() {
+async fn a_redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
     let (dispatch, first, others) = (Dispatch::new(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![first.delivery("1", "k"), others.delivery("2", "k")]);
     first.end();
@@ -118,9 +118,9 @@ async fn the_first_that_comes_again_goes_before_those_that_do_not_know_yet() {
     assert_eq!(take(&dispatch), ["1", "2"]);
 }
 
-/// As where a key was in another partition before: each partition has a connection of its own.
+/// Models a key that moved between partitions, each of which has its own connection.
 #[tokio::test(start_paused = true)]
-async fn a_later_one_does_not_pass_those_whose_connection_goes_on() {
+async fn a_later_delivery_does_not_overtake_those_of_a_live_connection() {
     let (dispatch, ended, other) = (Dispatch::new(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![ended.delivery("1", "k"), other.delivery("2", "k")]);
     ended.end();
@@ -129,7 +129,7 @@ async fn a_later_one_does_not_pass_those_whose_connection_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_goes_on_when_its_dead_letter_is_written() {
+async fn a_key_unblocks_when_its_dead_letter_is_published() {
     let (dispatch, connection) = (Arc::new(Dispatch::new(1)), Connection::default());
     let (key_guard, until) = dispatch.dead_letter_guard(0);
     block(&dispatch, until, Vec::new());
@@ -150,7 +150,7 @@ async fn a_key_goes_on_when_its_dead_letter_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_stopped_begins_no_more_and_is_given_back_in_order() {
+async fn a_stopped_key_stays_blocked_and_is_released_in_order() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     dispatch.push([connection.delivery("2", "k")]);
     block(&dispatch, Until::Stopped, vec![connection.delivery("1", "k")]);

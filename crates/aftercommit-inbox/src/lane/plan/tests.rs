@@ -39,10 +39,10 @@ fn conflict() -> StoreError {
 }
 
 fn outage() -> StoreError {
-    StoreError::new(Fault::Unavailable, "the foreign server is away")
+    StoreError::new(Fault::Unavailable, "the foreign server is unavailable")
 }
 
-/// Runs `step` on each group until none is left, and says how many calls that took.
+/// Runs `step` on each group until none is left, and returns the number of calls.
 fn until_done(plan: &mut BatchPlan, mut step: impl FnMut(&mut BatchPlan, Group)) -> usize {
     let mut calls = 0;
     while let Some(group) = plan.next(usize::MAX) {
@@ -71,7 +71,7 @@ fn conflicts_that_never_end_once_a_handler_has_run_are_a_failure() {
 }
 
 #[test]
-fn a_statement_that_is_always_away_holds_up_nobody_else() {
+fn a_statement_that_always_causes_an_outage_blocks_no_other_message() {
     let mut plan = BatchPlan::new(jobs(5, true));
     until_done(&mut plan, |plan, group| {
         if group.jobs.iter().any(|job| job.id.as_str() == "evt-3") {
@@ -88,7 +88,7 @@ fn a_statement_that_is_always_away_holds_up_nobody_else() {
 }
 
 #[test]
-fn what_the_handler_states_to_be_away_is_never_charged() {
+fn an_explicit_outage_spends_no_attempt() {
     let mut plan = BatchPlan::new(jobs(1, true));
     for _ in 0..100 {
         let group = plan.next(usize::MAX).unwrap();
@@ -158,7 +158,7 @@ fn a_lost_job_whose_effect_has_happened_is_still_committed() {
 }
 
 #[test]
-fn a_duplicate_after_an_unanswered_commit_is_our_own() {
+fn a_duplicate_after_an_unknown_commit_counts_as_applied() {
     let mut plan = BatchPlan::new(jobs(2, true));
     let mut group = plan.next(usize::MAX).unwrap();
     group.after_unknown_commit();
