@@ -14,8 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::error::{Doing, Error, Result};
 use crate::wait;
 
+/// A process, identified by pid and start time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Process {
+pub struct Process {
     pid: i32,
     /// Boot id and start time in ticks since boot.
     started: String,

@@ -11,8 +11,11 @@ mod proxied;
 pub mod pulsar;
 pub mod rabbitmq;
 mod rest;
+mod server;
 mod shared;
 
 pub use distribution::Distribution;
 pub use place::Place;
-pub use shared::{ALL, Condition, Service, down, in_parallel, named, status, up, variables};
+pub use private::PrivateNode;
+pub use server::Server;
+pub use shared::{ALL, Service, down, in_parallel, named, status, up, variables};

@@ -5,78 +5,34 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Instant;
 
-use super::{Place, kafka, postgres, pulsar, rabbitmq};
+use super::{Place, Server, kafka, postgres, pulsar, rabbitmq};
 use crate::error::{Error, Result};
 use crate::wait::Say;
 
-/// A server that `cargo xtask services` can start. One file implements it per product.
+/// A server that `cargo xtask services` can install and start.
 pub trait Service: Sync {
-    /// The name on the command line, which is also the folder's.
+    /// The name on the command line and of the folder.
     fn name(&self) -> &'static str;
-    /// The Debian packages that bring it.
+    /// The Debian packages that provide it.
     fn packages(&self) -> &'static [&'static str];
-    /// Whether what the packages bring is on this machine.
+    /// Whether the programs from those packages are available.
     fn is_installed(&self) -> bool;
-    /// The installed version.
-    ///
-    /// # Errors
-    ///
-    /// When it is not installed.
+    /// The installed version. Fails if it is not installed.
     fn version(&self) -> Result<String>;
-    /// Brings what its packages do not; does nothing when that is there already.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be had.
-    fn complete(&self, say: Say<'_>) -> Result<()> {
-        let _ = say;
+    /// Installs what the packages do not provide, unless it is already installed.
+    fn complete(&self, _say: Say<'_>) -> Result<()> {
         Ok(())
     }
-    /// What it is at the moment.
-    fn condition(&self, place: &Place) -> Condition;
-    /// Starts it and waits until it serves; does nothing but that wait when it runs already.
-    ///
-    /// # Errors
-    ///
-    /// When it is not installed, a port is taken, or it is not ready in time (with the end of its log).
-    fn start(&self, place: &Place, say: Say<'_>) -> Result<()>;
-    /// Stops what `start` started; `false` when nothing ran.
-    ///
-    /// # Errors
-    ///
-    /// When a process cannot be ended.
-    fn stop(&self, place: &Place) -> Result<bool>;
-    /// The environment variables by which tests find it; the first one set means: a server from elsewhere is used.
+    /// The shared server's configuration.
+    fn server(&self, place: &Place) -> Box<dyn Server>;
+    /// The environment variables that locate it. If the user sets the first one, that external server is used instead.
     fn variables(&self, place: &Place) -> Vec<(&'static str, String)>;
-}
-
-/// What a shared server is at the moment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Condition {
-    /// It answers.
-    Ready {
-        /// Its process.
-        pid: i32,
-    },
-    /// Its process runs and does not answer (yet).
-    Unready {
-        /// Its process.
-        pid: i32,
-        /// What the probe found.
-        why: String,
-    },
-    /// No process of ours.
-    Stopped,
 }
 
 /// All shared servers.
 pub const ALL: &[&dyn Service] = &[&postgres::Shared, &rabbitmq::Shared, &kafka::Shared, &pulsar::Shared];
 
-/// The services with these names; all when none is named.
-///
-/// # Errors
-///
-/// When there is no such service.
+/// The services with these names, or all if there are none. Fails on an unknown name.
 pub fn named(names: &[String]) -> Result<Vec<&'static dyn Service>> {
     if names.is_empty() {
         return Ok(ALL.to_vec());
@@ -89,23 +45,20 @@ fn one(name: &str) -> Result<&'static dyn Service> {
     ALL.iter()
         .find(|s| s.name() == name)
         .copied()
-        .ok_or_else(|| Error::new(format!("no service {name}; there are: {}", known())))
+        .ok_or_else(|| Error::new(format!("unknown service {name}; expected one of {}", known())))
 }
 
-/// Starts the services and waits until they serve, telling progress on standard output.
-///
-/// # Errors
-///
-/// As [`Service::start`]. The other services still start.
+/// Starts the services and waits until they are ready, printing progress. If one fails, the others still start.
 pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
     let _lock = place.lock()?;
     in_parallel(services, |service| {
         let name = service.name();
-        if let Condition::Ready { pid } = service.condition(place) {
-            println!("{name}: already running (pid {pid})");
+        let server = service.server(place);
+        if let Some(process) = server.process().filter(|_| server.probe().is_ok()) {
+            println!("{name}: already running (pid {})", process.pid());
             return Ok(());
         }
-        if service.stop(&place.other_distribution())? {
+        if stop(service, &place.other_distribution())? {
             println!("{name}: stopped the server that was started with another AFTERCOMMIT_SERVERS");
         }
         println!(
@@ -114,17 +67,13 @@ pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
             place.folder().join(name).display()
         );
         let start = Instant::now();
-        service.start(place, &|progress| println!("{name}: {progress}"))?;
+        server.start(&|progress| println!("{name}: {progress}"))?;
         println!("{name}: ready after {:.1} s", start.elapsed().as_secs_f64());
         Ok(())
     })
 }
 
-/// Runs `work` once for each distinct service, each on its own thread, and waits for all of them.
-///
-/// # Errors
-///
-/// The errors of all services for which `work` failed.
+/// Runs `work` once for each distinct service, each on its own thread, and reports all failures together.
 pub fn in_parallel(
     services: &[&dyn Service],
     work: impl Fn(&dyn Service) -> Result<()> + Sync,
@@ -139,33 +88,38 @@ pub fn in_parallel(
     if errors.is_empty() { Ok(()) } else { Err(Error::new(errors.join("\n"))) }
 }
 
-/// Stops the services, the last one first.
-///
-/// # Errors
-///
-/// As [`Service::stop`].
+/// Stops the services in reverse order.
 pub fn down(place: &Place, services: &[&dyn Service]) -> Result<()> {
     let _lock = place.lock()?;
     for service in services.iter().rev() {
-        let ran = service.stop(place)? | service.stop(&place.other_distribution())?;
+        let ran = stop(*service, place)? | stop(*service, &place.other_distribution())?;
         let was = if ran { "stopped" } else { "was not running" };
         println!("{}: {was}", service.name());
     }
     Ok(())
 }
 
-/// Prints a line per service; whether all are ready.
+/// Returns whether the server was running.
+fn stop(service: &dyn Service, place: &Place) -> Result<bool> {
+    let server = service.server(place);
+    let ran = server.process().is_some();
+    server.stop()?;
+    Ok(ran)
+}
+
+/// Prints the state of each service, and returns whether all are ready.
 #[must_use]
 pub fn status(place: &Place, services: &[&dyn Service]) -> bool {
     println!("ports from {}, folder {}", place.base(), place.folder().display());
     let mut all = true;
     for service in services {
-        let condition = service.condition(place);
-        all &= matches!(condition, Condition::Ready { .. });
-        let text = match condition {
-            Condition::Ready { pid } => format!("ready (pid {pid})"),
-            Condition::Unready { pid, why } => format!("running (pid {pid}), not ready: {why}"),
-            Condition::Stopped => "stopped".to_owned(),
+        let server = service.server(place);
+        let state = server.process().map(|process| (process.pid(), server.probe()));
+        all &= matches!(state, Some((_, Ok(()))));
+        let text = match state {
+            Some((pid, Ok(()))) => format!("ready (pid {pid})"),
+            Some((pid, Err(why))) => format!("running (pid {pid}), not ready: {why}"),
+            None => "stopped".to_owned(),
         };
         println!("{:10} {text}", service.name());
         for (name, value) in service.variables(place) {
@@ -175,11 +129,16 @@ pub fn status(place: &Place, services: &[&dyn Service]) -> bool {
     all
 }
 
-/// The variables of the services, as tests get them: what the environment says already is kept.
+/// The services' variables as passed to tests. Values already in the environment take precedence.
 #[must_use]
 pub fn variables(place: &Place, services: &[&dyn Service]) -> Vec<(&'static str, String)> {
     let kept = |(name, default): (&'static str, String)| (name, std::env::var(name).unwrap_or(default));
     services.iter().flat_map(|s| s.variables(place)).map(kept).collect()
+}
+
+/// The value of an environment variable, or else its default for the shared servers.
+pub(super) fn variable(name: &str, default: impl FnOnce(&Place) -> String) -> Result<String> {
+    std::env::var(name).or_else(|_| Ok(default(&Place::from_env()?)))
 }
 
 #[cfg(test)]

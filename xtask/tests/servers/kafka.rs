@@ -6,7 +6,7 @@ mod lifetime;
 mod listeners;
 mod operator;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use xtask::services::kafka::{Node, Operator};
 
@@ -18,16 +18,6 @@ fn patient_operator(node: &Node) -> Operator {
     Operator::at(&node.bootstrap(), PATIENCE).unwrap()
 }
 
-/// Waits for what comes by itself.
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-/// Not counting a corpse that was not collected yet.
-fn runs(pid: i32) -> bool {
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+fn until(what: &str, condition: impl FnMut() -> bool) {
+    crate::lifetime::until(what, PATIENCE, condition);
 }

@@ -2,5 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod kafka;
+mod lifetime;
 mod private_nodes;
 mod pulsar;

@@ -1,18 +1,12 @@
 //! Private nodes do what tests need of them, and leave nothing behind. Needs the servers installed
 //! (`cargo xtask setup`), not running.
 
-use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
-use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use xtask::services::{postgres, rabbitmq};
 
-/// Not counting a corpse that was not collected yet.
-fn runs(pid: i32) -> bool {
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
-}
+use crate::lifetime::{ChildTest, runs};
 
 #[test]
 fn postgres_keeps_committed_rows_over_restart_and_kill() {
@@ -78,33 +72,13 @@ fn rabbitmq_keeps_durable_queues_over_stop_and_kill_and_takes_its_epmd_along() {
     TcpStream::connect(("127.0.0.1", epmd)).unwrap_err();
 }
 
-/// Runs itself as a second process, which is killed while it has a node.
 #[test]
 fn a_killed_test_leaves_no_server_and_no_folder() {
     const NAME: &str = "private_nodes::a_killed_test_leaves_no_server_and_no_folder";
-    if std::env::var_os("XTASK_TEST_TO_BE_KILLED").is_some() {
-        let node = postgres::Node::start(postgres::NodeOptions::default()).unwrap();
-        println!("\nnode {} {}", node.pid().unwrap(), node.sql("SHOW data_directory").unwrap());
-        loop {
-            std::thread::park();
-        }
-    }
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", NAME, "--nocapture"])
-        .env("XTASK_TEST_TO_BE_KILLED", "1")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let line = lines.map(Result::unwrap).find(|line| line.starts_with("node ")).unwrap();
-    let [_, pid, data] = line.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{line}") };
-    let pid = pid.parse().unwrap();
-    assert!(runs(pid) && Path::new(data).exists());
-    child.kill().unwrap();
-    child.wait().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while runs(pid) || Path::new(data).parent().unwrap().exists() {
-        assert!(Instant::now() < deadline, "server {pid} or {data} is still there");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let start = || (postgres::Node::start(postgres::NodeOptions::default()).unwrap(), ());
+    let mut child = ChildTest::spawn(NAME, start);
+    // The postmaster's working directory is its data directory, inside the node's folder.
+    assert!(child.folder.ends_with("data") && child.folder.exists());
+    child.folder.pop();
+    child.kill(Duration::from_secs(120));
 }

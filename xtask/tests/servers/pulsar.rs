@@ -7,21 +7,11 @@ mod listeners;
 mod operator;
 mod security;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long anything may take before a test fails.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Waits for what comes by itself.
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-/// Not counting a corpse that was not collected yet.
-fn runs(pid: i32) -> bool {
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+fn until(what: &str, condition: impl FnMut() -> bool) {
+    crate::lifetime::until(what, PATIENCE, condition);
 }

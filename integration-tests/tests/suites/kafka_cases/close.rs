@@ -131,8 +131,8 @@ async fn with_a_broker_frozen_killed_and_stopped() -> Done {
     // Stopping a broker takes its time.
     let patient = |place: &Place| place.config().with_session_timeout(ALIVE * 4);
     let first = place().await?;
-    closes_though(&first, patient(&first)?, server.does(|node| node.pause())).await?;
-    server.does(|node| node.go_on()).await?;
+    closes_though(&first, patient(&first)?, server.does(|node| node.freeze())).await?;
+    server.does(|node| node.thaw()).await?;
     let second = place().await?;
     closes_though(&second, patient(&second)?, server.does(|node| node.kill())).await?;
     server.does(|node| node.start_again()).await?;

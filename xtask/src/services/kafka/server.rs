@@ -1,29 +1,27 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
-
-use rustix::process::Signal;
 
 use super::config::Settings;
 use super::{bootstrap_at, probe, program};
-use crate::error::{Doing, Error, Result};
+use crate::error::{Doing, Result};
 use crate::ports::must_be_free;
-use crate::process::{Process, detached, run, spawn, tail};
+use crate::process::{detached, run};
+use crate::services::Server;
 use crate::services::jars::short_lived;
-use crate::wait::{self, Say};
+use crate::services::proxied::Proxied;
+use crate::wait::Say;
 
 const LOGGING: &str = include_str!("log4j2.properties");
-const READY_WITHIN: Duration = Duration::from_secs(120);
-const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
 /// One Kafka node, broker and controller in one process.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct KafkaServer {
     pub(crate) folder: PathBuf,
     /// The port of the operator's listener.
     pub(crate) port: u16,
     pub(crate) settings: Settings,
+    pub(crate) proxied: Vec<Proxied>,
     /// Further arguments of the format, which happens once.
     pub(crate) format: Vec<String>,
     /// Options of the JVM.
@@ -32,46 +30,20 @@ pub(crate) struct Server {
     pub(crate) cluster_id: Option<String>,
 }
 
-impl Server {
-    pub(crate) fn process(&self) -> Option<Process> {
-        Process::recorded(&self.pid_file())
+impl Server for KafkaServer {
+    fn name(&self) -> &'static str {
+        "kafka"
     }
 
-    /// Starts it unless it runs, and waits until it serves.
-    pub(crate) fn start(&self, say: Say<'_>) -> Result<()> {
-        if let Some(running) = self.process() {
-            let ready = self.await_ready(&running, say);
-            // It may be found while it dies of a kill of a moment ago.
-            if ready.is_ok() || running.is_alive() {
-                return ready;
-            }
-        }
-        self.await_ready(&self.launch(say)?, say)
+    fn folder(&self) -> &Path {
+        &self.folder
     }
 
-    fn await_ready(&self, process: &Process, say: Say<'_>) -> Result<()> {
-        let ready = || {
-            if process.is_alive() { Ok(self.probe().is_ok()) } else { Err(Error::new("it ended")) }
-        };
-        wait::until(&format!("kafka on port {}", self.port), READY_WITHIN, say, ready)
-            .map_err(|e| Error::new(format!("kafka did not get ready: {e}\n{}", tail(&self.log()))))
+    fn port(&self) -> u16 {
+        self.port
     }
 
-    /// Kafka opens its listeners one by one, in no fixed order, and the first ones already serve meanwhile.
-    pub(crate) fn probe(&self) -> Result<()> {
-        probe::serves(&bootstrap_at(self.port))?;
-        self.settings.listeners.iter().try_for_each(|listener| probe::accepts(listener.port))
-    }
-
-    /// `TERM` is Kafka's graceful stop.
-    pub(crate) fn stop(&self, signal: Signal) -> Result<()> {
-        if let Some(process) = self.process() {
-            process.end_or_kill(signal, STOPPED_WITHIN)?;
-        }
-        Process::forget(&self.pid_file())
-    }
-
-    fn launch(&self, say: Say<'_>) -> Result<Process> {
+    fn prepare(&self, say: Say<'_>) -> Result<Command> {
         for listener in &self.settings.listeners {
             must_be_free(listener.port, &format!("Kafka, {}", listener.name.to_lowercase()))?;
         }
@@ -96,25 +68,23 @@ impl Server {
         java.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
         java.arg(format!("-Djava.io.tmpdir={}", temporary.display()));
         java.arg("kafka.Kafka").arg(&properties);
-        let process = spawn(java, &self.log())?;
-        process.record(&self.pid_file())?;
-        Ok(process)
+        Ok(java)
     }
 
+    /// Kafka opens its listeners in no fixed order, and serves on the first ones before the rest are open.
+    fn probe(&self) -> Result<()> {
+        probe::serves(&bootstrap_at(self.port))?;
+        self.settings.listeners.iter().try_for_each(|listener| probe::accepts(listener.port))
+    }
+}
+
+impl KafkaServer {
     fn format(&self, properties: &Path) -> Result<()> {
         let mut java = program::JARS.java(&short_lived("-Xmx128m"), Command::new("java"))?;
         let id = self.cluster_id.clone().map_or_else(cluster_id, Ok)?;
         java.args(["kafka.tools.StorageTool", "format", "--cluster-id", &id]);
         java.arg("--config").arg(properties).args(&self.format);
         run(java).map(drop)
-    }
-
-    pub(crate) fn log(&self) -> PathBuf {
-        self.folder.join("server.log")
-    }
-
-    fn pid_file(&self) -> PathBuf {
-        self.folder.join("kafka.pid")
     }
 }
 

@@ -1,14 +1,13 @@
-use rustix::process::Signal;
-
 use super::bootstrap_at;
 use super::config::Settings;
 use super::listener::Listener;
 use super::node::{Node, NodeOptions};
 use super::program;
-use super::server::Server;
+use super::server::KafkaServer;
 use crate::error::Result;
 use crate::programs::version_in;
-use crate::services::{Condition, Place, Service};
+use crate::services::shared::variable;
+use crate::services::{Place, Server, Service};
 use crate::wait::Say;
 
 const URL: &str = "AFTERCOMMIT_KAFKA_URL";
@@ -19,22 +18,11 @@ pub struct Shared;
 
 /// Where tests find the shared server: `AFTERCOMMIT_KAFKA_URL`, or `kafka://127.0.0.1:PORT` with the port that
 /// `cargo xtask services up` uses.
-///
-/// # Errors
-///
-/// When `AFTERCOMMIT_PORT_BASE` is no usable number.
 pub fn url() -> Result<String> {
-    match std::env::var(URL) {
-        Ok(url) => Ok(url),
-        Err(_) => Ok(url_at(server(&Place::from_env()?).port)),
-    }
+    variable(URL, |place| url_at(server(place).port))
 }
 
 /// The `HOST:PORT` (several, separated by commas, where the URL has several) of [`url`].
-///
-/// # Errors
-///
-/// As [`url`].
 pub fn bootstrap() -> Result<String> {
     url().map(|url| hosts(&url).to_owned())
 }
@@ -49,7 +37,7 @@ fn url_at(port: u16) -> String {
     format!("kafka://{}", bootstrap_at(port))
 }
 
-fn server(place: &Place) -> Server {
+fn server(place: &Place) -> KafkaServer {
     let port = place.port(92);
     let settings = Settings {
         listeners: vec![Listener::plain("OPERATOR", port)],
@@ -59,11 +47,12 @@ fn server(place: &Place) -> Server {
         extra: String::new(),
     };
     let folder = place.folder().join(Shared.name());
-    Server {
+    KafkaServer {
         cluster_id: None,
         folder,
         port,
         settings,
+        proxied: Vec::new(),
         format: Vec::new(),
         java: ["-Xms512m", "-Xmx512m"].map(str::to_owned).to_vec(),
     }
@@ -84,33 +73,16 @@ impl Service for Shared {
 
     fn complete(&self, say: Say<'_>) -> Result<()> {
         program::fetch(say)?;
-        program::JARS.archive(say, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
+        program::JARS
+            .archive(say, |option| Node::prepare(NodeOptions::default(), Some(option))?.started()?.stop())
     }
 
     fn version(&self) -> Result<String> {
         version_in(&program::JARS.installed()?.join("libs"), "kafka-tools")
     }
 
-    fn condition(&self, place: &Place) -> Condition {
-        let server = server(place);
-        let Some(process) = server.process() else {
-            return Condition::Stopped;
-        };
-        match server.probe() {
-            Ok(()) => Condition::Ready { pid: process.pid() },
-            Err(e) => Condition::Unready { pid: process.pid(), why: e.to_string() },
-        }
-    }
-
-    fn start(&self, place: &Place, say: Say<'_>) -> Result<()> {
-        server(place).start(say)
-    }
-
-    fn stop(&self, place: &Place) -> Result<bool> {
-        let server = server(place);
-        let ran = server.process().is_some();
-        server.stop(Signal::TERM)?;
-        Ok(ran)
+    fn server(&self, place: &Place) -> Box<dyn Server> {
+        Box::new(server(place))
     }
 
     fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {

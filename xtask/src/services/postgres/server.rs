@@ -9,68 +9,35 @@ use rustix::process::Signal;
 use crate::conda;
 use crate::error::{Doing, Error, Result};
 use crate::ports::must_be_free;
-use crate::process::{Process, User, command, detached, run, spawn, tail};
-use crate::services::Distribution;
+use crate::process::{Process, User, command, detached, run};
+use crate::services::{Distribution, Server};
 use crate::wait::{self, Say};
 
 /// One PostgreSQL server: a folder with its data, log and pid file, and a port.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct PostgresServer {
     pub(crate) folder: PathBuf,
     pub(crate) port: u16,
     /// Lines for postgresql.conf, after ours.
     pub(crate) config: String,
 }
 
-const READY_WITHIN: Duration = Duration::from_secs(60);
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
-impl Server {
-    pub(crate) fn process(&self) -> Option<Process> {
-        Process::recorded(&self.pid_file())
+impl Server for PostgresServer {
+    fn name(&self) -> &'static str {
+        "postgres"
     }
 
-    /// Starts it unless it runs, and waits until it answers a query.
-    pub(crate) fn start(&self, say: Say<'_>) -> Result<()> {
-        if let Some(running) = self.process() {
-            let ready = self.await_ready(&running, say);
-            // It may be found while it dies of a kill of a moment ago.
-            if ready.is_ok() || running.is_alive() {
-                return ready;
-            }
-        }
-        self.await_ready(&self.launch(say)?, say)
+    fn folder(&self) -> &Path {
+        &self.folder
     }
 
-    fn await_ready(&self, process: &Process, say: Say<'_>) -> Result<()> {
-        let ready = || {
-            if process.is_alive() { Ok(self.probe().is_ok()) } else { Err(Error::new("it ended")) }
-        };
-        wait::until(&format!("postgres on port {}", self.port), READY_WITHIN, say, ready)
-            .and_then(|()| self.create_database())
-            .map_err(|e| Error::new(format!("postgres did not get ready: {e}\n{}", tail(&self.log()))))
+    fn port(&self) -> u16 {
+        self.port
     }
 
-    /// `INT` is PostgreSQL's fast shutdown, `QUIT` its immediate one.
-    pub(crate) fn stop(&self, signal: Signal) -> Result<()> {
-        if let Some(process) = self.process() {
-            process.end_or_kill(signal, STOPPED_WITHIN)?;
-        }
-        Process::forget(&self.pid_file())
-    }
-
-    /// With all sessions: the server's own death alone leaves them until they notice.
-    pub(crate) fn kill(&self) -> Result<()> {
-        self.stop(Signal::KILL)?;
-        end_sessions(&self.folder.join("data"), Duration::ZERO)
-    }
-
-    /// Asks the server for an answer.
-    pub(crate) fn probe(&self) -> Result<()> {
-        self.query("postgres", "SELECT 1").map(drop)
-    }
-
-    fn launch(&self, say: Say<'_>) -> Result<Process> {
+    fn prepare(&self, say: Say<'_>) -> Result<Command> {
         must_be_free(self.port, "PostgreSQL")?;
         let programs = programs()?;
         let user = server_user()?;
@@ -86,11 +53,42 @@ impl Server {
         fs::write(&file, self.whole_config()).doing(|| format!("writing {}", file.display()))?;
         let mut postgres = detached(programs.join("postgres"), user.as_ref());
         postgres.arg("-D").arg(&data);
-        let process = spawn(postgres, &self.log())?;
-        process.record(&self.pid_file())?;
-        Ok(process)
+        Ok(postgres)
     }
 
+    fn probe(&self) -> Result<()> {
+        self.query("postgres", "SELECT 1").map(drop)
+    }
+
+    fn start_timeout(&self) -> Duration {
+        Duration::from_secs(60)
+    }
+
+    fn stop_timeout(&self) -> Duration {
+        STOPPED_WITHIN
+    }
+
+    fn after_ready(&self) -> Result<()> {
+        let known = self.query("postgres", "SELECT 1 FROM pg_database WHERE datname = 'aftercommit'")?;
+        if known.trim().is_empty() {
+            self.query("postgres", "CREATE DATABASE aftercommit")?;
+        }
+        Ok(())
+    }
+
+    /// `INT` is PostgreSQL's fast shutdown.
+    fn stop(&self) -> Result<()> {
+        self.end(Signal::INT)
+    }
+
+    /// Also kills the sessions, which otherwise run until they notice that the postmaster is gone.
+    fn kill(&self) -> Result<()> {
+        self.end(Signal::KILL)?;
+        end_sessions(&self.folder.join("data"), Duration::ZERO)
+    }
+}
+
+impl PostgresServer {
     fn create_folder(&self, user: Option<&User>) -> Result<()> {
         let what = || format!("preparing {}", self.folder.display());
         fs::create_dir_all(&self.folder).doing(what)?;
@@ -128,14 +126,6 @@ impl Server {
         fs::rename(&unfinished, data).doing(|| format!("renaming {}", unfinished.display()))
     }
 
-    fn create_database(&self) -> Result<()> {
-        let known = self.query("postgres", "SELECT 1 FROM pg_database WHERE datname = 'aftercommit'")?;
-        if known.trim().is_empty() {
-            self.query("postgres", "CREATE DATABASE aftercommit")?;
-        }
-        Ok(())
-    }
-
     pub(crate) fn query(&self, database: &str, sql: &str) -> Result<String> {
         let mut psql = Command::new(programs()?.join("psql"));
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PG")) {
@@ -162,14 +152,6 @@ impl Server {
              timezone = 'UTC'\nlog_timezone = 'UTC'\nlc_messages = 'C'\nlog_line_prefix = '%m [%p] '\n{}\n",
             self.port, self.config
         )
-    }
-
-    pub(crate) fn log(&self) -> PathBuf {
-        self.folder.join("server.log")
-    }
-
-    fn pid_file(&self) -> PathBuf {
-        self.folder.join("postgres.pid")
     }
 }
 
@@ -236,8 +218,8 @@ mod tests {
 
     #[test]
     fn extra_lines_come_last_and_so_win() {
-        let config =
-            Server { folder: PathBuf::new(), port: 1, config: "fsync = off".to_owned() }.whole_config();
+        let config = PostgresServer { folder: PathBuf::new(), port: 1, config: "fsync = off".to_owned() }
+            .whole_config();
         assert!(config.find("fsync = on").unwrap() < config.find("fsync = off").unwrap());
     }
 }

@@ -1,8 +1,8 @@
-use super::server::Server;
+use super::server::PostgresServer;
 use super::url_at;
 use crate::error::Result;
-use crate::services::{Condition, Place, Service};
-use crate::wait::Say;
+use crate::services::shared::variable;
+use crate::services::{Place, Server, Service};
 
 const URL: &str = "AFTERCOMMIT_POSTGRES_URL";
 
@@ -11,19 +11,12 @@ const URL: &str = "AFTERCOMMIT_POSTGRES_URL";
 pub struct Shared;
 
 /// Where tests find the shared server: `AFTERCOMMIT_POSTGRES_URL`, or the port that `cargo xtask services up` uses.
-///
-/// # Errors
-///
-/// When `AFTERCOMMIT_PORT_BASE` is no usable number.
 pub fn url() -> Result<String> {
-    match std::env::var(URL) {
-        Ok(url) => Ok(url),
-        Err(_) => Ok(url_at(server(&Place::from_env()?).port)),
-    }
+    variable(URL, |place| url_at(server(place).port))
 }
 
-fn server(place: &Place) -> Server {
-    Server {
+fn server(place: &Place) -> PostgresServer {
+    PostgresServer {
         folder: place.folder().join(Shared.name()),
         port: place.port(32),
         // As on a production server: whoever measures on it must not measure a COMMIT that can vanish.
@@ -48,26 +41,8 @@ impl Service for Shared {
         super::server::version()
     }
 
-    fn condition(&self, place: &Place) -> Condition {
-        let server = server(place);
-        let Some(process) = server.process() else {
-            return Condition::Stopped;
-        };
-        match server.probe() {
-            Ok(()) => Condition::Ready { pid: process.pid() },
-            Err(e) => Condition::Unready { pid: process.pid(), why: e.to_string() },
-        }
-    }
-
-    fn start(&self, place: &Place, say: Say<'_>) -> Result<()> {
-        server(place).start(say)
-    }
-
-    fn stop(&self, place: &Place) -> Result<bool> {
-        let server = server(place);
-        let ran = server.process().is_some();
-        server.stop(rustix::process::Signal::INT)?;
-        Ok(ran)
+    fn server(&self, place: &Place) -> Box<dyn Server> {
+        Box::new(server(place))
     }
 
     fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {

@@ -2,10 +2,11 @@ use super::JARS;
 use super::config::{Ports, Settings};
 use super::node::{Node, NodeOptions};
 use super::operator::Operator;
-use super::server::{Server, memory};
+use super::server::{PulsarServer, memory};
 use crate::error::{Error, Result};
 use crate::programs::version_in;
-use crate::services::{Condition, Place, Service};
+use crate::services::shared::variable;
+use crate::services::{Place, Server, Service};
 use crate::wait::Say;
 
 const URL: &str = "AFTERCOMMIT_PULSAR_URL";
@@ -16,32 +17,17 @@ pub struct Shared;
 
 /// Where tests find the shared server: `AFTERCOMMIT_PULSAR_URL`, or `pulsar://127.0.0.1:PORT?admin=http://127.0.0.1:PORT`
 /// with the ports that `cargo xtask services up` uses.
-///
-/// # Errors
-///
-/// When `AFTERCOMMIT_PORT_BASE` is no usable number.
 pub fn url() -> Result<String> {
-    match std::env::var(URL) {
-        Ok(url) => Ok(url),
-        Err(_) => Ok(ports(&Place::from_env()?).url()),
-    }
+    variable(URL, |place| ports(place).url())
 }
 
 /// The REST API of [`url`], without a path.
-///
-/// # Errors
-///
-/// As [`url`], and when it does not name one.
 pub fn admin_url() -> Result<String> {
     let url = url()?;
     admin_of(&url).ok_or_else(|| Error::new(format!("{URL} has no admin=http://HOST:PORT")))
 }
 
 /// Somebody who looks and acts on the shared server from outside.
-///
-/// # Errors
-///
-/// As [`admin_url`].
 pub fn operator() -> Result<Operator> {
     Ok(Operator::at(&admin_url()?, None))
 }
@@ -55,11 +41,11 @@ fn ports(place: &Place) -> Ports {
     Ports { pulsar: place.port(94), web: place.port(95), bookie: place.port(96) }
 }
 
-fn server(place: &Place) -> Server {
+fn server(place: &Place) -> PulsarServer {
     let settings =
         Settings { ports: ports(place), proxied: Vec::new(), tls: None, secret: None, extra: String::new() };
     let java = ["-XX:+UseSerialGC", "-Xmx512m"].map(str::to_owned).into_iter().chain(memory()).collect();
-    Server { folder: place.folder().join(Shared.name()), settings, java }
+    PulsarServer { folder: place.folder().join(Shared.name()), settings, java }
 }
 
 impl Service for Shared {
@@ -84,26 +70,8 @@ impl Service for Shared {
         version_in(&JARS.installed()?.join("libs"), "pulsar-broker")
     }
 
-    fn condition(&self, place: &Place) -> Condition {
-        let server = server(place);
-        let Some(process) = server.process() else {
-            return Condition::Stopped;
-        };
-        match server.probe() {
-            Ok(()) => Condition::Ready { pid: process.pid() },
-            Err(e) => Condition::Unready { pid: process.pid(), why: e.to_string() },
-        }
-    }
-
-    fn start(&self, place: &Place, say: Say<'_>) -> Result<()> {
-        server(place).start(say)
-    }
-
-    fn stop(&self, place: &Place) -> Result<bool> {
-        let server = server(place);
-        let ran = server.process().is_some();
-        server.stop()?;
-        Ok(ran)
+    fn server(&self, place: &Place) -> Box<dyn Server> {
+        Box::new(server(place))
     }
 
     fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {

@@ -39,7 +39,7 @@ impl Cluster {
     pub fn leader(&self, queue: &str) -> Result<usize> {
         let table = self.nodes[0].ctl(&["list_queues", "--silent", "name", "leader"])?;
         let leads =
-            |node: &Node| table.lines().any(|line| line == format!("{queue}\t{}", node.server.name()));
+            |node: &Node| table.lines().any(|line| line == format!("{queue}\t{}", node.server.node_name()));
         self.nodes
             .iter()
             .position(leads)
@@ -53,7 +53,7 @@ impl Cluster {
     /// When a step fails.
     pub fn replace_disk(&self, index: usize) -> Result<()> {
         let (node, peer) = (&self.nodes[index], &self.nodes[(index + 1) % 3]);
-        let (name, data) = (node.server.name(), node.server.folder.join("data"));
+        let (name, data) = (node.server.node_name(), node.server.folder.join("data"));
         node.kill()?;
         fs::remove_dir_all(&data).doing(|| format!("removing {}", data.display()))?;
         peer.ctl(&["forget_cluster_node", &name])?;
@@ -66,6 +66,6 @@ impl Cluster {
 
 fn join(node: &Node, peer: &Node) -> Result<()> {
     node.ctl(&["stop_app"])?;
-    node.ctl(&["join_cluster", &peer.server.name()])?;
+    node.ctl(&["join_cluster", &peer.server.node_name()])?;
     node.ctl(&["start_app"]).map(drop)
 }

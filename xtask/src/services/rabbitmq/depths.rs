@@ -2,7 +2,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use super::server::Server;
+use super::server::RabbitMqServer;
 use crate::error::{Doing, Error, Result};
 
 /// Messages of a queue.
@@ -77,7 +77,7 @@ Loop().
 const FROM: &str = "[{ip,{127,0,0,2}}]";
 
 impl Depths {
-    pub(crate) fn of_node(server: &Server) -> Result<Self> {
+    pub(crate) fn of_node(server: &RabbitMqServer) -> Result<Self> {
         let mut erl = Command::new("erl");
         server.environment(&mut erl)?;
         let mut child = erl

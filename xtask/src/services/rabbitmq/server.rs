@@ -8,13 +8,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{probe, program};
-use crate::error::{Doing, Error, Result};
+use crate::error::{Doing, Result};
 use crate::ports::must_be_free;
-use crate::process::{Process, detached, run, spawn, tail};
+use crate::process::{Process, detached, run, spawn};
+use crate::services::Server;
 use crate::wait::{self, Say};
-
-const READY_WITHIN: Duration = Duration::from_secs(120);
-const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ports {
@@ -26,7 +24,7 @@ pub(crate) struct Ports {
 
 /// One RabbitMQ node with an epmd of its own, so that neither joins nor outlives anything of the machine's.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct RabbitMqServer {
     pub(crate) folder: PathBuf,
     pub(crate) ports: Ports,
     /// Lines for rabbitmq.conf, after ours.
@@ -35,63 +33,20 @@ pub(crate) struct Server {
     pub(crate) epmd_folder: Option<PathBuf>,
 }
 
-impl Server {
-    pub(crate) fn process(&self) -> Option<Process> {
-        Process::recorded(&self.pid_file())
+impl Server for RabbitMqServer {
+    fn name(&self) -> &'static str {
+        "rabbitmq"
     }
 
-    /// Starts it unless it runs, and waits until it answers AMQP and management requests.
-    pub(crate) fn start(&self, say: Say<'_>) -> Result<()> {
-        if let Some(running) = self.process() {
-            self.start_epmd()?;
-            let ready = self.await_ready(&running, say);
-            // It may be found while it dies of a kill of a moment ago.
-            if ready.is_ok() || running.is_alive() {
-                return ready;
-            }
-        }
-        self.await_ready(&self.launch()?, say)
+    fn folder(&self) -> &Path {
+        &self.folder
     }
 
-    fn await_ready(&self, process: &Process, say: Say<'_>) -> Result<()> {
-        let ready = || {
-            if process.is_alive() { Ok(self.probe().is_ok()) } else { Err(Error::new("it ended")) }
-        };
-        wait::until(&format!("rabbitmq on port {}", self.ports.amqp), READY_WITHIN, say, ready)
-            .map_err(|e| Error::new(format!("rabbitmq did not get ready: {e}\n{}", tail(&self.log()))))
+    fn port(&self) -> u16 {
+        self.ports.amqp
     }
 
-    pub(crate) fn probe(&self) -> Result<()> {
-        probe::amqp(self.ports.amqp)?;
-        probe::management(self.ports.management)?;
-        // Without it the node serves on, but no tool finds it.
-        probe::connect(self.ports.epmd).map(drop)
-    }
-
-    /// `TERM` is RabbitMQ's graceful stop.
-    pub(crate) fn stop(&self, signal: Signal) -> Result<()> {
-        if let Some(process) = self.process() {
-            process.end_or_kill(signal, STOPPED_WITHIN)?;
-        }
-        Process::forget(&self.pid_file())
-    }
-
-    pub(crate) fn stop_epmd(&self) -> Result<()> {
-        if let Some(process) = Process::recorded(&self.epmd_pid_file()) {
-            process.end_or_kill(Signal::TERM, Duration::from_secs(5))?;
-        }
-        Process::forget(&self.epmd_pid_file())
-    }
-
-    /// Runs `rabbitmqctl` against this node and returns what it printed.
-    pub(crate) fn ctl(&self, args: &[&str]) -> Result<String> {
-        let mut ctl = Command::new(program::script("rabbitmqctl")?);
-        self.environment(&mut ctl)?;
-        ctl.current_dir(&self.folder).args(args);
-        run(ctl)
-    }
-
-    fn launch(&self) -> Result<Process> {
+    fn prepare(&self, _say: Say<'_>) -> Result<Command> {
         let script = program::script("rabbitmq-server")?;
         must_be_free(self.ports.amqp, "RabbitMQ, AMQP")?;
         must_be_free(self.ports.management, "RabbitMQ, management")?;
@@ -99,12 +54,39 @@ impl Server {
         self.write_files()?;
         self.start_epmd()?;
         let mut server = detached(script, None);
-        // Where a crash dump would land.
+        // Crash dumps are written to the working directory.
         server.current_dir(&self.folder);
         self.environment(&mut server)?;
-        let process = spawn(server, &self.log())?;
-        process.record(&self.pid_file())?;
-        Ok(process)
+        Ok(server)
+    }
+
+    fn probe(&self) -> Result<()> {
+        probe::amqp(self.ports.amqp)?;
+        probe::management(self.ports.management)?;
+        // Without epmd the node keeps serving, but the CLI tools cannot find it.
+        probe::connect(self.ports.epmd).map(drop)
+    }
+
+    fn before_reuse(&self) -> Result<()> {
+        self.start_epmd()
+    }
+
+    fn stop(&self) -> Result<()> {
+        self.end(Signal::TERM)?;
+        if let Some(epmd) = Process::recorded(&self.epmd_pid_file()) {
+            epmd.end_or_kill(Signal::TERM, Duration::from_secs(5))?;
+        }
+        Process::forget(&self.epmd_pid_file())
+    }
+}
+
+impl RabbitMqServer {
+    /// Runs `rabbitmqctl` against this node and returns what it printed.
+    pub(crate) fn ctl(&self, args: &[&str]) -> Result<String> {
+        let mut ctl = Command::new(program::script("rabbitmqctl")?);
+        self.environment(&mut ctl)?;
+        ctl.current_dir(&self.folder).args(args);
+        run(ctl)
     }
 
     /// Started here rather than by the node, which would leave it behind without telling its pid.
@@ -157,7 +139,7 @@ impl Server {
             .env("HOME", path("home"))
             .env("LC_ALL", "C.UTF-8")
             .env("ERL_EPMD_PORT", self.ports.epmd.to_string())
-            .env("RABBITMQ_NODENAME", self.name())
+            .env("RABBITMQ_NODENAME", self.node_name())
             .env("RABBITMQ_DIST_PORT", self.ports.distribution.to_string())
             .env("RABBITMQ_MNESIA_BASE", path("data"))
             .env("RABBITMQ_LOG_BASE", path("log"))
@@ -172,16 +154,8 @@ impl Server {
         Ok(())
     }
 
-    pub(crate) fn name(&self) -> String {
+    pub(crate) fn node_name(&self) -> String {
         format!("aftercommit-{}@localhost", self.ports.amqp)
-    }
-
-    pub(crate) fn log(&self) -> PathBuf {
-        self.folder.join("server.log")
-    }
-
-    fn pid_file(&self) -> PathBuf {
-        self.folder.join("rabbitmq.pid")
     }
 
     fn epmd_pid_file(&self) -> PathBuf {

@@ -1,10 +1,8 @@
-use rustix::process::Signal;
-
-use super::server::{Ports, Server};
+use super::server::{Ports, RabbitMqServer};
 use super::{amqp_url_at, management_url_at};
 use crate::error::Result;
-use crate::services::{Condition, Place, Service};
-use crate::wait::Say;
+use crate::services::shared::variable;
+use crate::services::{Place, Server, Service};
 
 const URL: &str = "AFTERCOMMIT_RABBITMQ_URL";
 const MANAGEMENT_URL: &str = "AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL";
@@ -18,28 +16,14 @@ pub struct Shared;
 
 /// Where tests find the shared server by AMQP: `AFTERCOMMIT_RABBITMQ_URL`, or the port that
 /// `cargo xtask services up` uses.
-///
-/// # Errors
-///
-/// When `AFTERCOMMIT_PORT_BASE` is no usable number.
 pub fn url() -> Result<String> {
-    match std::env::var(URL) {
-        Ok(url) => Ok(url),
-        Err(_) => Ok(amqp_url_at(server(&Place::from_env()?).ports.amqp)),
-    }
+    variable(URL, |place| amqp_url_at(server(place).ports.amqp))
 }
 
 /// Where tests find the shared server's management API, with user and password, without a path:
 /// `AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL`, or the port that `cargo xtask services up` uses.
-///
-/// # Errors
-///
-/// When `AFTERCOMMIT_PORT_BASE` is no usable number.
 pub fn management_url() -> Result<String> {
-    match std::env::var(MANAGEMENT_URL) {
-        Ok(url) => Ok(url),
-        Err(_) => Ok(management_url_at(server(&Place::from_env()?).ports.management)),
-    }
+    variable(MANAGEMENT_URL, |place| management_url_at(server(place).ports.management))
 }
 
 /// An operator for the shared server.
@@ -47,7 +31,7 @@ pub fn operator() -> Result<super::Operator> {
     Ok(super::Operator::at(&management_url()?))
 }
 
-fn server(place: &Place) -> Server {
+fn server(place: &Place) -> RabbitMqServer {
     let ports = Ports {
         amqp: place.port(72),
         management: place.port(73),
@@ -55,7 +39,7 @@ fn server(place: &Place) -> Server {
         epmd: place.port(75),
     };
     let folder = place.folder().join(Shared.name());
-    Server { folder, ports, config: CONFIG.to_owned(), epmd_folder: None }
+    RabbitMqServer { folder, ports, config: CONFIG.to_owned(), epmd_folder: None }
 }
 
 impl Service for Shared {
@@ -75,27 +59,8 @@ impl Service for Shared {
         super::program::version()
     }
 
-    fn condition(&self, place: &Place) -> Condition {
-        let server = server(place);
-        let Some(process) = server.process() else {
-            return Condition::Stopped;
-        };
-        match server.probe() {
-            Ok(()) => Condition::Ready { pid: process.pid() },
-            Err(e) => Condition::Unready { pid: process.pid(), why: e.to_string() },
-        }
-    }
-
-    fn start(&self, place: &Place, say: Say<'_>) -> Result<()> {
-        server(place).start(say)
-    }
-
-    fn stop(&self, place: &Place) -> Result<bool> {
-        let server = server(place);
-        let ran = server.process().is_some();
-        server.stop(Signal::TERM)?;
-        server.stop_epmd()?;
-        Ok(ran)
+    fn server(&self, place: &Place) -> Box<dyn Server> {
+        Box::new(server(place))
     }
 
     fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {

@@ -1,16 +1,9 @@
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
-use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use xtask::services::kafka::{Node, NodeOptions};
 
-use super::{client, patient_operator, runs, until};
-
-fn port_of(node: &Node) -> u16 {
-    node.bootstrap().strip_prefix("127.0.0.1:").unwrap().parse().unwrap()
-}
+use super::{PATIENCE, client, patient_operator, until};
+use crate::lifetime::{ChildTest, check_drop, check_freeze, runs};
 
 #[test]
 fn a_node_keeps_messages_and_offsets_over_stop_and_kill() {
@@ -33,10 +26,8 @@ fn a_node_keeps_messages_and_offsets_over_stop_and_kill() {
         let sent = (i64::try_from(round).unwrap() + 1) * 10;
         assert_eq!((lag.ends.end, lag.committed, lag.offsets()), (sent, Some(7), sent - 7));
     }
-    let (last, port) = (node.pid().unwrap(), port_of(&node));
-    drop(node);
-    assert!(!runs(last));
-    TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let port = node.bootstrap().strip_prefix("127.0.0.1:").unwrap().parse().unwrap();
+    check_drop(node, port);
 }
 
 #[test]
@@ -44,16 +35,8 @@ fn a_paused_node_answers_nobody_and_goes_on() {
     let node = Node::start(NodeOptions::default()).unwrap();
     let operator = patient_operator(&node);
     operator.create_topic("paused", 1, &[]).unwrap();
-    node.pause().unwrap();
-    let text = operator.ends("paused").unwrap_err().to_string();
-    assert!(text.contains(&node.bootstrap()), "{text}");
-    node.go_on().unwrap();
-    assert_eq!(operator.ends("paused").unwrap()[&0].end, 0);
-    node.pause().unwrap();
-    let last = node.pid().unwrap();
-    node.kill().unwrap();
-    assert!(!runs(last));
-    node.pause().unwrap_err();
+    let ends = || operator.ends("paused");
+    check_freeze(&node, &node.bootstrap(), || ends().map(drop), || assert_eq!(ends().unwrap()[&0].end, 0));
 }
 
 #[test]
@@ -63,35 +46,19 @@ fn a_node_that_cannot_start_says_why() {
     assert!(text.contains("log.cleaner.backoff.ms"), "{text}");
 }
 
-/// Runs itself as a second process, which is killed while it has a node and an operator.
 #[test]
 fn a_killed_test_leaves_no_process_and_no_folder() {
     const NAME: &str = "kafka::lifetime::a_killed_test_leaves_no_process_and_no_folder";
-    if std::env::var_os("XTASK_TEST_TO_BE_KILLED").is_some() {
+    let mut child = ChildTest::spawn(NAME, || {
         let node = Node::start(NodeOptions::default()).unwrap();
         let operator = patient_operator(&node);
         operator.create_topic("left", 1, &[]).unwrap();
-        println!("\nnode {}", node.pid().unwrap());
-        loop {
-            std::thread::park();
-        }
-    }
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", NAME, "--nocapture"])
-        .env("XTASK_TEST_TO_BE_KILLED", "1")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let line = lines.map(Result::unwrap).find(|line| line.starts_with("node ")).unwrap();
-    let node: i32 = line.strip_prefix("node ").unwrap().parse().unwrap();
-    let folder = std::fs::read_link(format!("/proc/{node}/cwd")).unwrap();
-    let operator = operator_of(child.id()).expect("the process of the operator");
-    assert!(runs(node) && Path::new(&folder).join("server.properties").exists());
-    child.kill().unwrap();
-    child.wait().unwrap();
-    let gone = || !runs(node) && !runs(operator) && !folder.exists();
-    until(&format!("{node}, {operator} and {} to go", folder.display()), gone);
+        (node, operator)
+    });
+    let operator = operator_of(child.process.id()).expect("the process of the operator");
+    assert!(child.folder.join("server.properties").exists());
+    child.kill(PATIENCE);
+    until("the operator to exit", || !runs(operator));
 }
 
 /// The child of this process that runs the operator's program.

@@ -1,13 +1,10 @@
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
-use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
 
 use super::client::Client;
-use super::{PATIENCE, runs, until};
+use super::{PATIENCE, until};
+use crate::lifetime::{ChildTest, check_drop, check_freeze, runs};
 
 #[test]
 fn a_node_keeps_messages_over_stop_and_kill_and_acknowledgements_over_a_stop() {
@@ -40,26 +37,16 @@ fn a_node_keeps_messages_over_stop_and_kill_and_acknowledgements_over_a_stop() {
         let after = backlog(&operator);
         assert!(after == left || (!graceful && after > left && after <= published), "{after}, not {left}");
     }
-    let (last, port) = (node.pid().unwrap(), node.port());
-    drop(node);
-    assert!(!runs(last));
-    TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let port = node.port();
+    check_drop(node, port);
 }
 
 #[test]
 fn a_frozen_node_answers_nobody_and_goes_on() {
     let node = Node::start(NodeOptions::default()).unwrap();
     let operator = Operator::at(&node.admin_url(), None).with_deadline(Duration::from_secs(2));
-    node.freeze().unwrap();
-    let text = operator.topics("public/default").unwrap_err().to_string();
-    assert!(text.contains(&node.admin_url()), "{text}");
-    node.thaw().unwrap();
-    node.operator().topics("public/default").unwrap();
-    node.freeze().unwrap();
-    let last = node.pid().unwrap();
-    node.kill().unwrap();
-    assert!(!runs(last));
-    node.freeze().unwrap_err();
+    let topics = |operator: Operator| operator.topics("public/default").map(drop);
+    check_freeze(&node, &node.admin_url(), || topics(operator), || topics(node.operator()).unwrap());
 }
 
 #[test]
@@ -70,30 +57,10 @@ fn a_node_that_cannot_start_says_why() {
     assert!(text.contains("retentionCheckIntervalInSeconds"), "{text}");
 }
 
-/// Runs itself as a second process, which is killed while it has a node.
 #[test]
 fn a_killed_test_leaves_no_process_and_no_folder() {
     const NAME: &str = "pulsar::lifetime::a_killed_test_leaves_no_process_and_no_folder";
-    if std::env::var_os("XTASK_TEST_TO_BE_KILLED").is_some() {
-        let node = Node::start(NodeOptions::default()).unwrap();
-        println!("\nnode {}", node.pid().unwrap());
-        loop {
-            std::thread::park();
-        }
-    }
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", NAME, "--nocapture"])
-        .env("XTASK_TEST_TO_BE_KILLED", "1")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let line = lines.map(Result::unwrap).find(|line| line.starts_with("node ")).unwrap();
-    let node: i32 = line.strip_prefix("node ").unwrap().parse().unwrap();
-    let folder = std::fs::read_link(format!("/proc/{node}/cwd")).unwrap();
-    assert!(runs(node) && Path::new(&folder).join("standalone.conf").exists());
-    child.kill().unwrap();
-    child.wait().unwrap();
-    let gone = || !runs(node) && !folder.exists();
-    until(&format!("{node} and {} to go", folder.display()), gone);
+    let mut child = ChildTest::spawn(NAME, || (Node::start(NodeOptions::default()).unwrap(), ()));
+    assert!(child.folder.join("standalone.conf").exists());
+    child.kill(PATIENCE);
 }
