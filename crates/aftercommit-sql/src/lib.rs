@@ -35,8 +35,6 @@
 //! A failover to an asynchronous standby loses what it had not received, and no setting shows it.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod admin;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod claimed;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod clock;
@@ -53,11 +51,13 @@ mod migration;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod names;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod phase;
+mod outbox_admin;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod retention;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod row;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod session;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod url;
 

@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 
 use super::session::{PgSession, texts};
 use super::statements::Sql;
-use super::{fault, short};
+use super::{fault, standalone};
 use crate::claimed::answers;
 
 pub(super) async fn record_failure(
@@ -88,7 +88,7 @@ async fn change_starts(
         .bind(consumer.as_str())
         .bind(texts(ids))
         .persistent(session.shared.options.named_statements);
-    short::run(session, call, session.installed.sql.begin_marking(), query).await
+    standalone::run(session, call, session.installed.sql.begin_marking(), query).await
 }
 
 pub(super) async fn forget(
@@ -119,5 +119,5 @@ async fn counted(
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Option<PgRow>, StoreError> {
     let begin = session.installed.sql.begin_counting();
-    Ok(short::run(session, call, begin, query).await?.pop())
+    Ok(standalone::run(session, call, begin, query).await?.pop())
 }

@@ -16,7 +16,7 @@ use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::session::PgSession;
 use super::store::PgInbox;
-use super::{fault, short};
+use super::{fault, standalone};
 use crate::lease::{acquisitions, not_held};
 
 fn literals(key: &LeaseKey) -> [Literal; 3] {
@@ -63,14 +63,14 @@ impl LeaseStore for PgInbox {
             keys,
             duration,
         );
-        let rows = short::script(session, CALL, &sql).await?;
-        Ok(acquisitions(short::decode(CALL, &rows)?, keys))
+        let rows = standalone::script(session, CALL, &sql).await?;
+        Ok(acquisitions(standalone::decode(CALL, &rows)?, keys))
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
         let mut session = self.open().await?;
         let sql = sql(&session.installed, &session.installed.leases.renew, key, duration);
-        Ok(!short::script(&mut session, "renewing a lease", &sql).await?.is_empty())
+        Ok(!standalone::script(&mut session, "renewing a lease", &sql).await?.is_empty())
     }
 
     async fn release_lease(
@@ -80,7 +80,7 @@ impl LeaseStore for PgInbox {
         after: Duration,
     ) -> Result<bool, StoreError> {
         let sql = sql(&session.installed, &session.installed.leases.release, key, after);
-        Ok(!short::script(session, "releasing a lease", &sql).await?.is_empty())
+        Ok(!standalone::script(session, "releasing a lease", &sql).await?.is_empty())
     }
 
     async fn complete_lease(
@@ -97,7 +97,7 @@ impl LeaseStore for PgInbox {
         }
         let rows =
             fetch(db, sql_for_all(&installed, &installed.leases.status, &[key], Duration::ZERO)).await?;
-        Ok(Err(not_held(short::decode_one(COMPLETING, &rows)?)))
+        Ok(Err(not_held(standalone::decode_one(COMPLETING, &rows)?)))
     }
 }
 

@@ -17,7 +17,7 @@ mod protocol;
 mod retention;
 mod sequences;
 mod session;
-mod short;
+mod standalone;
 mod statements;
 mod store;
 

@@ -2,9 +2,9 @@
 
 mod admin;
 mod append;
-mod pruned;
-mod reach;
+mod prune_hint;
 mod row;
+mod scan_hint;
 mod statements;
 
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use super::check::Part;
 use super::options::PgOutboxOptions;
 use super::statements::Sql;
 use super::store::PgInbox;
-use super::{fault, short};
+use super::{fault, standalone};
 use crate::row::Ending;
-use pruned::Pruned;
-use reach::{Place, Reach};
+use prune_hint::Pruned;
+use scan_hint::{Place, Reach};
 pub(super) use statements::Statements;
 
 /// A transactional outbox in PostgreSQL. Cheap to clone.
@@ -160,7 +160,7 @@ impl PgOutbox {
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, StoreError> {
         let query = query.persistent(self.inbox.options().named_statements);
-        short::run(&mut self.inbox.open().await?, call, begin, query).await
+        standalone::run(&mut self.inbox.open().await?, call, begin, query).await
     }
 
     /// The same for a statement that answers how many rows it changed.

@@ -13,7 +13,7 @@ use sqlx::{AssertSqlSafe, FromRow};
 use time::OffsetDateTime;
 
 use super::check::Part;
-use super::short;
+use super::standalone;
 use super::store::PgInbox;
 use crate::clock::Clock;
 use crate::retention::{self, PRUNED_THROUGH};
@@ -45,7 +45,7 @@ impl PgInbox {
         let mut session = self.open().await?;
         let query = bind(sqlx::query(AssertSqlSafe(session.installed.tables.fill(sql)))).persistent(false);
         let begin = session.installed.sql.begin_counting();
-        short::decode(call, &short::run(&mut session, call, begin, query).await?)
+        standalone::decode(call, &standalone::run(&mut session, call, begin, query).await?)
     }
 
     pub(super) async fn newest_pruned(

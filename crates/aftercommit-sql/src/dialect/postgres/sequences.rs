@@ -9,7 +9,7 @@ use sqlx::postgres::PgConnection;
 
 use super::statements::safe;
 use super::store::PgInbox;
-use super::{fault, short};
+use super::{fault, standalone};
 use crate::names::Tables;
 
 pub(super) struct Statements {
@@ -83,7 +83,8 @@ impl SequenceStore for PgInbox {
             .bind(sequence)
             .persistent(self.options().named_statements);
         let begin = installed.sql.begin_counting();
-        let changed = short::run(&mut self.open().await?, "skipping in a sequence", begin, query).await?;
+        let changed =
+            standalone::run(&mut self.open().await?, "skipping in a sequence", begin, query).await?;
         Ok(!changed.is_empty())
     }
 }

@@ -20,7 +20,7 @@ use super::statements::{Sql, safe};
 use super::store::Shared;
 use super::{counters, fault};
 use crate::claimed::answers;
-use crate::phase::Phase;
+use crate::session::Phase;
 
 /// One connection to PostgreSQL. See [`Session`].
 ///

@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteConnection;
 
 use super::options::SqliteInboxOptions;
 use super::store::Shared;
-use super::writer::Turns;
+use super::write_lock::Turns;
 use super::{fault, migrate, store};
 
 /// `PRAGMA synchronous`.

@@ -9,7 +9,7 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteRow};
 use time::OffsetDateTime;
 
 use super::session::{SqliteSession, json};
-use super::{fault, short};
+use super::{fault, standalone};
 use crate::claimed::answers;
 
 pub(super) async fn record_failure(
@@ -57,7 +57,7 @@ pub(super) async fn record_first_starts(
     const CALL: &str = "recording starts";
     let query = sqlx::query(session.shared.sql.record_first_starts()).bind(consumer.as_str()).bind(json(ids));
     let recorded: Result<_, _> =
-        short::run(session, CALL, query).await?.iter().map(|row| row.try_get(0)).collect();
+        standalone::run(session, CALL, query).await?.iter().map(|row| row.try_get(0)).collect();
     let failed = |source| fault::error(&session.shared.file(), fault::of_own(&source), CALL, source);
     Ok(answers(ids, recorded.map_err(failed)?))
 }
@@ -69,7 +69,7 @@ pub(super) async fn forget_starts(
 ) -> Result<(), StoreError> {
     const CALL: &str = "forgetting starts";
     let query = sqlx::query(session.shared.sql.end_starts()).bind(consumer.as_str()).bind(json(ids));
-    if short::run(session, CALL, query).await?.len() == ids.len() {
+    if standalone::run(session, CALL, query).await?.len() == ids.len() {
         return Ok(());
     }
     let query = sqlx::query(session.shared.sql.forget_starts()).bind(consumer.as_str()).bind(json(ids));
@@ -90,5 +90,5 @@ async fn counted(
     call: &'static str,
     query: Query<'_, Sqlite, SqliteArguments>,
 ) -> Result<Option<SqliteRow>, StoreError> {
-    Ok(short::run(session, call, query).await?.pop())
+    Ok(standalone::run(session, call, query).await?.pop())
 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
 use super::session::SqliteSession;
-use super::short;
+use super::standalone;
 use super::store::{SqliteInbox, SqliteQuery};
 use crate::lease::{acquisitions, not_held};
 
@@ -37,13 +37,13 @@ impl LeaseStore for SqliteInbox {
         const CALL: &str = "acquiring leases";
         let statements = [&self.leases().acquire, &self.leases().status];
         let queries = keys.iter().flat_map(|key| statements.map(|sql| self.lease_query(sql, key, duration)));
-        let rows = short::run_all(session, CALL, queries.collect()).await?;
+        let rows = standalone::run_all(session, CALL, queries.collect()).await?;
         Ok(acquisitions(self.decode(CALL, &rows)?, keys))
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
         let query = self.lease_query(&self.leases().renew, key, duration);
-        Ok(!short::run(&mut self.open().await?, "renewing a lease", query).await?.is_empty())
+        Ok(!standalone::run(&mut self.open().await?, "renewing a lease", query).await?.is_empty())
     }
 
     async fn release_lease(
@@ -53,7 +53,7 @@ impl LeaseStore for SqliteInbox {
         after: Duration,
     ) -> Result<bool, StoreError> {
         let query = self.lease_query(&self.leases().release, key, after);
-        Ok(!short::run(session, "releasing a lease", query).await?.is_empty())
+        Ok(!standalone::run(session, "releasing a lease", query).await?.is_empty())
     }
 
     async fn complete_lease(

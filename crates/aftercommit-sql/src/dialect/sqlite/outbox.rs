@@ -19,7 +19,7 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, Sqlite
 
 use super::options::SqliteOutboxOptions;
 use super::store::SqliteInbox;
-use super::{fault, short};
+use super::{fault, standalone};
 use crate::row::Ending;
 use statements::Statements;
 
@@ -107,7 +107,7 @@ impl SqliteOutbox {
         call: &'static str,
         query: Query<'_, Sqlite, SqliteArguments>,
     ) -> Result<Vec<SqliteRow>, StoreError> {
-        short::run(&mut self.inbox.open().await?, call, query).await
+        standalone::run(&mut self.inbox.open().await?, call, query).await
     }
 
     /// Events that have no name by which their result could be written down. What is behind them in their aggregates stays.

@@ -9,7 +9,7 @@ use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::short;
+use super::standalone;
 use super::store::{SqliteInbox, SqliteQuery};
 use crate::clock::Clock;
 use crate::retention::{self, PRUNED_THROUGH};
@@ -48,7 +48,7 @@ impl RetentionStore for SqliteInbox {
     async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
         const CALL: &str = "updating the retention state";
         let query = self.query(&retention::report(&Clock::SQLITE, report)).bind(report.consumer.as_str());
-        let rows = short::run(&mut self.open().await?, CALL, query).await?;
+        let rows = standalone::run(&mut self.open().await?, CALL, query).await?;
         Ok(self.decode(CALL, &rows)?.into_iter().find_map(|(now,)| now))
     }
 
@@ -73,7 +73,7 @@ impl RetentionStore for SqliteInbox {
             ]);
             let queries =
                 statements.map(|sql| self.prune_query(&sql, prune).bind(&after).bind(&last)).collect();
-            let rows = short::run_all(&mut self.open().await?, CALL, queries).await?;
+            let rows = standalone::run_all(&mut self.open().await?, CALL, queries).await?;
             (count,) = self.decode(CALL, &rows)?.pop().unwrap_or_default();
         }
         *cursor = last;
@@ -86,7 +86,7 @@ impl RetentionStore for SqliteInbox {
         let counts: Vec<(u64,)> = if prune.dry_run {
             self.read(CALL, query).await?
         } else {
-            self.decode(CALL, &short::run(&mut self.open().await?, CALL, query).await?)?
+            self.decode(CALL, &standalone::run(&mut self.open().await?, CALL, query).await?)?
         };
         Ok(counts.into_iter().map(|(count,)| count).sum())
     }

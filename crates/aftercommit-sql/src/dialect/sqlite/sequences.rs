@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
 use super::options::SqliteInboxOptions;
-use super::short;
+use super::standalone;
 use super::statements::safe;
 use super::store::SqliteInbox;
 
@@ -74,7 +74,7 @@ impl SequenceStore for SqliteInbox {
     ) -> Result<bool, StoreError> {
         let query =
             sqlx::query(safe(&self.sequences().skip)).bind(consumer.as_str()).bind(aggregate).bind(sequence);
-        let changed = short::run(&mut self.open().await?, "skipping in a sequence", query).await?;
+        let changed = standalone::run(&mut self.open().await?, "skipping in a sequence", query).await?;
         Ok(!changed.is_empty())
     }
 }

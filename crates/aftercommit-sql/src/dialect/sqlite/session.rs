@@ -10,13 +10,13 @@ use sqlx::{Connection, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
 use tokio::sync::OwnedMutexGuard;
 
+use super::file::Place;
 use super::hooks::Hooks;
-use super::place::Place;
 use super::statements::BEGIN;
 use super::store::Shared;
 use super::{counters, fault};
 use crate::claimed::answers;
-use crate::phase::Phase;
+use crate::session::Phase;
 
 /// One connection to SQLite. See [`Session`].
 ///

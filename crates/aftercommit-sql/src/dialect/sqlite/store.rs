@@ -11,10 +11,10 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, Sqlite
 use sqlx::{AssertSqlSafe, FromRow, Row};
 use time::OffsetDateTime;
 
+use super::file::Place;
 use super::hooks::Hooks;
 use super::options::SqliteInboxOptions;
 use super::outbox::SqliteOutbox;
-use super::place::Place;
 use super::session::SqliteSession;
 use super::statements::Statements;
 use super::{check, fault, migrate, sequences};

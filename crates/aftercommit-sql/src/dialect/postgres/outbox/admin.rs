@@ -9,7 +9,7 @@ use sqlx::{QueryBuilder, Row};
 
 use super::super::fault;
 use super::{PgOutbox, row};
-use crate::admin::{Act, Dialect, Statement, bounded, group};
+use crate::outbox_admin::{Act, Dialect, Statement, bounded, group};
 
 /// `ARRAY` runs the query once and before all else, so that no more rows are locked than it may answer.
 const DIALECT: Dialect = Dialect {

@@ -9,7 +9,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 use time::OffsetDateTime;
 
-use super::reach::Place;
+use super::scan_hint::Place;
 use crate::row::headers;
 
 /// A claimed event and its place.

@@ -36,7 +36,7 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
 /// Rows are found again by `ctid`: no plan then reads the whole table for a few of them, however wrong its estimates are. They
 /// come in the order of the index, and no further than needed, since nothing sorts them in between.
 ///
-/// The parameters from the sixth on say how far to look, see [`Reach`](super::reach::Reach), and the last but one how many bytes to take.
+/// The parameters from the sixth on say how far to look, see [`Reach`](super::scan_hint::Reach), and the last but one how many bytes to take.
 const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     SELECT e.ctid, aggregate_id, destination, sequence, $4 <> (destination = ANY ($5::text[])) AS ordered, {size} AS size \
     FROM (SELECT ctid AS place FROM {events} WHERE {due} \

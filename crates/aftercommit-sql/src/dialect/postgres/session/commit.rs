@@ -11,7 +11,7 @@ use crate::dialect::postgres::driver::within;
 use crate::dialect::postgres::fault;
 use crate::dialect::postgres::proof::{self, Violation};
 use crate::dialect::postgres::statements::safe;
-use crate::phase::Phase;
+use crate::session::Phase;
 
 const PROOF: &str = "the last statement";
 

@@ -8,7 +8,7 @@ use sqlx::sqlite::{Sqlite, SqliteRow};
 use sqlx::{QueryBuilder, Row};
 
 use super::{SqliteOutbox, row};
-use crate::admin::{Act, Dialect, Statement, bounded, group};
+use crate::outbox_admin::{Act, Dialect, Statement, bounded, group};
 
 const DIALECT: Dialect = Dialect {
     now: "strftime('%Y-%m-%dT%H:%M:%fZ', 'now')",

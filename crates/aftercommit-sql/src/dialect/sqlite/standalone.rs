@@ -10,7 +10,7 @@ use super::fault;
 use super::hooks::Hooks;
 use super::session::{SqliteSession, roll_back};
 use super::statements::BEGIN;
-use crate::phase::Phase;
+use crate::session::Phase;
 
 /// Runs one statement and commits it.
 pub(super) async fn run(

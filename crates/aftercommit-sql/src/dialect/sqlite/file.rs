@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use aftercommit_inbox::{Fault, StoreError};
 
-use super::writer::{Turns, turns};
+use super::write_lock::{Turns, turns};
 
 /// The file of a store and the queue of its writers.
 ///

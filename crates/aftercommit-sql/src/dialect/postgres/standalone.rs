@@ -10,7 +10,7 @@ use super::driver::{self, roll_back, within};
 use super::fault;
 use super::session::PgSession;
 use super::statements::Sql;
-use crate::phase::Phase;
+use crate::session::Phase;
 
 /// Runs one statement and commits it.
 pub(super) async fn run(
