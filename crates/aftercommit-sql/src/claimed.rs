@@ -4,7 +4,7 @@ use aftercommit_core::MessageId;
 
 /// One answer per id, given the ids that the database inserted. An id that occurs twice, which
 /// callers must not do, is claimed once: two `true` would be two effects.
-pub(crate) fn answers(ids: &[&MessageId], mut inserted: Vec<String>) -> Vec<bool> {
+pub(crate) fn claim_results(ids: &[&MessageId], mut inserted: Vec<String>) -> Vec<bool> {
     // Databases do not promise an order for RETURNING.
     inserted.sort_unstable();
     let mut inserted = inserted.into_iter().peekable();
@@ -17,11 +17,11 @@ mod tests {
 
     fn ask(ids: &[&str], inserted: &[&str]) -> Vec<bool> {
         let ids: Vec<_> = ids.iter().map(|id| MessageId::new(*id).unwrap()).collect();
-        answers(&ids.iter().collect::<Vec<_>>(), inserted.iter().map(|&id| id.to_owned()).collect())
+        claim_results(&ids.iter().collect::<Vec<_>>(), inserted.iter().map(|&id| id.to_owned()).collect())
     }
 
     #[test]
-    fn each_id_gets_its_own_answer() {
+    fn each_id_gets_its_own_result() {
         assert_eq!(ask(&["A", "a", "b", "c"], &["c", "A"]), [true, false, false, true]);
         assert_eq!(ask(&["a"], &[]), [false]);
         assert_eq!(ask(&[], &[]), [false; 0]);

@@ -19,14 +19,14 @@ pub(crate) fn of_driver(error: &sqlx::Error) -> Option<Fault> {
     }
 }
 
-/// The first answer of `judge` along an error's chain of sources.
-pub(crate) fn along(
+/// The first answer of `classify` along an error's chain of sources.
+pub(crate) fn classify_chain(
     error: &(dyn Error + 'static),
-    judge: impl Fn(&sqlx::Error) -> Option<Fault>,
+    classify: impl Fn(&sqlx::Error) -> Option<Fault>,
 ) -> Option<Fault> {
     let mut next = Some(error);
     while let Some(error) = next {
-        if let Some(fault) = error.downcast_ref::<sqlx::Error>().and_then(&judge) {
+        if let Some(fault) = error.downcast_ref::<sqlx::Error>().and_then(&classify) {
             return Some(fault);
         }
         next = error.source();

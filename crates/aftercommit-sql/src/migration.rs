@@ -62,7 +62,7 @@ pub(crate) fn current(all: &'static [Migration], found: i32) -> Result<(), Store
     Ok(())
 }
 
-pub(crate) fn absent(table: &str) -> StoreError {
+pub(crate) fn missing_table(table: &str) -> StoreError {
     let what =
         format!("there is no table {table}: run migrate(), or set the schema and prefix that were migrated");
     StoreError::new(Fault::Schema, what)
@@ -87,7 +87,7 @@ mod tests {
         &[Migration { version: 1, name: "a", sql: "" }, Migration { version: 2, name: "b", sql: "" }];
 
     #[test]
-    fn what_is_missing_runs_in_order() {
+    fn missing_migrations_run_in_order() {
         let versions = |found| -> Vec<_> { missing(TWO, found).unwrap().iter().map(|m| m.version).collect() };
         assert_eq!(versions(0), [1, 2]);
         assert_eq!(versions(1), [2]);

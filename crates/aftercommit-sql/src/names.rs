@@ -65,12 +65,12 @@ pub(crate) struct Name(String);
 
 impl Name {
     /// PostgreSQL cuts identifiers at 63 bytes, silently: two prefixes could become one.
-    const MOST: usize = 63;
+    const MAX_LEN: usize = 63;
     const LONGEST_SUFFIX: usize = "inbox_schema_versions".len();
 
     #[cfg(feature = "postgres")]
     pub(crate) fn schema(name: impl Into<String>) -> Result<Self, ConfigError> {
-        Self::checked("the schema's name", name.into(), Self::MOST)
+        Self::checked("the schema's name", name.into(), Self::MAX_LEN)
     }
 
     /// May be empty.
@@ -79,7 +79,7 @@ impl Name {
         if name.is_empty() {
             return Ok(Self(name));
         }
-        Self::checked("the table prefix", name, Self::MOST - Self::LONGEST_SUFFIX)
+        Self::checked("the table prefix", name, Self::MAX_LEN - Self::LONGEST_SUFFIX)
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_could_end_the_quotes_or_be_cut_is_refused() {
+    fn unquotable_and_overlong_names_are_rejected() {
         for bad in ["", "a\"b", "a b", "1a", "é", "a;b", "a.b", &"a".repeat(64)] {
             Name::schema(bad).unwrap_err();
         }

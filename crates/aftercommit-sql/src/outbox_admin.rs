@@ -16,33 +16,33 @@ pub(crate) struct Dialect {
     pub(crate) age: &'static str,
     pub(crate) least: &'static str,
     /// What stands before and behind a query to mean one of its rows.
-    pub(crate) one_of: (&'static str, &'static str),
+    pub(crate) in_subquery: (&'static str, &'static str),
     /// Passes over rows that somebody else is changing.
     pub(crate) lock: &'static str,
 }
 
 /// What an operator does with events.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     Retry,
     Discard,
 }
 
 /// A part of the table that has an index of its own: whoever looks for failed events does not go through published ones.
-struct Part {
-    within: &'static str,
+struct Subset {
+    condition: &'static str,
     order: &'static str,
     position: &'static str,
 }
 
-const FAILED: Part = Part { within: "outcome = 'failed'", order: "position", position: "position" };
+const FAILED: Subset = Subset { condition: "outcome = 'failed'", order: "position", position: "position" };
 /// The plus keeps SQLite from going through the whole table in the order of its key.
-const WAITING: Part =
-    Part { within: "outcome IS NULL", order: "next_attempt_at, position", position: "+position" };
-const PUBLISHED: Part =
-    Part { within: "published_at IS NOT NULL", order: "published_at DESC", position: "position" };
+const WAITING: Subset =
+    Subset { condition: "outcome IS NULL", order: "next_attempt_at, position", position: "+position" };
+const PUBLISHED: Subset =
+    Subset { condition: "published_at IS NOT NULL", order: "published_at DESC", position: "position" };
 /// For one that is named: the filter has its id.
-const NAMED: Part = Part { within: "true", order: "position", position: "position" };
+const BY_ID: Subset = Subset { condition: "true", order: "position", position: "position" };
 
 /// Only these can be changed: whatever a relay holds is its own, and what was published is gone.
 const IDLE: &str = "status IN ('failed', 'pending')";
@@ -67,7 +67,7 @@ const MESSAGE: &str = "schema_version, trace_id, correlation_id, partition_key, 
 const RETRY: &str = "UPDATE {events} SET status = 'pending', attempts = 0, next_attempt_at = \
     CASE status WHEN 'failed' THEN {now} ELSE {least}(next_attempt_at, {now}) END WHERE event_id ";
 
-const OF_STATS: &str = "SELECT destination, status, attempts, {age} AS age, \
+const STATS_ROWS: &str = "SELECT destination, status, attempts, {age} AS age, \
     CASE WHEN status = 'failed' AND {next} IS NOT NULL THEN aggregate_id END AS waiting FROM {events} WHERE ";
 
 /// One statement that grows.
@@ -87,14 +87,17 @@ where
         Self { query: QueryBuilder::new(""), tables, dialect }
     }
 
-    pub(crate) fn list(mut self, filter: &Filter, most: i64) -> QueryBuilder<DB> {
-        for (index, part) in parts(filter).iter().enumerate() {
+    pub(crate) fn list(mut self, filter: &Filter, limit: i64) -> QueryBuilder<DB> {
+        for (index, subset) in subsets(filter).iter().enumerate() {
             self.push(if index > 0 { " UNION ALL " } else { "" });
-            self.push("SELECT * FROM (SELECT ").push(ENTRY).push(" FROM {events} WHERE ").push(part.within);
-            self.narrow(filter).push(" ORDER BY ").push(part.order).push(" LIMIT ").bind(most);
+            self.push("SELECT * FROM (SELECT ")
+                .push(ENTRY)
+                .push(" FROM {events} WHERE ")
+                .push(subset.condition);
+            self.push_filter(filter).push(" ORDER BY ").push(subset.order).push(" LIMIT ").bind(limit);
             self.push(") AS part");
         }
-        self.push(" LIMIT ").bind(most);
+        self.push(" LIMIT ").bind(limit);
         self.query
     }
 
@@ -104,14 +107,14 @@ where
         self.query
     }
 
-    pub(crate) fn change(mut self, act: Act, batch: &Batch) -> QueryBuilder<DB> {
-        match act {
+    pub(crate) fn change(mut self, action: Action, batch: &Batch) -> QueryBuilder<DB> {
+        match action {
             _ if batch.dry_run => self.push("SELECT ").push(ENTRY).push(" FROM {events} WHERE event_id "),
-            Act::Retry => self.push(RETRY),
-            Act::Discard => self.push("DELETE FROM {events} WHERE event_id "),
+            Action::Retry => self.push(RETRY),
+            Action::Discard => self.push("DELETE FROM {events} WHERE event_id "),
         };
-        let (before, behind) = self.dialect.one_of;
-        self.push(before).pick(act, batch).push(behind).push(" AND ").push(IDLE);
+        let (before, after) = self.dialect.in_subquery;
+        self.push(before).push_batch_ids(action, batch).push(after).push(" AND ").push(IDLE);
         if !batch.dry_run {
             self.push(" RETURNING ").push(ENTRY);
         }
@@ -121,29 +124,29 @@ where
     pub(crate) fn stats(mut self, filter: &Filter) -> QueryBuilder<DB> {
         self.push("SELECT destination, status, count(*), max(age), CAST(max(attempts) AS bigint), ");
         self.push("count(DISTINCT waiting) FROM (");
-        for (index, part) in parts(filter).iter().enumerate() {
+        for (index, subset) in subsets(filter).iter().enumerate() {
             self.push(if index > 0 { " UNION ALL " } else { "" });
-            self.push(OF_STATS).push(part.within).narrow(filter);
+            self.push(STATS_ROWS).push(subset.condition).push_filter(filter);
         }
         self.push(") AS events GROUP BY destination, status ORDER BY destination, status");
         self.query
     }
 
     /// The ids of a batch.
-    fn pick(&mut self, act: Act, batch: &Batch) -> &mut Self {
+    fn push_batch_ids(&mut self, action: Action, batch: &Batch) -> &mut Self {
         let filter = &batch.filter;
-        let part = match filter.status {
-            _ if filter.id.is_some() => NAMED,
-            Some(Status::Pending) if act == Act::Retry => WAITING,
+        let subset = match filter.status {
+            _ if filter.id.is_some() => BY_ID,
+            Some(Status::Pending) if action == Action::Retry => WAITING,
             _ => FAILED,
         };
-        self.push("SELECT event_id FROM {events} WHERE ").push(part.within).push(" AND ").push(IDLE);
-        self.narrow(filter).push(" AND ").push(part.position).push(" > ").bind(batch.after);
-        self.push(" ORDER BY ").push(part.position).push(" LIMIT ").bind(bounded(batch.most));
+        self.push("SELECT event_id FROM {events} WHERE ").push(subset.condition).push(" AND ").push(IDLE);
+        self.push_filter(filter).push(" AND ").push(subset.position).push(" > ").bind(batch.after);
+        self.push(" ORDER BY ").push(subset.position).push(" LIMIT ").bind(row_limit(batch.most));
         self.push(if batch.dry_run { "" } else { self.dialect.lock })
     }
 
-    fn narrow(&mut self, filter: &Filter) -> &mut Self {
+    fn push_filter(&mut self, filter: &Filter) -> &mut Self {
         for (condition, text) in [
             (" AND event_id = ", &filter.id),
             (" AND destination = ", &filter.destination),
@@ -178,14 +181,14 @@ where
 }
 
 /// A number of rows, as databases count them.
-pub(crate) fn bounded(most: usize) -> i64 {
-    i64::try_from(most).unwrap_or(i64::MAX)
+pub(crate) fn row_limit(limit: usize) -> i64 {
+    i64::try_from(limit).unwrap_or(i64::MAX)
 }
 
 /// Where the events of a filter are.
-const fn parts(filter: &Filter) -> &'static [Part] {
+const fn subsets(filter: &Filter) -> &'static [Subset] {
     match filter.status {
-        _ if filter.id.is_some() => &[NAMED],
+        _ if filter.id.is_some() => &[BY_ID],
         None => &[FAILED, WAITING],
         Some(Status::Failed) => &[FAILED],
         Some(Status::Pending | Status::Processing) => &[WAITING],

@@ -21,7 +21,7 @@ pub(crate) fn headers(text: Option<String>) -> Headers {
 }
 
 /// An event's headers and native properties as they are stored.
-pub(crate) fn encoded(event: &Event) -> Result<(Option<String>, Option<String>), StoreError> {
+pub(crate) fn encode_headers(event: &Event) -> Result<(Option<String>, Option<String>), StoreError> {
     let message = event.message();
     let both =
         json::encode(&message.headers).and_then(|headers| Ok((headers, json::encode(&message.native)?)));
@@ -31,7 +31,7 @@ pub(crate) fn encoded(event: &Event) -> Result<(Option<String>, Option<String>),
 }
 
 /// What is written to an event that was not published.
-pub(crate) struct Ending {
+pub(crate) struct UnsentUpdate {
     /// Seconds; 0 keeps the time at which it was due.
     pub(crate) after: f64,
     pub(crate) counts: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Ending {
     pub(crate) error: Option<String>,
 }
 
-impl Ending {
+impl UnsentUpdate {
     pub(crate) fn new(event: &Unsent) -> Self {
         let (after, counts, is_final) = match event.verdict {
             Verdict::Unanswered { after } => (after.as_secs_f64(), false, false),
@@ -55,7 +55,7 @@ impl Ending {
 }
 
 /// An event outside a transaction would stay whatever becomes of the change that it tells of.
-pub(crate) fn outside() -> StoreError {
+pub(crate) fn not_in_transaction() -> StoreError {
     let what = "an event can be appended inside a transaction only: begin one with sqlx, write what the event tells of, \
         append, commit";
     StoreError::new(Fault::Refused, what)

@@ -6,9 +6,9 @@ use aftercommit_inbox::{Fault, StoreError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Outside a transaction, every call answered.
-    Rest,
+    Idle,
     /// A call has not returned: nobody knows what the connection is in the middle of.
-    Calling,
+    InCall,
     /// Inside a transaction.
     Open,
     /// Inside a transaction whose claims were just proved: COMMIT may follow.
@@ -26,7 +26,7 @@ impl Phase {
             return Ok(());
         }
         Err(match self {
-            Self::Calling | Self::Dead => {
+            Self::InCall | Self::Dead => {
                 StoreError::new(Fault::Unavailable, format!("{call} on a connection that is lost"))
             }
             other => StoreError::new(Fault::Aborted, format!("{call} out of order, in phase {other:?}")),

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_url_of_it_is_refused() {
+    fn other_urls_are_rejected() {
         for url in ["", "secret", "postgres:secret", "mysql://u:secret@h/d", "postgres://u:secret@h:x/d"] {
             let text = postgres_server(url).unwrap_err().to_string();
             assert!(

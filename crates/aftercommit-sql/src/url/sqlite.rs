@@ -63,8 +63,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_file_is_refused() {
-        for (url, says) in [
+    fn urls_without_a_file_are_rejected() {
+        for (url, expected) in [
             ("sqlite:x.db?mode=ro", "\"mode\""),
             ("sqlite:x.db?a&b=secret", "\"a\""),
             ("sqlite:?mode=memory", "\"mode\""),
@@ -77,7 +77,7 @@ mod tests {
             ("postgres://h/d", "sqlite:"),
         ] {
             let text = sqlite_file(url).unwrap_err().to_string();
-            assert!(text.contains(says) && !text.contains("secret"), "{url}: {text}");
+            assert!(text.contains(expected) && !text.contains("secret"), "{url}: {text}");
         }
     }
 }

@@ -8,7 +8,7 @@ use super::options::PgInboxOptions;
 use super::{fault, migrate};
 use crate::names::Tables;
 
-const OLDEST: i32 = 130_000;
+const MIN_VERSION: i32 = 130_000;
 
 /// Everything as this connection sees it: role, database and connection settings included.
 const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS version, \
@@ -22,18 +22,18 @@ const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS ver
 
 /// Whose tables are used.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Part {
+pub(super) enum Feature {
     Inbox,
     Outbox,
     Leases,
     Retention,
 }
 
-impl Part {
+impl Feature {
     /// What is needed, as pairs of a table and a right on it.
-    fn rights(self, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
+    fn privileges(self, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
         const ALL: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
-        let rights: &[(&str, &[&'static str])] = match self {
+        let privileges: &[(&str, &[&'static str])] = match self {
             Self::Inbox => &[(&tables.messages, &["SELECT", "INSERT", "DELETE"]), (&tables.attempts, ALL)],
             Self::Outbox => &[(&tables.events, ALL)],
             Self::Leases => &[(&tables.leases, ALL)],
@@ -43,7 +43,10 @@ impl Part {
                 (&tables.archive, &["INSERT"]),
             ],
         };
-        rights.iter().flat_map(|(table, rights)| rights.iter().map(|right| (*table, *right))).unzip()
+        privileges
+            .iter()
+            .flat_map(|(table, privileges)| privileges.iter().map(|privilege| (*table, *privilege)))
+            .unzip()
     }
 }
 
@@ -52,7 +55,7 @@ pub(super) async fn run(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
     tables: &Tables,
-    part: Part,
+    feature: Feature,
 ) -> Result<(), StoreError> {
     const CALL: &str = "checking the settings";
     let failed = |source| fault::error(fault::of_statement(&source), CALL, source);
@@ -60,14 +63,16 @@ pub(super) async fn run(
     let row = sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await.map_err(failed)?;
     let settings = Settings::read(&row).map_err(failed)?;
     settings.can_write()?;
-    let (places, rights) = part.rights(tables);
-    migrate::check(&mut conn, tables, &places).await?;
-    if let Some(denied) = denied(&mut conn, &places, &rights).await.map_err(failed)? {
-        return Err(StoreError::new(Fault::Schema, denied));
+    let (names, privileges) = feature.privileges(tables);
+    migrate::check(&mut conn, tables, &names).await?;
+    if let Some(missing_privilege) =
+        missing_privilege(&mut conn, &names, &privileges).await.map_err(failed)?
+    {
+        return Err(StoreError::new(Fault::Schema, missing_privilege));
     }
-    let unlogged = unlogged(&mut conn, &places).await.map_err(failed)?;
+    let unlogged = unlogged(&mut conn, &names).await.map_err(failed)?;
     conn.rollback().await.map_err(failed)?;
-    let findings: Vec<_> = settings.vanishing().chain(unlogged).collect();
+    let findings: Vec<_> = settings.unsafe_settings().chain(unlogged).collect();
     if findings.is_empty() {
         return Ok(());
     }
@@ -112,7 +117,7 @@ impl Settings {
     }
 
     fn can_write(&self) -> Result<(), StoreError> {
-        let (fault, what) = if self.version < OLDEST {
+        let (fault, what) = if self.version < MIN_VERSION {
             let what = format!("PostgreSQL {} is too old: 13 is the oldest supported", self.version / 10_000);
             (Fault::Schema, what)
         } else if self.standby {
@@ -135,7 +140,7 @@ impl Settings {
         Err(StoreError::new(fault, what))
     }
 
-    fn vanishing(&self) -> impl Iterator<Item = String> {
+    fn unsafe_settings(&self) -> impl Iterator<Item = String> {
         let fsync = (self.fsync == "off").then_some(
             "fsync = off: a crash of the machine loses committed rows; set fsync = on in postgresql.conf and restart",
         );
@@ -159,24 +164,24 @@ impl Settings {
 }
 
 /// A right that the role lacks on our tables.
-async fn denied(
+async fn missing_privilege(
     conn: &mut PgConnection,
-    places: &[&str],
-    rights: &[&str],
+    names: &[&str],
+    privileges: &[&str],
 ) -> Result<Option<String>, sqlx::Error> {
     let sql = "SELECT format('GRANT %s ON %s TO %I', wanted, place, current_user) \
         FROM unnest($1::text[], $2::text[]) AS t (place, wanted) \
         WHERE NOT has_table_privilege(place, wanted) LIMIT 1";
-    let query = sqlx::query_scalar(sql).bind(places).bind(rights).persistent(false);
+    let query = sqlx::query_scalar(sql).bind(names).bind(privileges).persistent(false);
     let grant: Option<String> = query.fetch_optional(conn).await?;
     Ok(grant.map(|grant| format!("the role lacks a right on our tables: {grant}")))
 }
 
 /// Tables that a crash of the server empties.
-async fn unlogged(conn: &mut PgConnection, places: &[&str]) -> Result<Vec<String>, sqlx::Error> {
+async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<String>, sqlx::Error> {
     let sql = "SELECT oid::regclass::text FROM pg_class \
         WHERE oid IN (SELECT to_regclass(place) FROM unnest($1::text[]) AS t (place)) AND relpersistence <> 'p'";
-    let found: Vec<String> = sqlx::query_scalar(sql).bind(places).persistent(false).fetch_all(conn).await?;
+    let found: Vec<String> = sqlx::query_scalar(sql).bind(names).persistent(false).fetch_all(conn).await?;
     Ok(found
         .iter()
         .map(|table| {

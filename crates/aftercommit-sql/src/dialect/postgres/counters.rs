@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use super::session::{PgSession, texts};
 use super::statements::Sql;
 use super::{fault, standalone};
-use crate::claimed::answers;
+use crate::claimed::claim_results;
 
 pub(super) async fn record_failure(
     session: &mut PgSession,
@@ -63,7 +63,10 @@ pub(super) async fn record_first_starts(
     let rows =
         change_starts(session, CALL, session.installed.sql.record_first_starts(), consumer, ids).await?;
     let recorded: Result<_, _> = rows.iter().map(|row| row.try_get(0)).collect();
-    Ok(answers(ids, recorded.map_err(|source| fault::error(fault::of_statement(&source), CALL, source))?))
+    Ok(claim_results(
+        ids,
+        recorded.map_err(|source| fault::error(fault::of_statement(&source), CALL, source))?,
+    ))
 }
 
 pub(super) async fn forget_starts(
@@ -88,7 +91,7 @@ async fn change_starts(
         .bind(consumer.as_str())
         .bind(texts(ids))
         .persistent(session.shared.options.named_statements);
-    standalone::run(session, call, session.installed.sql.begin_marking(), query).await
+    standalone::run(session, call, session.installed.sql.begin_unsynced(), query).await
 }
 
 pub(super) async fn forget(
@@ -118,6 +121,6 @@ async fn counted(
     call: &'static str,
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Option<PgRow>, StoreError> {
-    let begin = session.installed.sql.begin_counting();
+    let begin = session.installed.sql.begin_durable();
     Ok(standalone::run(session, call, begin, query).await?.pop())
 }

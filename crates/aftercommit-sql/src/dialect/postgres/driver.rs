@@ -39,7 +39,7 @@ pub(super) async fn begin_and_execute(
 }
 
 /// A call that is not answered in time ends like a lost connection.
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, sqlx::Error> {

@@ -63,8 +63,8 @@ pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
         return Fault::Unknown;
     };
     let code = found.code();
-    let doubtful = ["08", "53", "57", "58", "XX"].iter().any(|class| code.starts_with(class));
-    if doubtful || code == "40003" || found.severity() != PgSeverity::Error {
+    let is_ambiguous = ["08", "53", "57", "58", "XX"].iter().any(|class| code.starts_with(class));
+    if is_ambiguous || code == "40003" || found.severity() != PgSeverity::Error {
         return Fault::Unknown;
     }
     match code {
@@ -102,7 +102,7 @@ fn of_database(error: &sqlx::Error) -> Option<&PgDatabaseError> {
 }
 
 /// Poolers that lost our prepared statements, connections, credentials, a missing database, resources, a server that stops or starts, the system.
-const AWAY: [&str; 13] =
+const UNAVAILABLE: [&str; 13] =
     ["42P05", "26000", "40003", "57P01", "57P02", "57P03", "57P04", "57P05", "08", "28", "3D", "53", "58"];
 
 fn by_code(code: &str) -> Option<Fault> {
@@ -112,5 +112,5 @@ fn by_code(code: &str) -> Option<Fault> {
     if code == DISK_FULL {
         return Some(Fault::Full);
     }
-    AWAY.iter().any(|away| code.starts_with(away)).then_some(Fault::Unavailable)
+    UNAVAILABLE.iter().any(|prefix| code.starts_with(prefix)).then_some(Fault::Unavailable)
 }

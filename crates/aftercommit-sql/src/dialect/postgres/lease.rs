@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnection, PgRow};
 
-use super::check::Part;
+use super::check::Feature;
 use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::session::PgSession;
@@ -43,7 +43,7 @@ fn sql_for_all(installed: &Installation, template: &str, keys: &[&LeaseKey], dur
 #[async_trait]
 impl LeaseStore for PgInbox {
     async fn check_leases(&self) -> Result<(), StoreError> {
-        self.look(Part::Leases).await
+        self.check_feature(Feature::Leases).await
     }
 
     async fn acquire_leases(

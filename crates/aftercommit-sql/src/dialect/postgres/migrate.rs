@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Connection, Row};
 
 use super::fault;
 use super::installation::{INDEPENDENT, Installation};
-use crate::migration::{Addition, Migration, absent, additions, current, missing};
+use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
 use crate::names::{Tables, quoted};
 
 const MIGRATIONS: &[Migration] = &[
@@ -46,7 +46,8 @@ pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Resul
         fault => fault::error(fault, CALL, source),
     };
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
-    let found = locked(&mut transaction, &target.schema, &target.tables).await.map_err(failed)?;
+    let found =
+        lock_and_read_version(&mut transaction, &target.schema, &target.tables).await.map_err(failed)?;
     let steps = missing(MIGRATIONS, found)?;
     for step in steps {
         apply(&mut transaction, &target.tables, step).await.map_err(failed)?;
@@ -92,7 +93,11 @@ pub(super) async fn pending(conn: &mut PgConnection, tables: &Tables) -> Result<
 }
 
 /// Takes the lock, makes schema and bookkeeping where they are missing, and answers the version.
-async fn locked(conn: &mut PgConnection, schema: &str, tables: &Tables) -> Result<i32, sqlx::Error> {
+async fn lock_and_read_version(
+    conn: &mut PgConnection,
+    schema: &str,
+    tables: &Tables,
+) -> Result<i32, sqlx::Error> {
     sqlx::query("SELECT pg_advisory_xact_lock(hashtextextended('aftercommit ' || $1, 0))")
         .bind(&tables.versions)
         .persistent(false)
@@ -134,7 +139,7 @@ async fn apply(conn: &mut PgConnection, tables: &Tables, step: &Migration) -> Re
 pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str]) -> Result<(), StoreError> {
     let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
     let found = version(conn, tables).await.map_err(failed)?;
-    current(MIGRATIONS, found.ok_or_else(|| absent(&tables.versions))?)?;
+    current(MIGRATIONS, found.ok_or_else(|| missing_table(&tables.versions))?)?;
     let mut needed = vec![&*tables.messages, &tables.attempts, &tables.events, &tables.sequences];
     for table in used {
         if !needed.contains(table) {
@@ -143,7 +148,7 @@ pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str
     }
     for table in needed {
         if !exists(conn, table).await.map_err(failed)? {
-            return Err(absent(table));
+            return Err(missing_table(table));
         }
     }
     Ok(())

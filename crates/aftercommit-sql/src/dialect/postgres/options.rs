@@ -105,7 +105,7 @@ impl PgInboxOptions {
 
     /// What the server cannot end (a network that swallows everything) is ended here, later than the
     /// server would have.
-    pub(super) fn answer_timeout(&self) -> Duration {
+    pub(super) fn response_timeout(&self) -> Duration {
         self.statement_timeout.saturating_add(Duration::from_secs(5))
     }
 }

@@ -17,14 +17,14 @@ use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
 
-use super::check::Part;
+use super::check::Feature;
 use super::options::PgOutboxOptions;
 use super::statements::Sql;
 use super::store::PgInbox;
 use super::{fault, standalone};
-use crate::row::Ending;
-use prune_hint::Pruned;
-use scan_hint::{Place, Reach};
+use crate::row::UnsentUpdate;
+use prune_hint::PruneHint;
+use scan_hint::{Cursor, ScanHint};
 pub(super) use statements::Statements;
 
 /// A transactional outbox in PostgreSQL. Cheap to clone.
@@ -53,8 +53,8 @@ pub(super) use statements::Statements;
 #[derive(Clone)]
 pub struct PgOutbox {
     inbox: PgInbox,
-    reach: Arc<Reach>,
-    pruned: Arc<Pruned>,
+    scan_hint: Arc<ScanHint>,
+    prune_hint: Arc<PruneHint>,
 }
 
 impl PgOutbox {
@@ -111,13 +111,13 @@ impl PgOutbox {
     }
 
     pub(super) fn from_inbox(inbox: PgInbox) -> Self {
-        Self { inbox, reach: Arc::default(), pruned: Arc::default() }
+        Self { inbox, scan_hint: Arc::default(), prune_hint: Arc::default() }
     }
 
     /// Claims among all events, or among those behind a place.
     async fn claim_from(
         &self,
-        place: Option<Place>,
+        cursor: Option<Cursor>,
         token: &Token,
         lease: Duration,
         wanted: &Wanted<'_>,
@@ -131,8 +131,8 @@ impl PgOutbox {
             .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
             .bind(wanted.orders.is_usually_kept())
             .bind(wanted.orders.exceptions())
-            .bind(place.map(|Place(due, _)| due))
-            .bind(place.map(|Place(_, position)| position))
+            .bind(cursor.map(|Cursor(due, _)| due))
+            .bind(cursor.map(|Cursor(_, position)| position))
             .bind(wanted.newer_than.map(|time| time.as_secs_f64()))
             .bind(wanted.destinations.is_only())
             .bind(ones().map(|one| one.name.as_str()).collect::<Vec<_>>())
@@ -140,14 +140,14 @@ impl PgOutbox {
             .bind(wanted.destinations.names().collect::<Vec<_>>())
             .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
             .bind(wanted.refused);
-        let begun = Instant::now();
+        let started = Instant::now();
         let rows = self.run(CALL, installed.outbox.begin_claiming(), query).await?;
         let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
         let mut events = events.map_err(|source| fault::error(Fault::Schema, CALL, source))?;
-        events.sort_unstable_by_key(|(Place(_, position), _)| *position);
-        let last = events.iter().map(|(place, _)| *place).max();
-        if is_usual(wanted) {
-            self.reach.learn(place.is_none(), last, begun.elapsed());
+        events.sort_unstable_by_key(|(Cursor(_, position), _)| *position);
+        let last = events.iter().map(|(cursor, _)| *cursor).max();
+        if is_general(wanted) {
+            self.scan_hint.record(cursor.is_none(), last, started.elapsed());
         }
         Ok(events.into_iter().map(|(_, event)| event).collect())
     }
@@ -170,11 +170,11 @@ impl PgOutbox {
         begin: Sql,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<usize, StoreError> {
-        self.answer(call, begin, query, row::count).await
+        self.fetch_one(call, begin, query, row::count).await
     }
 
     /// The same for any statement that answers one row.
-    async fn answer<T>(
+    async fn fetch_one<T>(
         &self,
         call: &'static str,
         begin: Sql,
@@ -182,13 +182,13 @@ impl PgOutbox {
         read: impl FnOnce(&PgRow) -> Result<T, sqlx::Error> + Send,
     ) -> Result<T, StoreError> {
         let rows = self.run(call, begin, query).await?;
-        let answer = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(read);
-        answer.map_err(|source| fault::error(Fault::Unavailable, call, source))
+        let response = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(read);
+        response.map_err(|source| fault::error(Fault::Unavailable, call, source))
     }
 }
 
 /// Whether a claim is for all that is due, or nearly: others find other things.
-const fn is_usual(wanted: &Wanted<'_>) -> bool {
+const fn is_general(wanted: &Wanted<'_>) -> bool {
     wanted.newer_than.is_none() && !wanted.destinations.is_only() && !matches!(wanted.refused, Some(true))
 }
 
@@ -201,7 +201,7 @@ impl OutboxStore for PgOutbox {
     }
 
     async fn check(&self) -> Result<(), StoreError> {
-        self.inbox.look(Part::Outbox).await
+        self.inbox.check_feature(Feature::Outbox).await
     }
 
     async fn append(&self, db: &mut PgConnection, events: &[Event]) -> Result<(), StoreError> {
@@ -215,10 +215,10 @@ impl OutboxStore for PgOutbox {
         lease: Duration,
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
-        if is_usual(wanted)
-            && let Some(place) = self.reach.near()
+        if is_general(wanted)
+            && let Some(cursor) = self.scan_hint.start()
         {
-            let events = self.claim_from(Some(place), token, lease, wanted).await?;
+            let events = self.claim_from(Some(cursor), token, lease, wanted).await?;
             if !events.is_empty() {
                 return Ok(events);
             }
@@ -230,49 +230,49 @@ impl OutboxStore for PgOutbox {
         let installed = self.inbox.installation().await?;
         let query =
             sqlx::query(installed.outbox.renew()).bind(token.as_str()).bind(lease.as_secs_f64()).bind(ids);
-        self.count("holding events for longer", installed.sql.begin_counting(), query).await
+        self.count("holding events for longer", installed.sql.begin_durable(), query).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
         let installed = self.inbox.installation().await?;
         let query = sqlx::query(installed.outbox.complete()).bind(token.as_str()).bind(ids);
-        self.count("marking events as published", installed.sql.begin_marking(), query).await
+        self.count("marking events as published", installed.sql.begin_unsynced(), query).await
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
         let ids: Vec<_> = events.iter().map(|event| event.id.as_str()).collect();
-        let endings: Vec<_> = events.iter().map(Ending::new).collect();
-        let is_due = endings.iter().any(|ending| ending.after == 0.0 && !ending.is_final);
+        let updates: Vec<_> = events.iter().map(UnsentUpdate::new).collect();
+        let is_due = updates.iter().any(|update| update.after == 0.0 && !update.is_final);
         let installed = self.inbox.installation().await?;
         let query = sqlx::query(installed.outbox.put_back())
             .bind(token.as_str())
             .bind(ids)
-            .bind(endings.iter().map(|ending| ending.after).collect::<Vec<_>>())
-            .bind(endings.iter().map(|ending| ending.counts).collect::<Vec<_>>())
-            .bind(endings.iter().map(|ending| ending.is_final).collect::<Vec<_>>())
-            .bind(endings.into_iter().map(|ending| ending.error).collect::<Vec<_>>());
-        let back = self.count("putting events back", installed.sql.begin_counting(), query).await;
+            .bind(updates.iter().map(|update| update.after).collect::<Vec<_>>())
+            .bind(updates.iter().map(|update| update.counts).collect::<Vec<_>>())
+            .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
+            .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
+        let released = self.count("putting events back", installed.sql.begin_durable(), query).await;
         if is_due {
-            self.reach.begin_again();
+            self.scan_hint.reset();
         }
-        back
+        released
     }
 
-    async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
-        let most = i64::try_from(most).unwrap_or(i64::MAX);
-        let from = self.pruned.since(Instant::now());
+    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let from = self.prune_hint.since(Instant::now());
         let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.prune()).bind(age.as_secs_f64()).bind(most).bind(from);
-        let begin = installed.sql.begin_counting();
-        let (count, last) = self.answer("deleting published events", begin, query, row::pruned).await?;
-        self.pruned.learn(last);
+        let query = sqlx::query(installed.outbox.prune()).bind(age.as_secs_f64()).bind(limit).bind(from);
+        let begin = installed.sql.begin_durable();
+        let (count, last) = self.fetch_one("deleting published events", begin, query, row::pruned).await?;
+        self.prune_hint.record(last);
         Ok(count)
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
         let installed = self.inbox.installation().await?;
-        let begin = installed.sql.begin_counting();
-        self.answer("counting events", begin, sqlx::query(installed.outbox.backlog()), row::backlog).await
+        let begin = installed.sql.begin_durable();
+        self.fetch_one("counting events", begin, sqlx::query(installed.outbox.backlog()), row::backlog).await
     }
 }
 

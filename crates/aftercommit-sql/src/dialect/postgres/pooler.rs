@@ -8,24 +8,24 @@ use std::time::Duration;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::PgConnection;
 
-use super::driver::within;
+use super::driver::with_timeout;
 use super::fault;
 
 /// Whether statements that are prepared once are found again. `second` prepares one, `first` then
 /// takes the server connection that it was prepared on, if a pooler has lent it for that moment only.
 ///
 /// An error leaves both connections in doubt.
-pub(super) async fn follows_statements(
+pub(super) async fn check_prepared_statements(
     first: &mut PgConnection,
     second: &mut PgConnection,
 ) -> Result<(), StoreError> {
-    let asked = async {
-        ask(second).await?;
+    let probes = async {
+        probe(second).await?;
         sqlx::raw_sql("BEGIN").execute(&mut *first).await?;
-        ask(second).await?;
+        probe(second).await?;
         sqlx::raw_sql("ROLLBACK").execute(first).await.map(drop)
     };
-    within(Duration::from_secs(10), asked).await.map_err(|source| match source {
+    with_timeout(Duration::from_secs(10), probes).await.map_err(|source| match source {
         sqlx::Error::Io(_) => {
             let what = "no answer beside an open transaction: does the pooler in front of PostgreSQL \
                 have server connections enough (its default_pool_size)?";
@@ -35,6 +35,6 @@ pub(super) async fn follows_statements(
     })
 }
 
-async fn ask(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
+async fn probe(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
     sqlx::query("SELECT 1").persistent(true).execute(conn).await.map(drop)
 }

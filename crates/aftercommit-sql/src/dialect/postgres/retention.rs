@@ -12,7 +12,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, FromRow};
 use time::OffsetDateTime;
 
-use super::check::Part;
+use super::check::Feature;
 use super::standalone;
 use super::store::PgInbox;
 use crate::clock::Clock;
@@ -44,7 +44,7 @@ impl PgInbox {
     ) -> Result<Vec<T>, StoreError> {
         let mut session = self.open().await?;
         let query = bind(sqlx::query(AssertSqlSafe(session.installed.tables.fill(sql)))).persistent(false);
-        let begin = session.installed.sql.begin_counting();
+        let begin = session.installed.sql.begin_durable();
         standalone::decode(call, &standalone::run(&mut session, call, begin, query).await?)
     }
 
@@ -80,7 +80,7 @@ impl PgInbox {
 #[async_trait]
 impl RetentionStore for PgInbox {
     async fn check_retention(&self) -> Result<(), StoreError> {
-        self.look(Part::Retention).await
+        self.check_feature(Feature::Retention).await
     }
 
     async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {

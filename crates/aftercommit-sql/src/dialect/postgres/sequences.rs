@@ -82,7 +82,7 @@ impl SequenceStore for PgInbox {
             .bind(aggregate)
             .bind(sequence)
             .persistent(self.options().named_statements);
-        let begin = installed.sql.begin_counting();
+        let begin = installed.sql.begin_durable();
         let changed =
             standalone::run(&mut self.open().await?, "skipping in a sequence", begin, query).await?;
         Ok(!changed.is_empty())

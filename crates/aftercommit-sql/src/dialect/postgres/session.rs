@@ -11,7 +11,7 @@ use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
 use sqlx::{AssertSqlSafe, Connection as _};
 use sqlx_core::transaction::TransactionManager;
 
-use super::driver::{self, IN_SAVEPOINT, IN_TRANSACTION, roll_back, roll_back_to_savepoint, within};
+use super::driver::{self, IN_SAVEPOINT, IN_TRANSACTION, roll_back, roll_back_to_savepoint, with_timeout};
 use super::installation::Installation;
 use super::prepared::Literal;
 use super::proof::{self, Claims};
@@ -19,7 +19,7 @@ use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::statements::{Sql, safe};
 use super::store::Shared;
 use super::{counters, fault};
-use crate::claimed::answers;
+use crate::claimed::claim_results;
 use crate::session::Phase;
 
 /// One connection to PostgreSQL. See [`Session`].
@@ -60,7 +60,7 @@ impl PgSession {
             shared,
             installed,
             protocol,
-            phase: Phase::Rest,
+            phase: Phase::Idle,
             claims: Claims::default(),
             full_proofs_left: 0,
             is_batch: false,
@@ -81,20 +81,20 @@ impl PgSession {
 
     /// Notes that a call is under way, so that a dropped future closes the connection. Answers how
     /// long it may take.
-    pub(super) fn enter(&mut self) -> Duration {
-        self.phase = Phase::Calling;
-        self.shared.options.answer_timeout()
+    pub(super) fn start_call(&mut self) -> Duration {
+        self.phase = Phase::InCall;
+        self.shared.options.response_timeout()
     }
 
     /// Notes how the call ended.
-    pub(super) fn leave<T>(
+    pub(super) fn finish_call<T>(
         &mut self,
         call: &'static str,
-        answer: Result<T, sqlx::Error>,
+        response: Result<T, sqlx::Error>,
         classify: fn(&sqlx::Error) -> Fault,
         then: Phase,
     ) -> Result<T, StoreError> {
-        match answer {
+        match response {
             Ok(value) => {
                 self.phase = then;
                 Ok(value)
@@ -107,29 +107,29 @@ impl PgSession {
         }
     }
 
-    fn broken(&mut self, phase: Phase, what: impl Into<String>) -> StoreError {
+    fn abort(&mut self, phase: Phase, what: impl Into<String>) -> StoreError {
         self.phase = phase;
         StoreError::new(Fault::Aborted, what)
     }
 
     /// Claims inside a savepoint would carry its id, and one that is left open may still be undone.
-    fn at_top(&mut self, call: &'static str) -> Result<(), StoreError> {
+    fn expect_top_level(&mut self, call: &'static str) -> Result<(), StoreError> {
         if self.depth() == IN_TRANSACTION {
             return Ok(());
         }
         let what = format!("{call}: a handler left a nested transaction open, or ended ours");
-        Err(self.broken(Phase::Failed, what))
+        Err(self.abort(Phase::Failed, what))
     }
 
     /// Readies the connection for handlers, outside their transaction.
     async fn prepare(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Rest], "begin")?;
+        self.phase.expect(&[Phase::Idle], "begin")?;
         let Some(setup) = self.protocol.setup.as_ref().filter(|_| !self.is_prepared).map(safe) else {
             return Ok(());
         };
         self.close_on_drop();
-        let answer = within(self.enter(), sqlx::raw_sql(setup).execute(self.conn())).await;
-        let prepared = self.leave("preparing the claim", answer, fault::of_statement, Phase::Rest);
+        let response = with_timeout(self.start_call(), sqlx::raw_sql(setup).execute(self.conn())).await;
+        let prepared = self.finish_call("preparing the claim", response, fault::of_statement, Phase::Idle);
         // No rollback undoes a PREPARE, so a setup that failed half-way cannot be repeated.
         prepared.inspect_err(|_| self.phase = Phase::Dead)?;
         self.is_prepared = true;
@@ -138,19 +138,19 @@ impl PgSession {
 
     /// Forgets the previous transaction.
     async fn reset(&mut self, is_batch: bool) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Rest], "begin")?;
+        self.phase.expect(&[Phase::Idle], "begin")?;
         (self.claims, self.is_batch) = (Claims::default(), is_batch);
         if std::mem::take(&mut self.may_be_stale) {
-            let answer = within(self.enter(), self.conn().clear_cached_statements()).await;
-            self.leave("begin", answer, fault::of_statement, Phase::Rest)?;
+            let response = with_timeout(self.start_call(), self.conn().clear_cached_statements()).await;
+            self.finish_call("begin", response, fault::of_statement, Phase::Idle)?;
         }
         Ok(())
     }
 
     async fn begin_with(&mut self, sql: Sql, is_batch: bool) -> Result<(), StoreError> {
         self.reset(is_batch).await?;
-        let answer = within(self.enter(), driver::begin(self.conn(), sql)).await;
-        self.leave("begin", answer, fault::of_statement, Phase::Open)
+        let response = with_timeout(self.start_call(), driver::begin(self.conn(), sql)).await;
+        self.finish_call("begin", response, fault::of_statement, Phase::Open)
     }
 
     async fn begin_and_claim_one(
@@ -162,8 +162,9 @@ impl PgSession {
         let arguments = [consumer.as_str(), id.as_str()].map(Literal::text);
         let claim = self.protocol.claim_one.call(self.is_prepared, &self.installed.tables, &arguments);
         let begin = safe(&self.protocol.begin_one);
-        let answer = within(self.enter(), driver::begin_and_execute(self.conn(), begin, claim)).await;
-        let is_new = self.leave("claim", answer, fault::of_statement, Phase::Open)? > 0;
+        let response =
+            with_timeout(self.start_call(), driver::begin_and_execute(self.conn(), begin, claim)).await;
+        let is_new = self.finish_call("claim", response, fault::of_statement, Phase::Open)? > 0;
         self.claims = Claims { held: is_new.into(), are_counted: true, single: Some(arguments) };
         Ok(is_new)
     }
@@ -178,10 +179,10 @@ impl PgSession {
             .bind(consumer.as_str())
             .bind(texts(ids))
             .persistent(self.shared.options.named_statements);
-        let answer = within(self.enter(), query.fetch_one(self.conn())).await;
-        let inserted = self.leave("claim", answer, fault::of_statement, Phase::Open)?;
+        let response = with_timeout(self.start_call(), query.fetch_one(self.conn())).await;
+        let inserted = self.finish_call("claim", response, fault::of_statement, Phase::Open)?;
         self.claims.held += inserted.as_ref().map_or(ids.len(), Vec::len);
-        Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| answers(ids, inserted)))
+        Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| claim_results(ids, inserted)))
     }
 
     /// No other user of the pool may get this connection.
@@ -209,7 +210,7 @@ impl Session for PgSession {
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Open], "claim")?;
-        self.at_top("claim")?;
+        self.expect_top_level("claim")?;
         self.claims.are_counted = false;
         self.claim_with(safe(&self.protocol.claim), consumer, ids).await
     }
@@ -232,13 +233,13 @@ impl Session for PgSession {
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
         const CALL: &str = "checking the transaction";
         self.phase.expect(&[Phase::Open], CALL)?;
-        self.at_top(CALL)?;
+        self.expect_top_level(CALL)?;
         if self.is_batch && self.protocol.is_dedicated {
             return Ok(());
         }
         let sql = AssertSqlSafe(proof::same_transaction());
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut 0)).await;
-        self.leave_check(CALL, answer, proof::fault, Phase::Open).await
+        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut 0)).await;
+        self.finish_check(CALL, response, proof::fault, Phase::Open).await
     }
 
     fn connection(&mut self) -> &mut PgConnection {
@@ -250,30 +251,30 @@ impl Session for PgSession {
 
     async fn savepoint(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "savepoint")?;
-        self.at_top("savepoint")?;
-        let limit = self.enter();
-        let answer = within(limit, PgTransactionManager::begin(self.conn(), None)).await;
-        self.leave("savepoint", answer, fault::of_statement, Phase::Open)
+        self.expect_top_level("savepoint")?;
+        let limit = self.start_call();
+        let response = with_timeout(limit, PgTransactionManager::begin(self.conn(), None)).await;
+        self.finish_call("savepoint", response, fault::of_statement, Phase::Open)
     }
 
     async fn release(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "release")?;
         if self.depth() != IN_SAVEPOINT {
-            return Err(self.broken(Phase::Failed, "release: the handler left a nested transaction open"));
+            return Err(self.abort(Phase::Failed, "release: the handler left a nested transaction open"));
         }
-        let limit = self.enter();
-        let answer = within(limit, PgTransactionManager::commit(self.conn())).await;
-        self.leave("release", answer, fault::of_statement, Phase::Open)
+        let limit = self.start_call();
+        let response = with_timeout(limit, PgTransactionManager::commit(self.conn())).await;
+        self.finish_call("release", response, fault::of_statement, Phase::Open)
     }
 
     async fn rollback_to(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
         if self.depth() < IN_SAVEPOINT {
-            return Err(self.broken(Phase::Failed, "rollback to the savepoint: there is none"));
+            return Err(self.abort(Phase::Failed, "rollback to the savepoint: there is none"));
         }
-        let limit = self.enter();
-        let answer = within(limit, roll_back_to_savepoint(self.conn())).await;
-        self.leave("rollback to the savepoint", answer, fault::of_statement, Phase::Open)
+        let limit = self.start_call();
+        let response = with_timeout(limit, roll_back_to_savepoint(self.conn())).await;
+        self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
     }
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
@@ -283,12 +284,13 @@ impl Session for PgSession {
             .bind(consumer.as_str())
             .bind(texts(ids))
             .persistent(self.shared.options.named_statements);
-        let limit = self.enter();
-        let answer = within(limit, query.execute(self.conn())).await;
-        let deleted = self.leave("unclaim", answer, fault::of_statement, Phase::Open)?.rows_affected();
+        let limit = self.start_call();
+        let response = with_timeout(limit, query.execute(self.conn())).await;
+        let deleted =
+            self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?.rows_affected();
         if usize::try_from(deleted) != Ok(ids.len()) {
             return Err(
-                self.broken(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
+                self.abort(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
             );
         }
         self.claims.held = self.claims.held.saturating_sub(ids.len());
@@ -319,7 +321,7 @@ impl Session for PgSession {
         if handler_failed && self.depth() <= IN_TRANSACTION {
             self.expect_uncommitted().await?;
         }
-        let (limit, conn) = (self.enter(), self.conn());
+        let (limit, conn) = (self.start_call(), self.conn());
         let rollback = async {
             roll_back(conn).await?;
             if is_read_only {
@@ -327,8 +329,8 @@ impl Session for PgSession {
             }
             Ok(())
         };
-        let answer = within(limit, rollback).await;
-        self.leave_check("rollback", answer, fault::of_statement, Phase::Rest).await
+        let response = with_timeout(limit, rollback).await;
+        self.finish_check("rollback", response, fault::of_statement, Phase::Idle).await
     }
 
     async fn record_failure(
@@ -384,7 +386,7 @@ pub(super) fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
 impl Drop for PgSession {
     fn drop(&mut self) {
         // sqlx spawns a task to give a connection back, and panics where there is no runtime.
-        if self.phase != Phase::Rest || tokio::runtime::Handle::try_current().is_err() {
+        if self.phase != Phase::Idle || tokio::runtime::Handle::try_current().is_err() {
             self.detach();
         }
     }

@@ -6,7 +6,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, FromRow};
 use sqlx_core::transaction::TransactionManager;
 
-use super::driver::{self, roll_back, within};
+use super::driver::{self, roll_back, with_timeout};
 use super::fault;
 use super::session::PgSession;
 use super::statements::Sql;
@@ -19,9 +19,9 @@ pub(super) async fn run(
     begin: Sql,
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Vec<PgRow>, StoreError> {
-    session.phase.expect(&[Phase::Rest], call)?;
-    let answer = within(session.enter(), committed(session.conn(), begin, query)).await;
-    finish(session, call, answer).await
+    session.phase.expect(&[Phase::Idle], call)?;
+    let response = with_timeout(session.start_call(), committed(session.conn(), begin, query)).await;
+    finish(session, call, response).await
 }
 
 /// Runs statements without parameters and commits them, in one round trip. A client that freezes then holds no lock.
@@ -30,10 +30,11 @@ pub(super) async fn script(
     call: &'static str,
     statements: &str,
 ) -> Result<Vec<PgRow>, StoreError> {
-    session.phase.expect(&[Phase::Rest], call)?;
-    let sql = format!("{}; {statements}; COMMIT", session.installed.sql.begin_counting().0);
-    let answer = within(session.enter(), sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(session.conn())).await;
-    finish(session, call, answer).await
+    session.phase.expect(&[Phase::Idle], call)?;
+    let sql = format!("{}; {statements}; COMMIT", session.installed.sql.begin_durable().0);
+    let response =
+        with_timeout(session.start_call(), sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(session.conn())).await;
+    finish(session, call, response).await
 }
 
 /// Decodes rows that a statement of the store returned.
@@ -56,13 +57,13 @@ pub(super) fn decode_one<T: for<'r> FromRow<'r, PgRow>>(
 async fn finish(
     session: &mut PgSession,
     call: &'static str,
-    answer: Result<Vec<PgRow>, sqlx::Error>,
+    response: Result<Vec<PgRow>, sqlx::Error>,
 ) -> Result<Vec<PgRow>, StoreError> {
-    let result = session.leave(call, answer, fault::of_statement, Phase::Rest);
+    let result = session.finish_call(call, response, fault::of_statement, Phase::Idle);
     if session.phase == Phase::Failed {
         // What failed must leave the session usable.
-        let answer = within(session.enter(), roll_back(session.conn())).await;
-        session.leave(call, answer, fault::of_statement, Phase::Rest)?;
+        let response = with_timeout(session.start_call(), roll_back(session.conn())).await;
+        session.finish_call(call, response, fault::of_statement, Phase::Idle)?;
     }
     result
 }

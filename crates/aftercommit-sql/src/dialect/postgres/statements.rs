@@ -11,8 +11,8 @@ use crate::names::Tables;
 pub(super) type Sql = AssertSqlSafe<Arc<str>>;
 
 pub(super) struct Statements {
-    begin_counting: Arc<str>,
-    begin_marking: Arc<str>,
+    begin_durable: Arc<str>,
+    begin_unsynced: Arc<str>,
     unclaim: Arc<str>,
     record_failure: Arc<str>,
     record_start: Arc<str>,
@@ -57,8 +57,8 @@ impl Statements {
         let limits = set_local(&timeouts(options));
         Self {
             // Counting must not fail with 40001 because the application's default is stricter.
-            begin_counting: format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}").into(),
-            begin_marking: marking(options).into(),
+            begin_durable: format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}").into(),
+            begin_unsynced: begin_unsynced(options).into(),
             unclaim: sql(UNCLAIM),
             record_failure: sql(RECORD_FAILURE),
             record_start: sql(RECORD_START),
@@ -68,13 +68,13 @@ impl Statements {
         }
     }
 
-    pub(super) fn begin_counting(&self) -> Sql {
-        safe(&self.begin_counting)
+    pub(super) fn begin_durable(&self) -> Sql {
+        safe(&self.begin_durable)
     }
 
     /// For what may be lost in a crash of the server, because it is done again then.
-    pub(super) fn begin_marking(&self) -> Sql {
-        safe(&self.begin_marking)
+    pub(super) fn begin_unsynced(&self) -> Sql {
+        safe(&self.begin_unsynced)
     }
 
     pub(super) fn unclaim(&self) -> Sql {
@@ -107,7 +107,7 @@ pub(super) fn safe(sql: &Arc<str>) -> Sql {
 }
 
 /// Begins what may be lost in a crash of the server, because it is done again then.
-pub(super) fn marking(options: &PgInboxOptions) -> String {
+pub(super) fn begin_unsynced(options: &PgInboxOptions) -> String {
     let limits = set_local(&timeouts(options));
     format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}; SET LOCAL synchronous_commit = off")
 }

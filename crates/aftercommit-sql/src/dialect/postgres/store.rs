@@ -10,15 +10,15 @@ use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, Postgres};
 use time::OffsetDateTime;
 
-use super::check::Part;
-use super::driver::within;
+use super::check::Feature;
+use super::driver::with_timeout;
 use super::installation::{Installation, Location, locate};
 use super::options::PgInboxOptions;
 use super::outbox::PgOutbox;
 use super::protocol::Protocol;
 use super::session::PgSession;
 use super::{check, fault, migrate, pooler};
-use crate::fault::along;
+use crate::fault::classify_chain;
 use crate::url::postgres_server;
 
 /// A transactional inbox in PostgreSQL. Cheap to clone.
@@ -85,7 +85,7 @@ impl PgInbox {
         }
         // A pool would try again and again, and in the end say only that it timed out.
         drop(connect(&server).await?);
-        let pool = PgPoolOptions::new().acquire_timeout(CONNECT_WITHIN).connect_lazy_with(server);
+        let pool = PgPoolOptions::new().acquire_timeout(CONNECT_TIMEOUT).connect_lazy_with(server);
         Ok(Self::with_options(pool, options))
     }
 
@@ -172,7 +172,7 @@ impl PgInbox {
         if let Some(known) = installation.get() {
             return Ok(Arc::clone(known));
         }
-        match within(options.answer_timeout(), locate(conn, options)).await {
+        match with_timeout(options.response_timeout(), locate(conn, options)).await {
             Ok(Location::Existing(schema)) => {
                 Ok(Arc::clone(installation.get_or_init(|| Installation::new(&schema, options))))
             }
@@ -187,22 +187,23 @@ impl PgInbox {
             Arc::clone(known)
         } else {
             let detect = Protocol::detect(&mut conn, &self.0.options, &installed.tables);
-            let detected = within(self.0.options.answer_timeout(), detect).await.map_err(|source| {
-                fault::error(Fault::Unavailable, "checking the server's features", source)
-            })?;
+            let detected =
+                with_timeout(self.0.options.response_timeout(), detect).await.map_err(|source| {
+                    fault::error(Fault::Unavailable, "checking the server's features", source)
+                })?;
             Arc::clone(installed.protocol.get_or_init(|| Arc::new(detected)))
         };
         Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol))
     }
 
-    /// Looks at settings, tables and the rights on those that `part` uses.
-    pub(super) async fn look(&self, part: Part) -> Result<(), StoreError> {
+    /// Looks at settings, tables and the rights on those that `feature` uses.
+    pub(super) async fn check_feature(&self, feature: Feature) -> Result<(), StoreError> {
         // Taken out of the pool, so that neither an error nor a dropped future gives it back in the
         // middle of something.
         let mut conn = self.acquire().await?.detach();
         let installed = self.installation_on(&mut conn).await?;
-        let checking = check::run(&mut conn, &self.0.options, &installed.tables, part);
-        tokio::time::timeout(self.0.options.answer_timeout(), checking).await.unwrap_or_else(|_| {
+        let checking = check::run(&mut conn, &self.0.options, &installed.tables, feature);
+        tokio::time::timeout(self.0.options.response_timeout(), checking).await.unwrap_or_else(|_| {
             Err(StoreError::new(Fault::Unavailable, "checking the settings: PostgreSQL does not answer"))
         })?;
         self.check_pooler(conn).await
@@ -216,7 +217,7 @@ impl PgInbox {
         let Ok(second) = self.0.pool.acquire().await else {
             return Ok(());
         };
-        pooler::follows_statements(&mut first, &mut second.detach()).await
+        pooler::check_prepared_statements(&mut first, &mut second.detach()).await
     }
 
     async fn acquire(&self) -> Result<PoolConnection<Postgres>, StoreError> {
@@ -235,12 +236,12 @@ impl PgInbox {
 }
 
 /// How long one connection may take to open, and a pool to give one.
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection, or what the server or the way to it says.
 async fn connect(server: &PgConnectOptions) -> Result<PgConnection, StoreError> {
-    within(CONNECT_WITHIN, PgConnection::connect_with(server)).await.map_err(|source| {
-        let place = match server.get_socket() {
+    with_timeout(CONNECT_TIMEOUT, PgConnection::connect_with(server)).await.map_err(|source| {
+        let address = match server.get_socket() {
             Some(path) => format!("PostgreSQL at {}", path.display()),
             None => format!("PostgreSQL at {}:{}", server.get_host(), server.get_port()),
         };
@@ -248,7 +249,7 @@ async fn connect(server: &PgConnectOptions) -> Result<PgConnection, StoreError> 
             sqlx::Error::Database(_) => "takes no connection from us",
             _ => "cannot be reached",
         };
-        StoreError::new(Fault::Unavailable, format!("{place} {what}")).with_source(source)
+        StoreError::new(Fault::Unavailable, format!("{address} {what}")).with_source(source)
     })
 }
 
@@ -267,17 +268,17 @@ impl InboxStore for PgInbox {
     }
 
     async fn check(&self) -> Result<(), StoreError> {
-        self.look(Part::Inbox).await
+        self.check_feature(Feature::Inbox).await
     }
 
     async fn open(&self) -> Result<PgSession, StoreError> {
         // A connection that the application left inside a transaction would make our BEGIN a mere
         // warning: its writes would be committed with ours, or ours thrown away with its.
-        const TRIES: usize = 4;
-        for _ in 0..TRIES {
+        const ATTEMPTS: usize = 4;
+        for _ in 0..ATTEMPTS {
             let mut conn = self.acquire().await?;
-            let asking = check::is_in_transaction(&mut conn);
-            let source = match within(self.0.options.answer_timeout(), asking).await {
+            let probe = check::is_in_transaction(&mut conn);
+            let source = match with_timeout(self.0.options.response_timeout(), probe).await {
                 Ok(false) => return self.session(conn).await,
                 Ok(true) => None,
                 Err(source) => Some(source),
@@ -293,7 +294,7 @@ impl InboxStore for PgInbox {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        along(error, fault::of_handler)
+        classify_chain(error, fault::of_handler)
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {

@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteConnection;
 
 use super::options::SqliteInboxOptions;
 use super::store::Shared;
-use super::write_lock::Turns;
+use super::write_lock::WriteLock;
 use super::{fault, migrate, store};
 
 /// `PRAGMA synchronous`.
@@ -17,15 +17,15 @@ const EXTRA: i64 = 3;
 
 pub(super) async fn run(
     conn: &mut SqliteConnection,
-    turns: &Turns,
+    write_lock: &WriteLock,
     shared: &Shared,
 ) -> Result<(), StoreError> {
     let (file, options) = (&*shared.file(), &shared.options);
     let failed = |source| fault::error(file, fault::of_statement(&source), "checking the settings", source);
-    let vanishing = vanishing(conn).await.map_err(failed)?;
+    let unsafe_setting = unsafe_setting(conn).await.map_err(failed)?;
     migrate::check(conn, file, options).await?;
-    can_write(conn, turns, file, options).await?;
-    let Some(finding) = vanishing else {
+    can_write(conn, write_lock, file, options).await?;
+    let Some(finding) = unsafe_setting else {
         return Ok(());
     };
     let what = format!("a COMMIT can vanish: {finding}");
@@ -36,28 +36,28 @@ pub(super) async fn run(
     Err(StoreError::new(Fault::Unsafe, what))
 }
 
-async fn vanishing(conn: &mut SqliteConnection) -> Result<Option<String>, sqlx::Error> {
+async fn unsafe_setting(conn: &mut SqliteConnection) -> Result<Option<String>, sqlx::Error> {
     if store::file(conn).await?.is_none() {
         return Ok(Some("the database is in memory; use a file".to_owned()));
     }
     let journal: String = sqlx::query_scalar("PRAGMA journal_mode").fetch_one(&mut *conn).await?;
     let synchronous: i64 = sqlx::query_scalar("PRAGMA synchronous").fetch_one(conn).await?;
-    Ok(judge(&journal, synchronous))
+    Ok(unsafe_journal(&journal, synchronous))
 }
 
 /// `EXTRA` is needed with `DELETE`: only then is the folder synced after the journal was removed,
 /// and a journal that is back after a power cut rolls the commit back.
-fn judge(journal: &str, synchronous: i64) -> Option<String> {
-    const MEND: &str = "use journal_mode = WAL with synchronous = FULL";
+fn unsafe_journal(journal: &str, synchronous: i64) -> Option<String> {
+    const FIX: &str = "use journal_mode = WAL with synchronous = FULL";
     let needed = match journal {
         "wal" | "truncate" | "persist" => FULL,
         "delete" => EXTRA,
-        other => return Some(format!("journal_mode = {other}; {MEND}")),
+        other => return Some(format!("journal_mode = {other}; {FIX}")),
     };
     (synchronous < needed).then(|| {
         let level = ["OFF", "NORMAL", "FULL", "EXTRA"];
         let level = usize::try_from(synchronous).ok().and_then(|index| level.get(index)).unwrap_or(&"?");
-        format!("synchronous = {level} with journal_mode = {journal}: a power cut undoes commits; {MEND}")
+        format!("synchronous = {level} with journal_mode = {journal}: a power cut undoes commits; {FIX}")
     })
 }
 
@@ -67,14 +67,14 @@ fn judge(journal: &str, synchronous: i64) -> Option<String> {
 /// if it has nothing to write.
 async fn can_write(
     conn: &mut SqliteConnection,
-    turns: &Turns,
+    write_lock: &WriteLock,
     file: &Path,
     options: &SqliteInboxOptions,
 ) -> Result<(), StoreError> {
     let sql = options.tables().fill("DELETE FROM {attempts} WHERE false");
-    let _turn = turns.lock().await;
-    let tried = sqlx::raw_sql(AssertSqlSafe(sql)).execute(conn).await;
-    tried.map(drop).or_else(|source| match fault::of_statement(&source) {
+    let _guard = write_lock.lock().await;
+    let result = sqlx::raw_sql(AssertSqlSafe(sql)).execute(conn).await;
+    result.map(drop).or_else(|source| match fault::of_statement(&source) {
         // Somebody is writing, so it can be written.
         Fault::Conflict => Ok(()),
         fault => Err(fault::error(file, fault, "trying to write", source)),
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn only_journals_that_are_synced_pass() {
-        let passes = |journal, synchronous| judge(journal, synchronous).is_none();
+        let passes = |journal, synchronous| unsafe_journal(journal, synchronous).is_none();
         for journal in ["wal", "truncate", "persist"] {
             assert_eq!(
                 [0, 1, 2, 3].map(|level| passes(journal, level)),
@@ -97,6 +97,6 @@ mod tests {
         }
         assert_eq!([1, 2, 3].map(|level| passes("delete", level)), [false, false, true]);
         assert!(!passes("memory", 3) && !passes("off", 3));
-        assert!(judge("wal", 1).unwrap().contains("synchronous = NORMAL"));
+        assert!(unsafe_journal("wal", 1).unwrap().contains("synchronous = NORMAL"));
     }
 }

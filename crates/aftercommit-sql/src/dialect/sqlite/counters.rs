@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 
 use super::session::{SqliteSession, json};
 use super::{fault, standalone};
-use crate::claimed::answers;
+use crate::claimed::claim_results;
 
 pub(super) async fn record_failure(
     session: &mut SqliteSession,
@@ -59,7 +59,7 @@ pub(super) async fn record_first_starts(
     let recorded: Result<_, _> =
         standalone::run(session, CALL, query).await?.iter().map(|row| row.try_get(0)).collect();
     let failed = |source| fault::error(&session.shared.file(), fault::of_own(&source), CALL, source);
-    Ok(answers(ids, recorded.map_err(failed)?))
+    Ok(claim_results(ids, recorded.map_err(failed)?))
 }
 
 pub(super) async fn forget_starts(
@@ -68,7 +68,7 @@ pub(super) async fn forget_starts(
     ids: &[&MessageId],
 ) -> Result<(), StoreError> {
     const CALL: &str = "forgetting starts";
-    let query = sqlx::query(session.shared.sql.end_starts()).bind(consumer.as_str()).bind(json(ids));
+    let query = sqlx::query(session.shared.sql.delete_starts()).bind(consumer.as_str()).bind(json(ids));
     if standalone::run(session, CALL, query).await?.len() == ids.len() {
         return Ok(());
     }

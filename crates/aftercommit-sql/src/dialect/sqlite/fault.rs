@@ -77,7 +77,7 @@ pub(super) fn of_own(error: &sqlx::Error) -> Fault {
 /// An error of ours with what was being done, and to which file.
 pub(super) fn error(file: &Path, fault: Fault, call: &'static str, source: sqlx::Error) -> StoreError {
     let file = file.display();
-    let because = match of_database(&source).map(primary) {
+    let advice = match of_database(&source).map(primary) {
         Some(code::FULL) => "its disk is full; make room",
         Some(code::READONLY | code::PERM) => {
             "it, its folder or its disk is read-only; give this user the right to write there"
@@ -95,7 +95,7 @@ pub(super) fn error(file: &Path, fault: Fault, call: &'static str, source: sqlx:
         }
         _ => return StoreError::new(fault, format!("{call} in {file}")).with_source(source),
     };
-    StoreError::new(fault, format!("{call} in {file}: {because}")).with_source(source)
+    StoreError::new(fault, format!("{call} in {file}: {advice}")).with_source(source)
 }
 
 fn by_code(code: i32) -> Option<Fault> {

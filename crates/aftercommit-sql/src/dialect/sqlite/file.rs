@@ -4,34 +4,34 @@ use std::path::{Path, PathBuf};
 
 use aftercommit_inbox::{Fault, StoreError};
 
-use super::write_lock::{Turns, turns};
+use super::write_lock::{WriteLock, write_lock};
 
 /// The file of a store and the queue of its writers.
 ///
 /// A file that was moved, deleted or replaced under an open connection can still be written, and what is written there is
 /// lost: so it is looked at before each transaction and after each COMMIT.
-pub(super) struct Place {
-    pub(super) turns: Turns,
+pub(super) struct DatabaseFile {
+    pub(super) write_lock: WriteLock,
     /// `None` for a database in memory.
     file: Option<(PathBuf, Option<Identity>)>,
 }
 
-impl Place {
+impl DatabaseFile {
     /// The file as it is now; `None` for a database in memory.
     pub(super) fn new(file: Option<PathBuf>) -> Self {
-        let turns = file.as_deref().map_or_else(Turns::default, turns);
+        let write_lock = file.as_deref().map_or_else(WriteLock::default, write_lock);
         let file = file.map(|path| {
             let found = identity(&path);
             (path, found)
         });
-        Self { turns, file }
+        Self { write_lock, file }
     }
 
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn is_unchanged(&self) -> bool {
         self.file.as_ref().is_none_or(|(path, known)| identity(path) == *known)
     }
 
-    pub(super) fn gone(&self, fault: Fault, call: &'static str) -> StoreError {
+    pub(super) fn changed_error(&self, fault: Fault, call: &'static str) -> StoreError {
         let path = self.file.as_ref().map(|(path, _)| path.display().to_string()).unwrap_or_default();
         let what = format!(
             "{call} in {path}: it was moved, deleted or replaced while this program uses it; \
@@ -41,8 +41,8 @@ impl Place {
     }
 
     /// Refuses to begin anything in a file that is not the one of before.
-    pub(super) fn expect(&self, call: &'static str) -> Result<(), StoreError> {
-        if self.is_there() { Ok(()) } else { Err(self.gone(Fault::Unavailable, call)) }
+    pub(super) fn expect_unchanged(&self, call: &'static str) -> Result<(), StoreError> {
+        if self.is_unchanged() { Ok(()) } else { Err(self.changed_error(Fault::Unavailable, call)) }
     }
 }
 

@@ -10,7 +10,7 @@ use super::fault;
 use super::options::SqliteInboxOptions;
 use super::sequences::ADVANCE;
 use super::statements::{self, BEGIN};
-use crate::migration::{Addition, Migration, absent, additions, current, missing};
+use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
 
 const MIGRATIONS: &[Migration] = &[
     Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/sqlite/0001_inbox.sql") },
@@ -43,7 +43,7 @@ pub(super) async fn run(
         sqlx::raw_sql(sql).execute(&mut *transaction).await.map_err(failed)?;
         0
     };
-    let steps = missing(MIGRATIONS, found).map_err(|error| named(file, &error))?;
+    let steps = missing(MIGRATIONS, found).map_err(|error| with_path(file, &error))?;
     for step in steps {
         apply(&mut transaction, options, step).await.map_err(failed)?;
     }
@@ -84,11 +84,11 @@ pub(super) async fn check(
     let failed = |source| fault::error(file, fault::of_own(&source), "checking the tables", source);
     let tables = options.tables();
     let found = version(conn, options).await.map_err(failed)?;
-    let found = found.ok_or_else(|| named(file, &absent(&tables.versions)))?;
-    current(MIGRATIONS, found).map_err(|error| named(file, &error))?;
+    let found = found.ok_or_else(|| with_path(file, &missing_table(&tables.versions)))?;
+    current(MIGRATIONS, found).map_err(|error| with_path(file, &error))?;
     for table in [&tables.messages, &tables.attempts, &tables.events, &tables.sequences] {
         if !exists(conn, table).await.map_err(failed)? {
-            return Err(named(file, &absent(table)));
+            return Err(with_path(file, &missing_table(table)));
         }
     }
     // A table of that name may be somebody else's: without the key nothing would be a duplicate.
@@ -112,7 +112,7 @@ pub(super) async fn pending(
     Ok(pending)
 }
 
-pub(super) fn named(file: &Path, error: &StoreError) -> StoreError {
+pub(super) fn with_path(file: &Path, error: &StoreError) -> StoreError {
     StoreError::new(error.fault(), format!("{}: {error}", file.display()))
 }
 

@@ -20,7 +20,7 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, Sqlite
 use super::options::SqliteOutboxOptions;
 use super::store::SqliteInbox;
 use super::{fault, standalone};
-use crate::row::Ending;
+use crate::row::UnsentUpdate;
 use statements::Statements;
 
 /// A transactional outbox in an SQLite file. Cheap to clone.
@@ -111,25 +111,26 @@ impl SqliteOutbox {
     }
 
     /// Events that have no name by which their result could be written down. What is behind them in their aggregates stays.
-    async fn set_aside(
+    async fn fail_non_utf8(
         &self,
         token: &Token,
-        unnamed: &[SqliteRow],
+        non_utf8: &[SqliteRow],
         events: &mut Vec<(i64, Claimed)>,
     ) -> Result<(), StoreError> {
         const CALL: &str = "setting aside events that are not UTF-8";
-        const WHY: &str = "its id, aggregate id, destination or routing key is not UTF-8: write it again as UTF-8, and discard this one";
-        let read: Result<Vec<_>, _> = unnamed.iter().map(row::read).collect();
-        let read = read.map_err(|source| self.unreadable(CALL, source))?;
+        const REASON: &str = "its id, aggregate id, destination or routing key is not UTF-8: write it again as UTF-8, and discard this one";
+        let read: Result<Vec<_>, _> = non_utf8.iter().map(row::read).collect();
+        let read = read.map_err(|source| self.decode_error(CALL, source))?;
         let positions = Value::from_iter(read.iter().map(|(position, _)| *position)).to_string();
-        let query = sqlx::query(self.sql.set_aside()).bind(token.as_str()).bind(positions).bind(WHY);
+        let query = sqlx::query(self.sql.fail_non_utf8()).bind(token.as_str()).bind(positions).bind(REASON);
         self.run(CALL, query).await?;
         for (_, event) in &read {
-            tracing::error!(id = event.id.as_str(), "an event has failed and stays in the outbox: {WHY}");
+            tracing::error!(id = event.id.as_str(), "an event has failed and stays in the outbox: {REASON}");
         }
         let is_behind = |event: &Claimed| {
             let aggregate = &event.message.aggregate_id;
-            event.sequence.is_some() && read.iter().any(|(_, odd)| odd.message.aggregate_id == *aggregate)
+            event.sequence.is_some()
+                && read.iter().any(|(_, failed)| failed.message.aggregate_id == *aggregate)
         };
         let behind: Vec<_> = events.extract_if(.., |(_, event)| is_behind(event)).collect();
         let behind: Vec<_> = behind.into_iter().map(|(_, event)| Unsent::behind(event.id)).collect();
@@ -139,7 +140,7 @@ impl SqliteOutbox {
         Ok(())
     }
 
-    fn unreadable(&self, call: &'static str, source: sqlx::Error) -> StoreError {
+    fn decode_error(&self, call: &'static str, source: sqlx::Error) -> StoreError {
         let file = self.inbox.pool().connect_options();
         fault::error(file.get_filename(), Fault::Schema, call, source)
     }
@@ -182,11 +183,11 @@ impl OutboxStore for SqliteOutbox {
             .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
             .bind(wanted.refused);
         let rows = self.run(CALL, query).await?;
-        let (rows, unnamed): (Vec<_>, Vec<_>) = rows.into_iter().partition(row::is_text);
+        let (rows, non_utf8): (Vec<_>, Vec<_>) = rows.into_iter().partition(row::has_utf8_keys);
         let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
-        let mut events = events.map_err(|source| self.unreadable(CALL, source))?;
-        if !unnamed.is_empty() {
-            self.set_aside(token, &unnamed, &mut events).await?;
+        let mut events = events.map_err(|source| self.decode_error(CALL, source))?;
+        if !non_utf8.is_empty() {
+            self.fail_non_utf8(token, &non_utf8, &mut events).await?;
         }
         events.sort_unstable_by_key(|(position, _)| *position);
         Ok(events.into_iter().map(|(_, event)| event).collect())
@@ -206,18 +207,18 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let given = events.iter().map(|event| {
-            let ending = Ending::new(event);
-            json!([event.id, ending.after, ending.counts, ending.is_final, ending.error])
+        let updates = events.iter().map(|event| {
+            let update = UnsentUpdate::new(event);
+            json!([event.id, update.after, update.counts, update.is_final, update.error])
         });
-        let given = Value::from_iter(given).to_string();
-        let query = sqlx::query(self.sql.put_back()).bind(token.as_str()).bind(given);
+        let updates = Value::from_iter(updates).to_string();
+        let query = sqlx::query(self.sql.put_back()).bind(token.as_str()).bind(updates);
         Ok(self.run("putting events back", query).await?.len())
     }
 
-    async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
-        let most = i64::try_from(most).unwrap_or(i64::MAX);
-        let query = sqlx::query(self.sql.prune()).bind(age.as_secs_f64()).bind(most);
+    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let query = sqlx::query(self.sql.prune()).bind(age.as_secs_f64()).bind(limit);
         Ok(self.run("deleting published events", query).await?.len())
     }
 
@@ -225,7 +226,7 @@ impl OutboxStore for SqliteOutbox {
         const CALL: &str = "counting events";
         let rows = self.run(CALL, sqlx::query(self.sql.backlog())).await?;
         let backlog = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(row::backlog);
-        backlog.map_err(|source| self.unreadable(CALL, source))
+        backlog.map_err(|source| self.decode_error(CALL, source))
     }
 }
 

@@ -10,12 +10,12 @@ use sqlx::{Connection, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
 use tokio::sync::OwnedMutexGuard;
 
-use super::file::Place;
+use super::file::DatabaseFile;
 use super::hooks::Hooks;
 use super::statements::BEGIN;
 use super::store::Shared;
 use super::{counters, fault};
-use crate::claimed::answers;
+use crate::claimed::claim_results;
 use crate::session::Phase;
 
 /// One connection to SQLite. See [`Session`].
@@ -26,8 +26,8 @@ pub struct SqliteSession {
     conn: Option<PoolConnection<Sqlite>>,
     pub(super) shared: Arc<Shared>,
     pub(super) hooks: Hooks,
-    pub(super) place: Arc<Place>,
-    turn: Option<OwnedMutexGuard<()>>,
+    pub(super) db_file: Arc<DatabaseFile>,
+    write_guard: Option<OwnedMutexGuard<()>>,
     /// The claims that this transaction holds.
     held: HashSet<(ConsumerName, MessageId)>,
     pub(super) phase: Phase,
@@ -42,9 +42,17 @@ impl SqliteSession {
         conn: PoolConnection<Sqlite>,
         shared: Arc<Shared>,
         hooks: Hooks,
-        place: Arc<Place>,
+        db_file: Arc<DatabaseFile>,
     ) -> Self {
-        Self { conn: Some(conn), shared, hooks, place, turn: None, held: HashSet::new(), phase: Phase::Rest }
+        Self {
+            conn: Some(conn),
+            shared,
+            hooks,
+            db_file,
+            write_guard: None,
+            held: HashSet::new(),
+            phase: Phase::Idle,
+        }
     }
 
     #[expect(clippy::expect_used, reason = "taken only by drop and discard, which end the session")]
@@ -53,20 +61,20 @@ impl SqliteSession {
     }
 
     /// Waits for the other writers of this process.
-    pub(super) async fn take_turn(&mut self) {
-        if self.turn.is_none() {
-            self.turn = Some(Arc::clone(&self.place.turns).lock_owned().await);
+    pub(super) async fn lock_for_write(&mut self) {
+        if self.write_guard.is_none() {
+            self.write_guard = Some(Arc::clone(&self.db_file.write_lock).lock_owned().await);
         }
         // From here on a dropped future leaves the connection in doubt.
-        self.phase = Phase::Calling;
+        self.phase = Phase::InCall;
         self.hooks.reset();
     }
 
     /// Nothing is begun in a file that is not the one of before.
-    pub(super) fn still_there(&mut self, call: &'static str) -> Result<(), StoreError> {
-        self.place.expect(call).inspect_err(|_| {
+    pub(super) fn expect_same_file(&mut self, call: &'static str) -> Result<(), StoreError> {
+        self.db_file.expect_unchanged(call).inspect_err(|_| {
             self.phase = Phase::Dead;
-            self.turn = None;
+            self.write_guard = None;
         })
     }
 
@@ -75,18 +83,18 @@ impl SqliteSession {
     }
 
     /// Notes how a call ended.
-    pub(super) fn leave<T>(
+    pub(super) fn finish_call<T>(
         &mut self,
         call: &'static str,
-        answer: Result<T, sqlx::Error>,
+        response: Result<T, sqlx::Error>,
         classify: fn(&sqlx::Error) -> Fault,
         then: Phase,
     ) -> Result<T, StoreError> {
-        match answer {
+        match response {
             Ok(value) => {
                 self.phase = then;
-                if then == Phase::Rest {
-                    self.turn = None;
+                if then == Phase::Idle {
+                    self.write_guard = None;
                 }
                 Ok(value)
             }
@@ -98,17 +106,17 @@ impl SqliteSession {
         }
     }
 
-    fn broken(&mut self, phase: Phase, what: impl Into<String>) -> StoreError {
+    fn abort(&mut self, phase: Phase, what: impl Into<String>) -> StoreError {
         self.phase = phase;
         StoreError::new(Fault::Aborted, what)
     }
 
-    fn at_top(&mut self, call: &'static str) -> Result<(), StoreError> {
+    fn expect_top_level(&mut self, call: &'static str) -> Result<(), StoreError> {
         if self.depth() == IN_TRANSACTION {
             return Ok(());
         }
         let what = format!("{call}: a handler left a nested transaction open, or ended ours");
-        Err(self.broken(Phase::Failed, what))
+        Err(self.abort(Phase::Failed, what))
     }
 
     fn holds(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> bool {
@@ -116,9 +124,9 @@ impl SqliteSession {
     }
 
     /// Refuses to go on in a transaction that is over.
-    fn alive(&mut self) -> Result<(), StoreError> {
+    fn expect_not_rolled_back(&mut self) -> Result<(), StoreError> {
         if self.hooks.has_rolled_back() {
-            return Err(self.broken(Phase::Dead, "a handler ended the transaction, or an error in it did"));
+            return Err(self.abort(Phase::Dead, "a handler ended the transaction, or an error in it did"));
         }
         Ok(())
     }
@@ -128,13 +136,13 @@ impl SqliteSession {
             return;
         };
         let conn = conn.detach();
-        let turn = self.turn.take();
+        let write_guard = self.write_guard.take();
         // The connection's own thread still has to roll back: the next writer of this process waits
         // for that here rather than for the file's lock.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 let _ = conn.close().await;
-                drop(turn);
+                drop(write_guard);
             });
         }
     }
@@ -145,30 +153,30 @@ impl Session for SqliteSession {
     type Connection = SqliteConnection;
 
     async fn begin(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Rest], "begin")?;
-        self.take_turn().await;
-        self.still_there("begin")?;
+        self.phase.expect(&[Phase::Idle], "begin")?;
+        self.lock_for_write().await;
+        self.expect_same_file("begin")?;
         self.held.clear();
-        let answer = SqliteTransactionManager::begin(self.conn(), Some(BEGIN.into_sql_str())).await;
-        self.leave("begin", answer, fault::of_begin, Phase::Open)
+        let response = SqliteTransactionManager::begin(self.conn(), Some(BEGIN.into_sql_str())).await;
+        self.finish_call("begin", response, fault::of_begin, Phase::Open)
     }
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Open], "claim")?;
-        self.at_top("claim")?;
+        self.expect_top_level("claim")?;
         let query = sqlx::query_scalar(self.shared.sql.claim()).bind(consumer.as_str()).bind(json(ids));
-        self.phase = Phase::Calling;
-        let answer = query.fetch_all(self.conn()).await;
-        let inserted = self.leave("claim", answer, fault::of_own, Phase::Open)?;
-        let claimed = answers(ids, inserted);
-        let ours = ids.iter().zip(&claimed).filter(|(_, claimed)| **claimed);
-        self.held.extend(ours.map(|(id, _)| (consumer.clone(), (*id).clone())));
+        self.phase = Phase::InCall;
+        let response = query.fetch_all(self.conn()).await;
+        let inserted = self.finish_call("claim", response, fault::of_own, Phase::Open)?;
+        let claimed = claim_results(ids, inserted);
+        let inserted = ids.iter().zip(&claimed).filter(|(_, claimed)| **claimed);
+        self.held.extend(inserted.map(|(id, _)| (consumer.clone(), (*id).clone())));
         Ok(claimed)
     }
 
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
-        self.alive()?;
-        self.at_top("checking the transaction")
+        self.expect_not_rolled_back()?;
+        self.expect_top_level("checking the transaction")
     }
 
     fn connection(&mut self) -> &mut SqliteConnection {
@@ -180,48 +188,48 @@ impl Session for SqliteSession {
 
     async fn savepoint(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "savepoint")?;
-        self.alive()?;
-        self.at_top("savepoint")?;
-        self.phase = Phase::Calling;
-        let answer = SqliteTransactionManager::begin(self.conn(), None).await;
-        self.leave("savepoint", answer, fault::of_statement, Phase::Open)
+        self.expect_not_rolled_back()?;
+        self.expect_top_level("savepoint")?;
+        self.phase = Phase::InCall;
+        let response = SqliteTransactionManager::begin(self.conn(), None).await;
+        self.finish_call("savepoint", response, fault::of_statement, Phase::Open)
     }
 
     async fn release(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "release")?;
-        self.alive()?;
+        self.expect_not_rolled_back()?;
         if self.depth() != IN_SAVEPOINT {
-            return Err(self.broken(Phase::Failed, "release: the handler left a nested transaction open"));
+            return Err(self.abort(Phase::Failed, "release: the handler left a nested transaction open"));
         }
-        self.phase = Phase::Calling;
-        let answer = SqliteTransactionManager::commit(self.conn()).await;
-        self.leave("release", answer, fault::of_statement, Phase::Open)
+        self.phase = Phase::InCall;
+        let response = SqliteTransactionManager::commit(self.conn()).await;
+        self.finish_call("release", response, fault::of_statement, Phase::Open)
     }
 
     async fn rollback_to(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
-        self.alive()?;
+        self.expect_not_rolled_back()?;
         if self.depth() < IN_SAVEPOINT {
-            return Err(self.broken(Phase::Failed, "rollback to the savepoint: there is none"));
+            return Err(self.abort(Phase::Failed, "rollback to the savepoint: there is none"));
         }
-        self.phase = Phase::Calling;
-        let answer = roll_back_to_savepoint(self.conn()).await;
-        self.leave("rollback to the savepoint", answer, fault::of_statement, Phase::Open)
+        self.phase = Phase::InCall;
+        let response = roll_back_to_savepoint(self.conn()).await;
+        self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
     }
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
-        self.alive()?;
+        self.expect_not_rolled_back()?;
         // What was handled earlier must not be forgotten.
         if !self.holds(consumer, ids) {
             return Err(
-                self.broken(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
+                self.abort(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
             );
         }
         let query = sqlx::query(self.shared.sql.unclaim()).bind(consumer.as_str()).bind(json(ids));
-        self.phase = Phase::Calling;
-        let answer = query.execute(self.conn()).await;
-        self.leave("unclaim", answer, fault::of_statement, Phase::Open)?;
+        self.phase = Phase::InCall;
+        let response = query.execute(self.conn()).await;
+        self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?;
         for id in ids {
             self.held.remove(&(consumer.clone(), (*id).clone()));
         }
@@ -230,17 +238,17 @@ impl Session for SqliteSession {
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
-        self.at_top("the last statement")?;
+        self.expect_top_level("the last statement")?;
         let query =
             sqlx::query_scalar::<_, i64>(self.shared.sql.prove()).bind(consumer.as_str()).bind(json(ids));
-        self.phase = Phase::Calling;
-        let answer = query.fetch_one(self.conn()).await;
-        let held = self.leave("the last statement", answer, fault::of_statement, Phase::Failed)?;
+        self.phase = Phase::InCall;
+        let response = query.fetch_one(self.conn()).await;
+        let held = self.finish_call("the last statement", response, fault::of_statement, Phase::Failed)?;
         // Asked after the statement: by then everything that was queued on the connection has run.
-        self.alive()?;
+        self.expect_not_rolled_back()?;
         let same = self.held.len() == ids.len() && self.holds(consumer, ids);
         if !same || usize::try_from(held) != Ok(ids.len()) {
-            return Err(self.broken(Phase::Failed, "the transaction does not hold exactly what it claimed"));
+            return Err(self.abort(Phase::Failed, "the transaction does not hold exactly what it claimed"));
         }
         self.phase = Phase::Proved;
         Ok(())
@@ -248,24 +256,24 @@ impl Session for SqliteSession {
 
     async fn commit(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
-        self.phase = Phase::Calling;
+        self.phase = Phase::InCall;
         self.hooks.arm();
-        let answer = SqliteTransactionManager::commit(self.conn()).await;
+        let response = SqliteTransactionManager::commit(self.conn()).await;
         self.hooks.disarm();
-        self.leave("commit", answer, fault::of_commit, Phase::Rest)?;
-        if self.place.is_there() {
+        self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
+        if self.db_file.is_unchanged() {
             return Ok(());
         }
         self.phase = Phase::Dead;
-        Err(self.place.gone(Fault::Unknown, "commit"))
+        Err(self.db_file.changed_error(Fault::Unknown, "commit"))
     }
 
     async fn rollback(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
-        self.alive()?;
-        self.phase = Phase::Calling;
-        let answer = roll_back(self.conn()).await;
-        self.leave("rollback", answer, fault::of_statement, Phase::Rest)
+        self.expect_not_rolled_back()?;
+        self.phase = Phase::InCall;
+        let response = roll_back(self.conn()).await;
+        self.finish_call("rollback", response, fault::of_statement, Phase::Idle)
     }
 
     async fn record_failure(

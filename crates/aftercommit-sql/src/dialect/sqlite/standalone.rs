@@ -27,18 +27,18 @@ pub(super) async fn run_all(
     call: &'static str,
     queries: Vec<Query<'_, Sqlite, SqliteArguments>>,
 ) -> Result<Vec<SqliteRow>, StoreError> {
-    session.phase.expect(&[Phase::Rest], call)?;
-    session.take_turn().await;
-    session.still_there(call)?;
+    session.phase.expect(&[Phase::Idle], call)?;
+    session.lock_for_write().await;
+    session.expect_same_file(call)?;
     let hooks = session.hooks.clone();
-    let answer = committed(session.conn(), &hooks, queries).await;
+    let response = committed(session.conn(), &hooks, queries).await;
     hooks.disarm();
-    let result = session.leave(call, answer, fault::of_own, Phase::Rest);
+    let result = session.finish_call(call, response, fault::of_own, Phase::Idle);
     if session.phase == Phase::Failed {
         // What failed must leave the session usable.
-        session.phase = Phase::Calling;
-        let answer = roll_back(session.conn()).await;
-        session.leave(call, answer, fault::of_statement, Phase::Rest)?;
+        session.phase = Phase::InCall;
+        let response = roll_back(session.conn()).await;
+        session.finish_call(call, response, fault::of_statement, Phase::Idle)?;
     }
     result
 }

@@ -16,7 +16,7 @@ pub(super) struct Statements {
     record_failure: Arc<str>,
     record_start: Arc<str>,
     record_first_starts: Arc<str>,
-    end_starts: Arc<str>,
+    delete_starts: Arc<str>,
     forget_starts: Arc<str>,
     forget: Arc<str>,
 }
@@ -57,7 +57,7 @@ const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, m
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
 
 /// A row without failures has nothing left to say.
-const END_STARTS: &str = "DELETE FROM {attempts} \
+const DELETE_STARTS: &str = "DELETE FROM {attempts} \
     WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2)) AND failures = 0 RETURNING 1";
 
 const FORGET_STARTS: &str = "UPDATE {attempts} SET starts = 0 \
@@ -76,7 +76,7 @@ impl Statements {
             record_failure: sql(RECORD_FAILURE),
             record_start: sql(RECORD_START),
             record_first_starts: sql(RECORD_FIRST_STARTS),
-            end_starts: sql(END_STARTS),
+            delete_starts: sql(DELETE_STARTS),
             forget_starts: sql(FORGET_STARTS),
             forget: sql(FORGET),
         }
@@ -106,8 +106,8 @@ impl Statements {
         safe(&self.record_first_starts)
     }
 
-    pub(super) fn end_starts(&self) -> Sql {
-        safe(&self.end_starts)
+    pub(super) fn delete_starts(&self) -> Sql {
+        safe(&self.delete_starts)
     }
 
     pub(super) fn forget_starts(&self) -> Sql {

@@ -11,7 +11,7 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, Sqlite
 use sqlx::{AssertSqlSafe, FromRow, Row};
 use time::OffsetDateTime;
 
-use super::file::Place;
+use super::file::DatabaseFile;
 use super::hooks::Hooks;
 use super::options::SqliteInboxOptions;
 use super::outbox::SqliteOutbox;
@@ -19,9 +19,9 @@ use super::session::SqliteSession;
 use super::statements::Statements;
 use super::{check, fault, migrate, sequences};
 use crate::clock::Clock;
-use crate::fault::along;
+use crate::fault::classify_chain;
 use crate::lease;
-use crate::migration::absent;
+use crate::migration::missing_table;
 use crate::names::Tables;
 
 pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
@@ -49,7 +49,7 @@ pub(super) struct Shared {
     sequences: sequences::Statements,
     leases: lease::Statements,
     tables: Tables,
-    place: OnceLock<Arc<Place>>,
+    db_file: OnceLock<Arc<DatabaseFile>>,
 }
 
 impl Shared {
@@ -58,7 +58,7 @@ impl Shared {
         self.pool.connect_options().get_filename().to_owned()
     }
 
-    fn away(&self, call: &'static str, source: sqlx::Error) -> StoreError {
+    fn unavailable(&self, call: &'static str, source: sqlx::Error) -> StoreError {
         fault::error(&self.file(), Fault::Unavailable, call, source)
     }
 }
@@ -95,7 +95,7 @@ impl SqliteInbox {
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
         let (sql, sequences) = (Statements::new(&options), sequences::Statements::new(&options));
         let (leases, tables) = (lease::Statements::new(&Clock::SQLITE, "(0, $1, $2, $3)"), options.tables());
-        Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, place: OnceLock::new() }))
+        Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, db_file: OnceLock::new() }))
     }
 
     /// Makes or updates the tables of inbox and outbox. Any number of instances may call it at once; a call that
@@ -109,8 +109,8 @@ impl SqliteInbox {
     /// A dropped future has done all or nothing.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         let mut conn = self.acquire().await?;
-        let place = self.place(&mut conn).await?;
-        let _turn = place.turns.lock().await;
+        let db_file = self.db_file(&mut conn).await?;
+        let _guard = db_file.write_lock.lock().await;
         let result = migrate::run(&mut conn, &self.0.file(), &self.0.options).await;
         if result.is_err() {
             // Perhaps inside a transaction.
@@ -136,7 +136,7 @@ impl SqliteInbox {
     /// Refuses a feature whose tables are missing.
     pub(super) async fn check_additions(&self) -> Result<(), StoreError> {
         match self.pending_tables().await?.first() {
-            Some(table) => Err(migrate::named(&self.0.file(), &absent(table))),
+            Some(table) => Err(migrate::with_path(&self.0.file(), &missing_table(table))),
             None => Ok(()),
         }
     }
@@ -195,19 +195,20 @@ impl SqliteInbox {
 
     async fn acquire(&self) -> Result<PoolConnection<Sqlite>, StoreError> {
         // Before the pool makes an empty file in the place of one that is gone.
-        if let Some(place) = self.0.place.get() {
-            place.expect("taking a connection")?;
+        if let Some(db_file) = self.0.db_file.get() {
+            db_file.expect_unchanged("taking a connection")?;
         }
-        self.0.pool.acquire().await.map_err(|source| self.0.away("taking a connection", source))
+        self.0.pool.acquire().await.map_err(|source| self.0.unavailable("taking a connection", source))
     }
 
-    async fn place(&self, conn: &mut SqliteConnection) -> Result<Arc<Place>, StoreError> {
-        if let Some(known) = self.0.place.get() {
+    async fn db_file(&self, conn: &mut SqliteConnection) -> Result<Arc<DatabaseFile>, StoreError> {
+        if let Some(known) = self.0.db_file.get() {
             return Ok(Arc::clone(known));
         }
-        let file =
-            file(conn).await.map_err(|source| self.0.away("asking for the database's file", source))?;
-        Ok(Arc::clone(self.0.place.get_or_init(|| Arc::new(Place::new(file)))))
+        let file = file(conn)
+            .await
+            .map_err(|source| self.0.unavailable("asking for the database's file", source))?;
+        Ok(Arc::clone(self.0.db_file.get_or_init(|| Arc::new(DatabaseFile::new(file)))))
     }
 }
 
@@ -234,20 +235,21 @@ impl InboxStore for SqliteInbox {
 
     async fn check(&self) -> Result<(), StoreError> {
         let mut conn = self.acquire().await?;
-        let place = self.place(&mut conn).await?;
-        check::run(&mut conn, &place.turns, &self.0).await
+        let db_file = self.db_file(&mut conn).await?;
+        check::run(&mut conn, &db_file.write_lock, &self.0).await
     }
 
     async fn open(&self) -> Result<SqliteSession, StoreError> {
         let mut conn = self.acquire().await?;
-        let place = self.place(&mut conn).await?;
-        let hooks =
-            Hooks::install(&mut conn).await.map_err(|source| self.0.away("taking a connection", source))?;
-        Ok(SqliteSession::new(conn, Arc::clone(&self.0), hooks, place))
+        let db_file = self.db_file(&mut conn).await?;
+        let hooks = Hooks::install(&mut conn)
+            .await
+            .map_err(|source| self.0.unavailable("taking a connection", source))?;
+        Ok(SqliteSession::new(conn, Arc::clone(&self.0), hooks, db_file))
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        along(error, fault::of_handler)
+        classify_chain(error, fault::of_handler)
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {

@@ -10,21 +10,21 @@ use std::sync::{Arc, LazyLock, PoisonError, Weak};
 use tokio::sync::Mutex;
 
 /// Held from begin to the end of the transaction.
-pub(super) type Turns = Arc<Mutex<()>>;
+pub(super) type WriteLock = Arc<Mutex<()>>;
 
 static FILES: LazyLock<std::sync::Mutex<HashMap<PathBuf, Weak<Mutex<()>>>>> = LazyLock::new(Default::default);
 
 /// The queue of a file, the same for every pool and store of this process that writes to it.
-pub(super) fn turns(file: &Path) -> Turns {
+pub(super) fn write_lock(file: &Path) -> WriteLock {
     let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     let mut files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(turns) = files.get(&file).and_then(Weak::upgrade) {
-        return turns;
+    if let Some(write_lock) = files.get(&file).and_then(Weak::upgrade) {
+        return write_lock;
     }
-    files.retain(|_, turns| turns.strong_count() > 0);
-    let turns = Turns::default();
-    files.insert(file, Arc::downgrade(&turns));
-    turns
+    files.retain(|_, write_lock| write_lock.strong_count() > 0);
+    let write_lock = WriteLock::default();
+    files.insert(file, Arc::downgrade(&write_lock));
+    write_lock
 }
 
 #[cfg(test)]
@@ -32,10 +32,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_file_has_one_queue_whatever_it_is_called() {
-        let here = turns(Path::new("Cargo.toml"));
-        let there = turns(Path::new("./src/../Cargo.toml"));
+    fn all_paths_of_a_file_share_one_lock() {
+        let here = write_lock(Path::new("Cargo.toml"));
+        let there = write_lock(Path::new("./src/../Cargo.toml"));
         assert!(Arc::ptr_eq(&here, &there));
-        assert!(!Arc::ptr_eq(&here, &turns(Path::new("src/lib.rs"))));
+        assert!(!Arc::ptr_eq(&here, &write_lock(Path::new("src/lib.rs"))));
     }
 }

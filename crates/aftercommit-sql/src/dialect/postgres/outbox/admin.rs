@@ -9,20 +9,20 @@ use sqlx::{QueryBuilder, Row};
 
 use super::super::fault;
 use super::{PgOutbox, row};
-use crate::outbox_admin::{Act, Dialect, Statement, bounded, group};
+use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
 
 /// `ARRAY` runs the query once and before all else, so that no more rows are locked than it may answer.
 const DIALECT: Dialect = Dialect {
     now: "now()",
     age: "extract(epoch FROM now() - occurred_at)::float8",
     least: "least",
-    one_of: ("= ANY (ARRAY(", "))"),
+    in_subquery: ("= ANY (ARRAY(", "))"),
     lock: " FOR UPDATE SKIP LOCKED",
 };
 
 impl PgOutbox {
     /// Runs what `compose` makes, and reads each row.
-    async fn ask<T>(
+    async fn fetch<T>(
         &self,
         call: &'static str,
         compose: impl FnOnce(Statement<'_, Postgres>) -> QueryBuilder<Postgres> + Send,
@@ -30,13 +30,18 @@ impl PgOutbox {
     ) -> Result<Vec<T>, StoreError> {
         let installed = self.inbox.installation().await?;
         let mut query = compose(Statement::new(&installed.tables, &DIALECT));
-        let rows = self.run(call, installed.sql.begin_counting(), query.build()).await?;
+        let rows = self.run(call, installed.sql.begin_durable(), query.build()).await?;
         let read: Result<_, _> = rows.iter().map(read).collect();
         read.map_err(|source| fault::error(Fault::Schema, call, source))
     }
 
-    async fn change(&self, call: &'static str, act: Act, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        let mut changed = self.ask(call, |statement| statement.change(act, batch), entry).await?;
+    async fn change(
+        &self,
+        call: &'static str,
+        action: Action,
+        batch: &Batch,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let mut changed = self.fetch(call, |statement| statement.change(action, batch), entry).await?;
         changed.sort_unstable_by_key(|entry| entry.position);
         Ok(changed)
     }
@@ -44,26 +49,26 @@ impl PgOutbox {
 
 #[async_trait]
 impl OutboxAdmin for PgOutbox {
-    async fn list(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError> {
-        self.ask("listing events", |statement| statement.list(filter, bounded(most)), entry).await
+    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+        self.fetch("listing events", |statement| statement.list(filter, row_limit(limit)), entry).await
     }
 
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let whole = |row: &PgRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
-        Ok(self.ask("looking at an event", |statement| statement.show(id), whole).await?.pop())
+        let with_message = |row: &PgRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
+        Ok(self.fetch("looking at an event", |statement| statement.show(id), with_message).await?.pop())
     }
 
     async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("retrying events", Act::Retry, batch).await
+        self.change("retrying events", Action::Retry, batch).await
     }
 
     async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("discarding events", Act::Discard, batch).await
+        self.change("discarding events", Action::Discard, batch).await
     }
 
     async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
         let read = |row: &PgRow| group(row, row.try_get(0)?);
-        self.ask("counting events", |statement| statement.stats(filter), read).await
+        self.fetch("counting events", |statement| statement.stats(filter), read).await
     }
 }
 

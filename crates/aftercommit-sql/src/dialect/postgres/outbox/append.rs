@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 
 use super::super::fault;
 use super::super::statements::Sql;
-use crate::row::{encoded, outside};
+use crate::row::{encode_headers, not_in_transaction};
 
 pub(super) async fn run(
     db: &mut PgConnection,
@@ -17,27 +17,27 @@ pub(super) async fn run(
     named: bool,
 ) -> Result<(), StoreError> {
     if PgTransactionManager::get_transaction_depth(db) == 0 {
-        return Err(outside());
+        return Err(not_in_transaction());
     }
-    let mut given = Columns::default();
+    let mut columns = Columns::default();
     for event in events {
-        given.push(event)?;
+        columns.push(event)?;
     }
     let query = sqlx::query(sql)
-        .bind(given.event_id)
-        .bind(given.aggregate_id)
-        .bind(given.sequence)
-        .bind(given.event_type)
-        .bind(given.schema_version)
-        .bind(given.trace_id)
-        .bind(given.correlation_id)
-        .bind(given.destination)
-        .bind(given.routing_key)
-        .bind(given.partition_key)
-        .bind(given.headers)
-        .bind(given.native)
-        .bind(given.payload)
-        .bind(given.occurred_at)
+        .bind(columns.event_id)
+        .bind(columns.aggregate_id)
+        .bind(columns.sequence)
+        .bind(columns.event_type)
+        .bind(columns.schema_version)
+        .bind(columns.trace_id)
+        .bind(columns.correlation_id)
+        .bind(columns.destination)
+        .bind(columns.routing_key)
+        .bind(columns.partition_key)
+        .bind(columns.headers)
+        .bind(columns.native)
+        .bind(columns.payload)
+        .bind(columns.occurred_at)
         .persistent(named);
     let written = query.execute(db).await;
     written.map(drop).map_err(|source| fault::error(fault::of_statement(&source), "appending events", source))
@@ -63,7 +63,7 @@ struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     fn push(&mut self, event: &'a Event) -> Result<(), StoreError> {
-        let (message, (headers, native)) = (event.message(), encoded(event)?);
+        let (message, (headers, native)) = (event.message(), encode_headers(event)?);
         self.event_id.push(event.id().as_str());
         self.aggregate_id.push(message.aggregate_id.as_deref());
         self.sequence.push(event.sequence());

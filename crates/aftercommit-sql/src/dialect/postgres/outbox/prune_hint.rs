@@ -10,32 +10,35 @@ use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 
 /// How often the whole is looked at. Nobody waits for these events.
-const WHOLE: Duration = Duration::from_secs(600);
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What the last deletions have found. A hint: they are right whatever it says.
 #[derive(Default)]
-pub(super) struct Pruned(Mutex<State>);
+pub(super) struct PruneHint(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     /// When the newest that was deleted had been published.
     last: Option<OffsetDateTime>,
     /// When the whole was last looked at.
-    whole: Option<Instant>,
+    full_scan: Option<Instant>,
 }
 
-impl Pruned {
+impl PruneHint {
     /// From which time on to look; `None`: at the whole.
     pub(super) fn since(&self, now: Instant) -> Option<OffsetDateTime> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.whole.is_none_or(|whole| now.saturating_duration_since(whole) >= WHOLE) {
-            *state = State { last: None, whole: Some(now) };
+        if state
+            .full_scan
+            .is_none_or(|full_scan| now.saturating_duration_since(full_scan) >= FULL_SCAN_INTERVAL)
+        {
+            *state = State { last: None, full_scan: Some(now) };
         }
         state.last
     }
 
     /// Notes the newest that was deleted, if any was.
-    pub(super) fn learn(&self, last: Option<OffsetDateTime>) {
+    pub(super) fn record(&self, last: Option<OffsetDateTime>) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.last = state.last.max(last);
     }
@@ -46,15 +49,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_on_where_it_was_and_now_and_then_from_the_beginning() {
-        let (pruned, begun, time) = (Pruned::default(), Instant::now(), OffsetDateTime::UNIX_EPOCH);
-        assert_eq!(pruned.since(begun), None);
-        pruned.learn(None);
-        assert_eq!(pruned.since(begun), None, "nothing was deleted");
-        pruned.learn(Some(time));
-        pruned.learn(None);
-        assert_eq!(pruned.since(begun + WHOLE / 2), Some(time));
-        assert_eq!(pruned.since(begun + WHOLE), None);
-        assert_eq!(pruned.since(begun + WHOLE), None);
+    fn a_prune_resumes_and_periodically_restarts() {
+        let (hint, started, time) = (PruneHint::default(), Instant::now(), OffsetDateTime::UNIX_EPOCH);
+        assert_eq!(hint.since(started), None);
+        hint.record(None);
+        assert_eq!(hint.since(started), None, "nothing was deleted");
+        hint.record(Some(time));
+        hint.record(None);
+        assert_eq!(hint.since(started + FULL_SCAN_INTERVAL / 2), Some(time));
+        assert_eq!(hint.since(started + FULL_SCAN_INTERVAL), None);
+        assert_eq!(hint.since(started + FULL_SCAN_INTERVAL), None);
     }
 }

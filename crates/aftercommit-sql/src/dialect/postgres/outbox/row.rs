@@ -9,11 +9,11 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 use time::OffsetDateTime;
 
-use super::scan_hint::Place;
+use super::scan_hint::Cursor;
 use crate::row::headers;
 
 /// A claimed event and its place.
-pub(super) fn read(row: &PgRow) -> Result<(Place, Claimed), sqlx::Error> {
+pub(super) fn read(row: &PgRow) -> Result<(Cursor, Claimed), sqlx::Error> {
     let mut message = Message::default();
     message.event_type = row.try_get("event_type")?;
     message.schema_version = row.try_get("schema_version")?;
@@ -31,7 +31,7 @@ pub(super) fn read(row: &PgRow) -> Result<(Place, Claimed), sqlx::Error> {
     event.sequence = row.try_get("sequence")?;
     event.attempts = row.try_get::<i32, _>("attempts")?.unsigned_abs();
     event.claims = row.try_get::<i32, _>("claims")?.unsigned_abs();
-    Ok((Place(row.try_get("next_attempt_at")?, row.try_get("position")?), event))
+    Ok((Cursor(row.try_get("next_attempt_at")?, row.try_get("position")?), event))
 }
 
 /// How many rows a statement changed.

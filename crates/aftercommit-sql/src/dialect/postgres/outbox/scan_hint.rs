@@ -14,56 +14,58 @@ use time::OffsetDateTime;
 
 /// When an event was due, and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(pub(super) OffsetDateTime, pub(super) i64);
+pub(super) struct Cursor(pub(super) OffsetDateTime, pub(super) i64);
 
 /// Of the time, one part in so many may be lost by looking at the whole.
-const SHARE: u32 = 10;
+const FULL_SCAN_RATIO: u32 = 10;
 
 /// The longest that the whole is not looked at.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_FULL_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What the last claims have found. A hint: claims are right whatever it says.
 #[derive(Default)]
-pub(super) struct Reach(Mutex<State>);
+pub(super) struct ScanHint(Mutex<State>);
 
 #[derive(Clone, Copy, Default)]
 struct State {
     /// The last place of the last claim, if that found anything.
-    last: Option<Place>,
+    last: Option<Cursor>,
     /// When the whole was last looked at, and how long that took.
-    whole: Option<(Instant, Duration)>,
+    full_scan: Option<(Instant, Duration)>,
     /// How long the last look behind a place took, if there was one since then.
-    nearby: Option<Duration>,
+    partial_scan: Option<Duration>,
 }
 
-impl Reach {
+impl ScanHint {
     /// Behind which place to look first, if not at the whole.
-    pub(super) fn near(&self) -> Option<Place> {
+    pub(super) fn start(&self) -> Option<Cursor> {
         let mut state = self.state();
         let last = state.last?;
-        let (at, whole) = state.whole?;
+        let (at, full_scan) = state.full_scan?;
         // Most of the time may go into what both have in common, such as the way to the server.
-        let rest = |nearby| (whole.saturating_sub(nearby) * SHARE).min(LONGEST);
-        if state.nearby.is_none_or(|nearby| at.elapsed() < rest(nearby)) {
+        let interval = |partial_scan| {
+            (full_scan.saturating_sub(partial_scan) * FULL_SCAN_RATIO).min(MAX_FULL_SCAN_INTERVAL)
+        };
+        if state.partial_scan.is_none_or(|partial_scan| at.elapsed() < interval(partial_scan)) {
             return Some(last);
         }
         // Other lanes look nearby meanwhile.
-        (state.whole, state.nearby) = (Some((Instant::now(), whole)), None);
+        (state.full_scan, state.partial_scan) = (Some((Instant::now(), full_scan)), None);
         None
     }
 
-    pub(super) fn learn(&self, whole: bool, last: Option<Place>, took: Duration) {
+    pub(super) fn record(&self, full_scan: bool, last: Option<Cursor>, took: Duration) {
         let mut state = self.state();
         state.last = last;
-        if whole {
-            (state.whole, state.nearby) = (Some((Instant::now(), took)), None);
+        if full_scan {
+            (state.full_scan, state.partial_scan) = (Some((Instant::now(), took)), None);
         } else {
-            state.nearby = Some(took);
+            state.partial_scan = Some(took);
         }
     }
 
     /// Something is due again that was passed over.
-    pub(super) fn begin_again(&self) {
+    pub(super) fn reset(&self) {
         self.state().last = None;
     }
 
@@ -76,31 +78,31 @@ impl Reach {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place(OffsetDateTime::UNIX_EPOCH, 7);
+    const CURSOR: Cursor = Cursor(OffsetDateTime::UNIX_EPOCH, 7);
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn after_a_claim_the_next_looks_nearby() {
-        let reach = Reach::default();
-        assert_eq!(reach.near(), None, "nothing is known");
-        reach.learn(true, Some(PLACE), HOUR);
-        assert_eq!(reach.near(), Some(PLACE));
-        reach.learn(false, None, Duration::ZERO);
-        assert_eq!(reach.near(), None, "nothing more is nearby");
-        reach.learn(false, Some(PLACE), Duration::ZERO);
-        assert_eq!(reach.near(), Some(PLACE), "the whole takes an hour");
-        reach.begin_again();
-        assert_eq!(reach.near(), None, "something is due again before that place");
+    fn a_claim_resumes_after_the_previous_one() {
+        let hint = ScanHint::default();
+        assert_eq!(hint.start(), None, "nothing is known");
+        hint.record(true, Some(CURSOR), HOUR);
+        assert_eq!(hint.start(), Some(CURSOR));
+        hint.record(false, None, Duration::ZERO);
+        assert_eq!(hint.start(), None, "nothing more is nearby");
+        hint.record(false, Some(CURSOR), Duration::ZERO);
+        assert_eq!(hint.start(), Some(CURSOR), "the whole takes an hour");
+        hint.reset();
+        assert_eq!(hint.start(), None, "something is due again before that place");
     }
 
     #[test]
-    fn where_the_whole_takes_no_longer_it_is_looked_at_every_other_time() {
-        let reach = Reach::default();
+    fn a_cheap_full_scan_runs_on_every_other_claim() {
+        let hint = ScanHint::default();
         for _ in 0..2 {
-            reach.learn(true, Some(PLACE), HOUR);
-            assert_eq!(reach.near(), Some(PLACE));
-            reach.learn(false, Some(PLACE), HOUR);
-            assert_eq!(reach.near(), None);
+            hint.record(true, Some(CURSOR), HOUR);
+            assert_eq!(hint.start(), Some(CURSOR));
+            hint.record(false, Some(CURSOR), HOUR);
+            assert_eq!(hint.start(), None);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::options::PgInboxOptions;
-use super::super::statements::{Sql, marking, safe};
+use super::super::statements::{Sql, begin_unsynced, safe};
 use crate::names::Tables;
 
 pub(in super::super) struct Statements {
@@ -36,7 +36,7 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
 /// Rows are found again by `ctid`: no plan then reads the whole table for a few of them, however wrong its estimates are. They
 /// come in the order of the index, and no further than needed, since nothing sorts them in between.
 ///
-/// The parameters from the sixth on say how far to look, see [`Reach`](super::scan_hint::Reach), and the last but one how many bytes to take.
+/// The parameters from the sixth on say how far to look, see [`ScanHint`](super::scan_hint::Reach), and the last but one how many bytes to take.
 const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     SELECT e.ctid, aggregate_id, destination, sequence, $4 <> (destination = ANY ($5::text[])) AS ordered, {size} AS size \
     FROM (SELECT ctid AS place FROM {events} WHERE {due} \
@@ -117,7 +117,7 @@ impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let sql = |text: &str| Arc::from(tables.fill(&text.replace("{due}", DUE).replace("{size}", SIZE)));
         Self {
-            begin_claiming: format!("{}; {BY_INDEX}", marking(options)).into(),
+            begin_claiming: format!("{}; {BY_INDEX}", begin_unsynced(options)).into(),
             append: sql(APPEND),
             claim: sql(CLAIM),
             renew: sql(RENEW),

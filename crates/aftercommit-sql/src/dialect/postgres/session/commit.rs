@@ -7,7 +7,7 @@ use sqlx::postgres::PgTransactionManager;
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::PgSession;
-use crate::dialect::postgres::driver::within;
+use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::fault;
 use crate::dialect::postgres::proof::{self, Violation};
 use crate::dialect::postgres::statements::safe;
@@ -45,15 +45,16 @@ impl PgSession {
         // sqlx will count the transaction as still open.
         self.close_on_drop();
         let mut completed = 0;
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut completed)).await;
+        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut completed)).await;
         if completed >= proof::QUICK_STATEMENTS {
-            self.leave("commit", answer, fault::of_commit, Phase::Rest)?;
-        } else if answer.as_ref().is_err_and(proof::is_inconclusive) {
-            let answer = within(self.enter(), proof::run(self.conn(), proof::UNDO_QUICK, &mut 0)).await;
-            self.leave(PROOF, answer, proof::fault, Phase::Open)?;
+            self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
+        } else if response.as_ref().is_err_and(proof::is_inconclusive) {
+            let response =
+                with_timeout(self.start_call(), proof::run(self.conn(), proof::UNDO_QUICK, &mut 0)).await;
+            self.finish_call(PROOF, response, proof::fault, Phase::Open)?;
             return Ok(false);
         } else {
-            self.leave_check("commit", answer, proof::fault_with_commit, Phase::Rest).await?;
+            self.finish_check("commit", response, proof::fault_with_commit, Phase::Idle).await?;
         }
         Ok(true)
     }
@@ -66,10 +67,10 @@ impl PgSession {
         self.check_locally(ids)?;
         // This must come first: outside a transaction, the second claim would commit by itself.
         let sql = safe(&self.protocol.check);
-        let answer = within(self.enter(), proof::run(self.conn(), sql, &mut 0)).await;
-        self.leave_check(PROOF, answer, proof::fault, Phase::Open).await?;
+        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut 0)).await;
+        self.finish_check(PROOF, response, proof::fault, Phase::Open).await?;
         if self.claim_with(safe(&self.protocol.claim), consumer, ids).await?.contains(&true) {
-            return Err(self.broken(Phase::Failed, Violation::ClaimMissing.description()));
+            return Err(self.abort(Phase::Failed, Violation::ClaimMissing.description()));
         }
         self.phase = Phase::Proved;
         Ok(())
@@ -79,58 +80,63 @@ impl PgSession {
     // transaction that had already failed, and the proof has just succeeded in this one.
     pub(super) async fn commit_proved(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
-        let limit = self.enter();
-        let answer = if self.is_batch {
+        let limit = self.start_call();
+        let response = if self.is_batch {
             self.close_on_drop();
             let sql = safe(&self.protocol.commit_batch);
-            within(limit, proof::run(self.conn(), sql, &mut 0)).await
+            with_timeout(limit, proof::run(self.conn(), sql, &mut 0)).await
         } else {
-            within(limit, PgTransactionManager::commit(self.conn())).await
+            with_timeout(limit, PgTransactionManager::commit(self.conn())).await
         };
-        self.leave("commit", answer, fault::of_commit, Phase::Rest)
+        self.finish_call("commit", response, fault::of_commit, Phase::Idle)
     }
 
     /// The part of the proof that needs no server.
     fn check_locally(&mut self, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved], PROOF)?;
-        self.at_top(PROOF)?;
+        self.expect_top_level(PROOF)?;
         if self.claims.held != ids.len() {
-            return Err(self.broken(Phase::Failed, Violation::ClaimMissing.description()));
+            return Err(self.abort(Phase::Failed, Violation::ClaimMissing.description()));
         }
         Ok(())
     }
 
-    /// [`leave`](Self::leave) for a statement that fails when it finds a [`Violation`].
-    pub(super) async fn leave_check(
+    /// [`finish_call`](Self::leave) for a statement that fails when it finds a [`Violation`].
+    pub(super) async fn finish_check(
         &mut self,
         call: &'static str,
-        answer: Result<(), sqlx::Error>,
+        response: Result<(), sqlx::Error>,
         classify: fn(&sqlx::Error) -> Fault,
         then: Phase,
     ) -> Result<(), StoreError> {
-        let Some(violation) = answer.as_ref().err().and_then(Violation::of) else {
-            return self.leave(call, answer, classify, then);
+        let Some(violation) = response.as_ref().err().and_then(Violation::of) else {
+            return self.finish_call(call, response, classify, then);
         };
         if violation == Violation::NotDurable {
-            let answer = within(self.enter(), proof::is_unsafe_by_default(self.conn())).await;
-            if self.leave("checking synchronous_commit", answer, fault::of_statement, Phase::Failed)? {
+            let response = with_timeout(self.start_call(), proof::is_unsafe_by_default(self.conn())).await;
+            if self.finish_call(
+                "checking synchronous_commit",
+                response,
+                fault::of_statement,
+                Phase::Failed,
+            )? {
                 let what = "a COMMIT can vanish: synchronous_commit was lowered for this server, database or role: \
                     set it to on again, and reload";
                 return Err(StoreError::new(Fault::Unsafe, what));
             }
         }
         let phase = if violation == Violation::Ended { Phase::Dead } else { Phase::Failed };
-        Err(self.broken(phase, violation.description()))
+        Err(self.abort(phase, violation.description()))
     }
 
     /// Rolls back after a failed handler, and fails if that handler had ended the transaction.
     pub(super) async fn expect_uncommitted(&mut self) -> Result<(), StoreError> {
         let sql = proof::was_committed(&self.installed.tables, &self.claims, self.protocol.is_dedicated);
         let query = sqlx::raw_sql(AssertSqlSafe(sql));
-        let answer = within(self.enter(), query.fetch_all(self.conn())).await;
-        if answer.as_ref().is_ok_and(|rows| !rows.is_empty()) {
-            return Err(self.broken(Phase::Dead, Violation::Ended.description()));
+        let response = with_timeout(self.start_call(), query.fetch_all(self.conn())).await;
+        if response.as_ref().is_ok_and(|rows| !rows.is_empty()) {
+            return Err(self.abort(Phase::Dead, Violation::Ended.description()));
         }
-        self.leave_check("rollback", answer.map(drop), fault::of_statement, Phase::Open).await
+        self.finish_check("rollback", response.map(drop), fault::of_statement, Phase::Open).await
     }
 }

@@ -8,19 +8,19 @@ use sqlx::sqlite::{Sqlite, SqliteRow};
 use sqlx::{QueryBuilder, Row};
 
 use super::{SqliteOutbox, row};
-use crate::outbox_admin::{Act, Dialect, Statement, bounded, group};
+use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
 
 const DIALECT: Dialect = Dialect {
     now: "strftime('%Y-%m-%dT%H:%M:%fZ', 'now')",
     age: "((julianday('now') - julianday(occurred_at)) * 86400.0)",
     least: "min",
-    one_of: ("IN (", ")"),
+    in_subquery: ("IN (", ")"),
     lock: "",
 };
 
 impl SqliteOutbox {
     /// Whoever only looks waits for no writer.
-    async fn look<T>(
+    async fn fetch<T>(
         &self,
         call: &'static str,
         compose: impl FnOnce(Statement<'_, Sqlite>) -> QueryBuilder<Sqlite> + Send,
@@ -30,18 +30,23 @@ impl SqliteOutbox {
         let rows = query.build().fetch_all(self.inbox.pool()).await;
         let rows = rows.map_err(|source| self.inbox.error(call, source))?;
         let read: Result<_, _> = rows.iter().map(read).collect();
-        read.map_err(|source| self.unreadable(call, source))
+        read.map_err(|source| self.decode_error(call, source))
     }
 
-    async fn change(&self, call: &'static str, act: Act, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        let compose = |statement: Statement<'_, Sqlite>| statement.change(act, batch);
+    async fn change(
+        &self,
+        call: &'static str,
+        action: Action,
+        batch: &Batch,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let compose = |statement: Statement<'_, Sqlite>| statement.change(action, batch);
         let mut changed = if batch.dry_run {
-            self.look(call, compose, entry).await?
+            self.fetch(call, compose, entry).await?
         } else {
             let mut query = compose(Statement::new(&self.inbox.options().tables(), &DIALECT));
             let rows = self.run(call, query.build()).await?;
             let read: Result<Vec<_>, _> = rows.iter().map(entry).collect();
-            read.map_err(|source| self.unreadable(call, source))?
+            read.map_err(|source| self.decode_error(call, source))?
         };
         changed.sort_unstable_by_key(|entry| entry.position);
         Ok(changed)
@@ -50,26 +55,26 @@ impl SqliteOutbox {
 
 #[async_trait]
 impl OutboxAdmin for SqliteOutbox {
-    async fn list(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError> {
-        self.look("listing events", |statement| statement.list(filter, bounded(most)), entry).await
+    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+        self.fetch("listing events", |statement| statement.list(filter, row_limit(limit)), entry).await
     }
 
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let whole = |row: &SqliteRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
-        Ok(self.look("looking at an event", |statement| statement.show(id), whole).await?.pop())
+        let with_message = |row: &SqliteRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
+        Ok(self.fetch("looking at an event", |statement| statement.show(id), with_message).await?.pop())
     }
 
     async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("retrying events", Act::Retry, batch).await
+        self.change("retrying events", Action::Retry, batch).await
     }
 
     async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("discarding events", Act::Discard, batch).await
+        self.change("discarding events", Action::Discard, batch).await
     }
 
     async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
         let read = |row: &SqliteRow| group(row, row::text(row, "destination")?.unwrap_or_default());
-        self.look("counting events", |statement| statement.stats(filter), read).await
+        self.fetch("counting events", |statement| statement.stats(filter), read).await
     }
 }
 

@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::super::{fault, store};
 use super::statements::Statements;
-use crate::row::{encoded, outside};
+use crate::row::{encode_headers, not_in_transaction};
 
 pub(super) async fn run(
     db: &mut SqliteConnection,
@@ -18,7 +18,7 @@ pub(super) async fn run(
     events: &[Event],
 ) -> Result<(), StoreError> {
     if SqliteTransactionManager::get_transaction_depth(db) == 0 {
-        return Err(outside());
+        return Err(not_in_transaction());
     }
     for event in events {
         write(db, sql, event).await?;
@@ -27,7 +27,7 @@ pub(super) async fn run(
 }
 
 async fn write(db: &mut SqliteConnection, sql: &Statements, event: &Event) -> Result<(), StoreError> {
-    let (message, (headers, native)) = (event.message(), encoded(event)?);
+    let (message, (headers, native)) = (event.message(), encode_headers(event)?);
     let occurred_at = message.occurred_at.map(|at| at.format(&Rfc3339)).transpose().map_err(|error| {
         let what = format!("the time of the event {} cannot be kept", event.id());
         StoreError::new(Fault::Refused, what).with_source(error)

@@ -47,7 +47,7 @@ pub(super) fn time(row: &SqliteRow, column: &str) -> Result<Option<OffsetDateTim
 }
 
 /// Whether the texts are UTF-8 by which an event is known and sent.
-pub(super) fn is_text(row: &SqliteRow) -> bool {
+pub(super) fn has_utf8_keys(row: &SqliteRow) -> bool {
     ["event_id", "destination", "routing_key", "aggregate_id"].into_iter().all(|column| {
         let bytes = row.try_get_unchecked::<Option<Vec<u8>>, _>(column);
         bytes.is_ok_and(|bytes| std::str::from_utf8(&bytes.unwrap_or_default()).is_ok())

@@ -11,7 +11,7 @@ pub(super) struct Statements {
     renew: Arc<str>,
     complete: Arc<str>,
     put_back: Arc<str>,
-    set_aside: Arc<str>,
+    fail_non_utf8: Arc<str>,
     prune: Arc<str>,
     backlog: Arc<str>,
 }
@@ -73,7 +73,7 @@ const PUT_BACK: &str = "UPDATE {events} SET status = iif(is_final, 'failed', 'pe
     json_extract(value, '$[4]') AS error FROM json_each(?2)) AS given \
     WHERE event_id = id AND status = 'processing' AND claim_token = ?1 RETURNING 1";
 
-const SET_ASIDE: &str = "UPDATE {events} SET status = 'failed', attempts = attempts + 1, last_error = ?3, \
+const FAIL_NON_UTF8: &str = "UPDATE {events} SET status = 'failed', attempts = attempts + 1, last_error = ?3, \
     claim_token = NULL, locked_until = NULL \
     WHERE position IN (SELECT value FROM json_each(?2)) AND status = 'processing' AND claim_token = ?1 RETURNING 1";
 
@@ -101,7 +101,7 @@ impl Statements {
             renew: sql(RENEW),
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),
-            set_aside: sql(SET_ASIDE),
+            fail_non_utf8: sql(FAIL_NON_UTF8),
             prune: sql(PRUNE),
             backlog: sql(BACKLOG),
         }
@@ -127,8 +127,8 @@ impl Statements {
         safe(&self.put_back)
     }
 
-    pub(super) fn set_aside(&self) -> Sql {
-        safe(&self.set_aside)
+    pub(super) fn fail_non_utf8(&self) -> Sql {
+        safe(&self.fail_non_utf8)
     }
 
     pub(super) fn prune(&self) -> Sql {
