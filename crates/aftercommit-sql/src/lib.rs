@@ -35,9 +35,9 @@
 //! A failover to an asynchronous standby loses what it had not received, and no setting shows it.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod claimed;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod clock;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod counters;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod dialect;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

@@ -1,6 +1,9 @@
 //! Names of our tables. They become part of SQL text, so they are checked and quoted.
 
+use std::sync::Arc;
+
 use aftercommit_core::ConfigError;
+use sqlx::{AssertSqlSafe, SqlSafeStr as _, SqlStr};
 
 /// The tables, qualified and quoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +56,16 @@ impl Tables {
             .replace("{retention}", &self.retention)
             .replace("{archive}", &self.archive)
     }
+
+    /// [`fill`](Self::fill) for a statement that is kept and reused.
+    pub(crate) fn sql(&self, template: &str) -> SqlStr {
+        shared_sql(self.fill(template))
+    }
+}
+
+/// Makes SQL cheap to clone. The text must come from this crate, apart from names that this module has quoted.
+pub(crate) fn shared_sql(sql: String) -> SqlStr {
+    AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str()
 }
 
 pub(crate) fn quoted(name: &str) -> String {

@@ -3,20 +3,16 @@
 use std::io;
 use std::time::Duration;
 
-use sqlx::postgres::{PgConnection, PgTransactionManager};
-use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr};
+use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
+use sqlx::{AssertSqlSafe, Executor as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
-use super::statements::Sql;
-
-/// sqlx's depth while we are in our transaction, and in our savepoint.
-pub(super) const IN_TRANSACTION: usize = 1;
-pub(super) const IN_SAVEPOINT: usize = 2;
+use crate::session::roll_back_to;
 
 /// sqlx does not notice a COMMIT that is sent with the proof. Its depth then stays at one and is reused here.
-pub(super) async fn begin(conn: &mut PgConnection, sql: Sql) -> Result<(), sqlx::Error> {
+pub(super) async fn begin(conn: &mut PgConnection, sql: SqlStr) -> Result<(), sqlx::Error> {
     if PgTransactionManager::get_transaction_depth(conn) == 0 {
-        PgTransactionManager::begin(conn, Some(sql.into_sql_str())).await
+        PgTransactionManager::begin(conn, Some(sql)).await
     } else {
         sqlx::raw_sql(sql).execute(conn).await.map(drop)
     }
@@ -26,14 +22,14 @@ pub(super) async fn begin(conn: &mut PgConnection, sql: Sql) -> Result<(), sqlx:
 /// transaction.
 pub(super) async fn begin_and_execute(
     conn: &mut PgConnection,
-    begin_sql: Sql,
+    begin_sql: SqlStr,
     statement: String,
 ) -> Result<u64, sqlx::Error> {
     let sql = if PgTransactionManager::get_transaction_depth(conn) == 0 {
         begin(conn, begin_sql).await?;
         statement
     } else {
-        [&begin_sql.0, "; ", &statement].concat()
+        [begin_sql.as_str(), "; ", &statement].concat()
     };
     Ok(conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?.rows_affected())
 }
@@ -48,22 +44,11 @@ pub(super) async fn with_timeout<T>(
         .unwrap_or_else(|_| Err(sqlx::Error::Io(io::ErrorKind::TimedOut.into())))
 }
 
-pub(super) async fn roll_back_to_savepoint(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
-    while PgTransactionManager::get_transaction_depth(conn) > IN_TRANSACTION {
-        PgTransactionManager::rollback(conn).await?;
-    }
-    // sqlx leaves the savepoint itself defined; later ones would nest in it.
-    sqlx::raw_sql("RELEASE SAVEPOINT _sqlx_savepoint_1").execute(conn).await.map(drop)
-}
-
 /// To depth 0, whatever nested transactions were left open.
 pub(super) async fn roll_back(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
     if PgTransactionManager::get_transaction_depth(conn) == 0 {
         // A handler used sqlx to end our transaction and may have begun another one.
         return sqlx::raw_sql("ROLLBACK").execute(conn).await.map(drop);
     }
-    while PgTransactionManager::get_transaction_depth(conn) > 0 {
-        PgTransactionManager::rollback(conn).await?;
-    }
-    Ok(())
+    roll_back_to::<Postgres>(conn, 0).await
 }

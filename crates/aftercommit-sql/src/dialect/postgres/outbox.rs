@@ -14,12 +14,12 @@ use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Backlog, Claimed, Event, OutboxStore, Token, Unsent, Wanted};
 use async_trait::async_trait;
+use sqlx::SqlStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
 
 use super::check::Feature;
 use super::options::PgOutboxOptions;
-use super::statements::Sql;
 use super::store::PgInbox;
 use super::{fault, standalone};
 use crate::row::UnsentUpdate;
@@ -125,7 +125,7 @@ impl PgOutbox {
         const CALL: &str = "claiming events";
         let ones = || wanted.destinations.ones();
         let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.claim())
+        let query = sqlx::query(installed.outbox.claim.clone())
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
@@ -141,7 +141,7 @@ impl PgOutbox {
             .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
             .bind(wanted.refused);
         let started = Instant::now();
-        let rows = self.run(CALL, installed.outbox.begin_claiming(), query).await?;
+        let rows = self.run(CALL, installed.outbox.begin_claiming.clone(), query).await?;
         let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
         let mut events = events.map_err(|source| fault::error(Fault::Schema, CALL, source))?;
         events.sort_unstable_by_key(|(Cursor(_, position), _)| *position);
@@ -156,7 +156,7 @@ impl PgOutbox {
     async fn run(
         &self,
         call: &'static str,
-        begin: Sql,
+        begin: SqlStr,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, StoreError> {
         let query = query.persistent(self.inbox.options().named_statements);
@@ -167,7 +167,7 @@ impl PgOutbox {
     async fn count(
         &self,
         call: &'static str,
-        begin: Sql,
+        begin: SqlStr,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<usize, StoreError> {
         self.fetch_one(call, begin, query, row::count).await
@@ -177,7 +177,7 @@ impl PgOutbox {
     async fn fetch_one<T>(
         &self,
         call: &'static str,
-        begin: Sql,
+        begin: SqlStr,
         query: Query<'_, Postgres, PgArguments>,
         read: impl FnOnce(&PgRow) -> Result<T, sqlx::Error> + Send,
     ) -> Result<T, StoreError> {
@@ -206,7 +206,7 @@ impl OutboxStore for PgOutbox {
 
     async fn append(&self, db: &mut PgConnection, events: &[Event]) -> Result<(), StoreError> {
         let installed = self.inbox.installation_on(db).await?;
-        append::run(db, installed.outbox.append(), events, self.inbox.options().named_statements).await
+        append::run(db, installed.outbox.append.clone(), events, self.inbox.options().named_statements).await
     }
 
     async fn claim(
@@ -228,15 +228,17 @@ impl OutboxStore for PgOutbox {
 
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
         let installed = self.inbox.installation().await?;
-        let query =
-            sqlx::query(installed.outbox.renew()).bind(token.as_str()).bind(lease.as_secs_f64()).bind(ids);
-        self.count("holding events for longer", installed.sql.begin_durable(), query).await
+        let query = sqlx::query(installed.outbox.renew.clone())
+            .bind(token.as_str())
+            .bind(lease.as_secs_f64())
+            .bind(ids);
+        self.count("holding events for longer", installed.sql.begin_durable.clone(), query).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
         let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.complete()).bind(token.as_str()).bind(ids);
-        self.count("marking events as published", installed.sql.begin_unsynced(), query).await
+        let query = sqlx::query(installed.outbox.complete.clone()).bind(token.as_str()).bind(ids);
+        self.count("marking events as published", installed.sql.begin_unsynced.clone(), query).await
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
@@ -244,14 +246,14 @@ impl OutboxStore for PgOutbox {
         let updates: Vec<_> = events.iter().map(UnsentUpdate::new).collect();
         let is_due = updates.iter().any(|update| update.after == 0.0 && !update.is_final);
         let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.put_back())
+        let query = sqlx::query(installed.outbox.put_back.clone())
             .bind(token.as_str())
             .bind(ids)
             .bind(updates.iter().map(|update| update.after).collect::<Vec<_>>())
             .bind(updates.iter().map(|update| update.counts).collect::<Vec<_>>())
             .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
             .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
-        let released = self.count("putting events back", installed.sql.begin_durable(), query).await;
+        let released = self.count("putting events back", installed.sql.begin_durable.clone(), query).await;
         if is_due {
             self.scan_hint.reset();
         }
@@ -262,8 +264,9 @@ impl OutboxStore for PgOutbox {
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let from = self.prune_hint.since(Instant::now());
         let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.prune()).bind(age.as_secs_f64()).bind(limit).bind(from);
-        let begin = installed.sql.begin_durable();
+        let query =
+            sqlx::query(installed.outbox.prune.clone()).bind(age.as_secs_f64()).bind(limit).bind(from);
+        let begin = installed.sql.begin_durable.clone();
         let (count, last) = self.fetch_one("deleting published events", begin, query, row::pruned).await?;
         self.prune_hint.record(last);
         Ok(count)
@@ -271,8 +274,9 @@ impl OutboxStore for PgOutbox {
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
         let installed = self.inbox.installation().await?;
-        let begin = installed.sql.begin_durable();
-        self.fetch_one("counting events", begin, sqlx::query(installed.outbox.backlog()), row::backlog).await
+        let begin = installed.sql.begin_durable.clone();
+        self.fetch_one("counting events", begin, sqlx::query(installed.outbox.backlog.clone()), row::backlog)
+            .await
     }
 }
 

@@ -4,19 +4,17 @@
 //! handler's statements, and the [proof](super::proof) with COMMIT. A batch adds two protections, because it has other
 //! messages to protect from a handler that ends the transaction: [`DECLARE_GUARD`] and [`READ_ONLY_AFTERWARDS`].
 
-use std::sync::Arc;
-
 use aftercommit_inbox::Fault;
 use aftercommit_inbox::store::BATCH_LOCK_TIMEOUT;
 use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::{AssertSqlSafe, Row, SqlStr};
 
 use super::fault;
 use super::options::PgInboxOptions;
 use super::prepared::Prepared;
 use super::proof::{self, BEFORE_QUICK, BEGUN, COMMITTED, WRITES};
 use super::statements::{Setting, set_local, timeouts};
-use crate::names::Tables;
+use crate::names::{Tables, shared_sql};
 
 /// COMMIT evaluates a held cursor, and this one fails. So only a COMMIT that closes it first succeeds.
 const DECLARE_GUARD: &str = "DECLARE aftercommit_guard CURSOR WITH HOLD FOR \
@@ -52,19 +50,19 @@ pub(super) struct Protocol {
     /// Whether the connections have a server process to themselves. Behind a pooler, session state would reach other clients.
     pub(super) is_dedicated: bool,
     /// Prepares a connection for `claim_one` and the quick proof. `None` where it cannot keep prepared statements.
-    pub(super) setup: Option<Arc<str>>,
-    pub(super) begin: Arc<str>,
-    pub(super) claim: Arc<str>,
-    pub(super) begin_one: Arc<str>,
+    pub(super) setup: Option<SqlStr>,
+    pub(super) begin: SqlStr,
+    pub(super) claim: SqlStr,
+    pub(super) begin_one: SqlStr,
     pub(super) claim_one: Prepared,
-    pub(super) begin_batch: Arc<str>,
-    pub(super) claim_batch: Arc<str>,
+    pub(super) begin_batch: SqlStr,
+    pub(super) claim_batch: SqlStr,
     /// The quick proof and COMMIT.
-    pub(super) finish_one: Arc<str>,
-    pub(super) finish_batch: Arc<str>,
+    pub(super) finish_one: SqlStr,
+    pub(super) finish_batch: SqlStr,
     /// The first statement of the full proof.
-    pub(super) check: Arc<str>,
-    pub(super) commit_batch: Arc<str>,
+    pub(super) check: SqlStr,
+    pub(super) commit_batch: SqlStr,
 }
 
 impl Protocol {
@@ -92,15 +90,14 @@ impl Protocol {
         let (setup, claim_timeout) = if is_dedicated && options.named_statements {
             let prepare = [&claim_one, &quick].map(|it| it.prepare(tables)).join("; ");
             (
-                Some(format!("SET statement_timeout = {}; {prepare}", statement_timeout.1).into()),
+                Some(shared_sql(format!("SET statement_timeout = {}; {prepare}", statement_timeout.1))),
                 String::new(),
             )
         } else {
             (None, format!("; {}", set_local(&[statement_timeout])))
         };
-        let claim = |first: &str, then: &str| {
-            tables.fill(&CLAIM.replace("{first}", first).replace("{then}", then)).into()
-        };
+        let claim =
+            |first: &str, then: &str| tables.sql(&CLAIM.replace("{first}", first).replace("{then}", then));
         let short_lock_timeout = ("lock_timeout", options.lock_timeout.min(BATCH_LOCK_TIMEOUT).as_millis());
         let (before, after) = if is_dedicated { (READ_ONLY_AFTERWARDS, READ_WRITE_AGAIN) } else { ("", "") };
         let commit_batch = format!("CLOSE aftercommit_guard; {after}; COMMIT");
@@ -108,11 +105,11 @@ impl Protocol {
         Ok(Self {
             is_dedicated,
             setup,
-            begin: format!("BEGIN; {}; SET LOCAL {BEGUN} = 0", set_local(&settings)).into(),
+            begin: shared_sql(format!("BEGIN; {}; SET LOCAL {BEGUN} = 0", set_local(&settings))),
             claim: claim("", ""),
-            begin_one: format!("BEGIN{claim_timeout}").into(),
+            begin_one: shared_sql(format!("BEGIN{claim_timeout}")),
             claim_one,
-            begin_batch: format!("BEGIN; {before}{DECLARE_GUARD}{claim_timeout}").into(),
+            begin_batch: shared_sql(format!("BEGIN; {before}{DECLARE_GUARD}{claim_timeout}")),
             claim_batch: claim(
                 &format!(" WHERE num_nulls({local}) = 0"),
                 &format!(
@@ -120,10 +117,10 @@ impl Protocol {
                     set_config(&[short_lock_timeout])
                 ),
             ),
-            finish_one: format!("{quick}; COMMIT").into(),
-            finish_batch: format!("{quick}; {commit_batch}").into(),
-            check: proof::without_claims(options.allow_unsafe_commit).into(),
-            commit_batch: commit_batch.into(),
+            finish_one: shared_sql(format!("{quick}; COMMIT")),
+            finish_batch: shared_sql(format!("{quick}; {commit_batch}")),
+            check: shared_sql(proof::without_claims(options.allow_unsafe_commit)),
+            commit_batch: shared_sql(commit_batch),
         })
     }
 }

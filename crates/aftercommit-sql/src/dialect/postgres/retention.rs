@@ -44,7 +44,7 @@ impl PgInbox {
     ) -> Result<Vec<T>, StoreError> {
         let mut session = self.open().await?;
         let query = bind(sqlx::query(AssertSqlSafe(session.installed.tables.fill(sql)))).persistent(false);
-        let begin = session.installed.sql.begin_durable();
+        let begin = session.installed.sql.begin_durable.clone();
         standalone::decode(call, &standalone::run(&mut session, call, begin, query).await?)
     }
 

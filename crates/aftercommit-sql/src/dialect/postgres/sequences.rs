@@ -1,21 +1,19 @@
 //! How far consumers have come with aggregates, in PostgreSQL.
 
-use std::sync::Arc;
-
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
 use async_trait::async_trait;
+use sqlx::SqlStr;
 use sqlx::postgres::PgConnection;
 
-use super::statements::safe;
 use super::store::PgInbox;
 use super::{fault, standalone};
 use crate::names::Tables;
 
 pub(super) struct Statements {
-    advance: Arc<str>,
-    last: Arc<str>,
-    skip: Arc<str>,
+    advance: SqlStr,
+    last: SqlStr,
+    skip: SqlStr,
 }
 
 /// The conflict takes the row's lock, and looks at what the transaction before has committed; where that is not in this one's
@@ -35,8 +33,7 @@ const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, l
 
 impl Statements {
     pub(super) fn new(tables: &Tables) -> Self {
-        let sql = |text: &str| Arc::from(tables.fill(text));
-        Self { advance: sql(ADVANCE), last: sql(LAST), skip: sql(SKIP) }
+        Self { advance: tables.sql(ADVANCE), last: tables.sql(LAST), skip: tables.sql(SKIP) }
     }
 }
 
@@ -52,7 +49,7 @@ impl SequenceStore for PgInbox {
     ) -> Result<Advance, StoreError> {
         let installed = self.installation_on(db).await?;
         let failed = |source| fault::error(fault::of_statement(&source), "advancing in a sequence", source);
-        let query = sqlx::query_scalar(safe(&installed.sequences.advance))
+        let query = sqlx::query_scalar(installed.sequences.advance.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
@@ -63,7 +60,7 @@ impl SequenceStore for PgInbox {
             Some(now) => return Ok(Advance::After(now)),
             None => {}
         }
-        let query = sqlx::query_scalar(safe(&installed.sequences.last))
+        let query = sqlx::query_scalar(installed.sequences.last.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
             .persistent(self.options().named_statements);
@@ -77,12 +74,12 @@ impl SequenceStore for PgInbox {
         sequence: i64,
     ) -> Result<bool, StoreError> {
         let installed = self.installation().await?;
-        let query = sqlx::query(safe(&installed.sequences.skip))
+        let query = sqlx::query(installed.sequences.skip.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
             .persistent(self.options().named_statements);
-        let begin = installed.sql.begin_durable();
+        let begin = installed.sql.begin_durable.clone();
         let changed =
             standalone::run(&mut self.open().await?, "skipping in a sequence", begin, query).await?;
         Ok(!changed.is_empty())

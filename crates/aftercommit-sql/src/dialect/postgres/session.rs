@@ -8,19 +8,18 @@ use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
-use sqlx::{AssertSqlSafe, Connection as _};
+use sqlx::{AssertSqlSafe, Connection as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
-use super::driver::{self, IN_SAVEPOINT, IN_TRANSACTION, roll_back, roll_back_to_savepoint, with_timeout};
+use super::driver::{self, roll_back, with_timeout};
+use super::fault;
 use super::installation::Installation;
 use super::prepared::Literal;
 use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
-use super::statements::{Sql, safe};
 use super::store::Shared;
-use super::{counters, fault};
-use crate::claimed::claim_results;
-use crate::session::Phase;
+use crate::counters::{self, Counters as _, Update};
+use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 
 /// One connection to PostgreSQL. See [`Session`].
 ///
@@ -75,10 +74,6 @@ impl PgSession {
         self.conn.as_mut().expect("a session has its connection until it ends")
     }
 
-    fn depth(&mut self) -> usize {
-        PgTransactionManager::get_transaction_depth(self.conn())
-    }
-
     /// Notes that a call is under way, so that a dropped future closes the connection. Answers how
     /// long it may take.
     pub(super) fn start_call(&mut self) -> Duration {
@@ -94,37 +89,13 @@ impl PgSession {
         classify: fn(&sqlx::Error) -> Fault,
         then: Phase,
     ) -> Result<T, StoreError> {
-        match response {
-            Ok(value) => {
-                self.phase = then;
-                Ok(value)
-            }
-            Err(source) => {
-                let error = fault::error(classify(&source), call, source);
-                self.phase = Phase::after(&error);
-                Err(error)
-            }
-        }
-    }
-
-    fn abort(&mut self, phase: Phase, what: impl Into<String>) -> StoreError {
-        self.phase = phase;
-        StoreError::new(Fault::Aborted, what)
-    }
-
-    /// Claims inside a savepoint would carry its id, and one that is left open may still be undone.
-    fn expect_top_level(&mut self, call: &'static str) -> Result<(), StoreError> {
-        if self.depth() == IN_TRANSACTION {
-            return Ok(());
-        }
-        let what = format!("{call}: a handler left a nested transaction open, or ended ours");
-        Err(self.abort(Phase::Failed, what))
+        self.phase.finish(response.map_err(|source| fault::error(classify(&source), call, source)), then)
     }
 
     /// Readies the connection for handlers, outside their transaction.
     async fn prepare(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
-        let Some(setup) = self.protocol.setup.as_ref().filter(|_| !self.is_prepared).map(safe) else {
+        let Some(setup) = self.protocol.setup.clone().filter(|_| !self.is_prepared) else {
             return Ok(());
         };
         self.close_on_drop();
@@ -147,7 +118,7 @@ impl PgSession {
         Ok(())
     }
 
-    async fn begin_with(&mut self, sql: Sql, is_batch: bool) -> Result<(), StoreError> {
+    async fn begin_with(&mut self, sql: SqlStr, is_batch: bool) -> Result<(), StoreError> {
         self.reset(is_batch).await?;
         let response = with_timeout(self.start_call(), driver::begin(self.conn(), sql)).await;
         self.finish_call("begin", response, fault::of_statement, Phase::Open)
@@ -161,7 +132,7 @@ impl PgSession {
         self.reset(false).await?;
         let arguments = [consumer.as_str(), id.as_str()].map(Literal::text);
         let claim = self.protocol.claim_one.call(self.is_prepared, &self.installed.tables, &arguments);
-        let begin = safe(&self.protocol.begin_one);
+        let begin = self.protocol.begin_one.clone();
         let response =
             with_timeout(self.start_call(), driver::begin_and_execute(self.conn(), begin, claim)).await;
         let is_new = self.finish_call("claim", response, fault::of_statement, Phase::Open)? > 0;
@@ -171,7 +142,7 @@ impl PgSession {
 
     async fn claim_with(
         &mut self,
-        sql: Sql,
+        sql: SqlStr,
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
@@ -200,19 +171,29 @@ impl PgSession {
     }
 }
 
+impl NestingChecks for PgSession {
+    fn set_phase(&mut self, phase: Phase) {
+        self.phase = phase;
+    }
+
+    fn depth(&mut self) -> usize {
+        PgTransactionManager::get_transaction_depth(self.conn())
+    }
+}
+
 #[async_trait]
 impl Session for PgSession {
     type Connection = PgConnection;
 
     async fn begin(&mut self) -> Result<(), StoreError> {
-        self.begin_with(safe(&self.protocol.begin), false).await
+        self.begin_with(self.protocol.begin.clone(), false).await
     }
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Open], "claim")?;
         self.expect_top_level("claim")?;
         self.claims.are_counted = false;
-        self.claim_with(safe(&self.protocol.claim), consumer, ids).await
+        self.claim_with(self.protocol.claim.clone(), consumer, ids).await
     }
 
     async fn begin_and_claim(
@@ -224,9 +205,9 @@ impl Session for PgSession {
         if let [id] = ids {
             Ok(vec![self.begin_and_claim_one(consumer, id).await?])
         } else {
-            self.begin_with(safe(&self.protocol.begin_batch), true).await?;
+            self.begin_with(self.protocol.begin_batch.clone(), true).await?;
             self.claims.are_counted = true;
-            self.claim_with(safe(&self.protocol.claim_batch), consumer, ids).await
+            self.claim_with(self.protocol.claim_batch.clone(), consumer, ids).await
         }
     }
 
@@ -259,9 +240,7 @@ impl Session for PgSession {
 
     async fn release(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "release")?;
-        if self.depth() != IN_SAVEPOINT {
-            return Err(self.abort(Phase::Failed, "release: the handler left a nested transaction open"));
-        }
+        self.expect_innermost_savepoint()?;
         let limit = self.start_call();
         let response = with_timeout(limit, PgTransactionManager::commit(self.conn())).await;
         self.finish_call("release", response, fault::of_statement, Phase::Open)
@@ -269,18 +248,16 @@ impl Session for PgSession {
 
     async fn rollback_to(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
-        if self.depth() < IN_SAVEPOINT {
-            return Err(self.abort(Phase::Failed, "rollback to the savepoint: there is none"));
-        }
+        self.expect_savepoint()?;
         let limit = self.start_call();
-        let response = with_timeout(limit, roll_back_to_savepoint(self.conn())).await;
+        let response = with_timeout(limit, roll_back_to_savepoint::<Postgres>(self.conn())).await;
         self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
     }
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
         self.claims.are_counted = false;
-        let query = sqlx::query(self.installed.sql.unclaim())
+        let query = sqlx::query(self.installed.sql.unclaim.clone())
             .bind(consumer.as_str())
             .bind(texts(ids))
             .persistent(self.shared.options.named_statements);
@@ -347,7 +324,7 @@ impl Session for PgSession {
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, &[id]).await
+        self.forget_starts_of(consumer, &[id]).await
     }
 
     async fn record_first_starts(
@@ -363,11 +340,11 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, ids).await
+        self.update(consumer, Update::ForgetStarts(ids)).await.map(drop)
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget(self, consumer, id).await
+        self.update(consumer, Update::Forget(id)).await.map(drop)
     }
 
     fn expires_at(&self) -> Option<Instant> {

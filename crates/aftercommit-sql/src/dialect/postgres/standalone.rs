@@ -3,20 +3,19 @@
 use aftercommit_core::{Fault, StoreError};
 use sqlx::postgres::{PgArguments, PgConnection, PgRow, PgTransactionManager, Postgres};
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, FromRow};
+use sqlx::{AssertSqlSafe, FromRow, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, roll_back, with_timeout};
 use super::fault;
 use super::session::PgSession;
-use super::statements::Sql;
 use crate::session::Phase;
 
 /// Runs one statement and commits it.
 pub(super) async fn run(
     session: &mut PgSession,
     call: &'static str,
-    begin: Sql,
+    begin: SqlStr,
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Vec<PgRow>, StoreError> {
     session.phase.expect(&[Phase::Idle], call)?;
@@ -31,7 +30,7 @@ pub(super) async fn script(
     statements: &str,
 ) -> Result<Vec<PgRow>, StoreError> {
     session.phase.expect(&[Phase::Idle], call)?;
-    let sql = format!("{}; {statements}; COMMIT", session.installed.sql.begin_durable().0);
+    let sql = format!("{}; {statements}; COMMIT", session.installed.sql.begin_durable.as_str());
     let response =
         with_timeout(session.start_call(), sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(session.conn())).await;
     finish(session, call, response).await
@@ -70,7 +69,7 @@ async fn finish(
 
 async fn committed(
     conn: &mut PgConnection,
-    begin: Sql,
+    begin: SqlStr,
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<Vec<PgRow>, sqlx::Error> {
     driver::begin(conn, begin).await?;

@@ -1,24 +1,20 @@
 //! The SQL, with our tables' names filled in.
 
-use std::sync::Arc;
-
-use sqlx::AssertSqlSafe;
+use sqlx::SqlStr;
 
 use super::options::PgInboxOptions;
-use crate::names::Tables;
-
-/// Text that is ours but for names that [`crate::names`] checked.
-pub(super) type Sql = AssertSqlSafe<Arc<str>>;
+use crate::names::{Tables, shared_sql};
 
 pub(super) struct Statements {
-    begin_durable: Arc<str>,
-    begin_unsynced: Arc<str>,
-    unclaim: Arc<str>,
-    record_failure: Arc<str>,
-    record_start: Arc<str>,
-    record_first_starts: Arc<str>,
-    forget_starts: Arc<str>,
-    forget: Arc<str>,
+    pub(super) begin_durable: SqlStr,
+    /// See [`begin_unsynced`].
+    pub(super) begin_unsynced: SqlStr,
+    pub(super) unclaim: SqlStr,
+    pub(super) record_failure: SqlStr,
+    pub(super) record_start: SqlStr,
+    pub(super) record_first_starts: SqlStr,
+    pub(super) forget_starts: SqlStr,
+    pub(super) forget: SqlStr,
 }
 
 /// Only what this transaction claimed: what was handled earlier must not be forgotten.
@@ -53,57 +49,19 @@ const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = $1 AND messag
 
 impl Statements {
     pub(super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
-        let sql = |text: &str| Arc::from(tables.fill(text));
         let limits = set_local(&timeouts(options));
         Self {
             // Counting must not fail with 40001 because the application's default is stricter.
-            begin_durable: format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}").into(),
-            begin_unsynced: begin_unsynced(options).into(),
-            unclaim: sql(UNCLAIM),
-            record_failure: sql(RECORD_FAILURE),
-            record_start: sql(RECORD_START),
-            record_first_starts: sql(RECORD_FIRST_STARTS),
-            forget_starts: sql(FORGET_STARTS),
-            forget: sql(FORGET),
+            begin_durable: shared_sql(format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}")),
+            begin_unsynced: shared_sql(begin_unsynced(options)),
+            unclaim: tables.sql(UNCLAIM),
+            record_failure: tables.sql(RECORD_FAILURE),
+            record_start: tables.sql(RECORD_START),
+            record_first_starts: tables.sql(RECORD_FIRST_STARTS),
+            forget_starts: tables.sql(FORGET_STARTS),
+            forget: tables.sql(FORGET),
         }
     }
-
-    pub(super) fn begin_durable(&self) -> Sql {
-        safe(&self.begin_durable)
-    }
-
-    /// For what may be lost in a crash of the server, because it is done again then.
-    pub(super) fn begin_unsynced(&self) -> Sql {
-        safe(&self.begin_unsynced)
-    }
-
-    pub(super) fn unclaim(&self) -> Sql {
-        safe(&self.unclaim)
-    }
-
-    pub(super) fn record_failure(&self) -> Sql {
-        safe(&self.record_failure)
-    }
-
-    pub(super) fn record_start(&self) -> Sql {
-        safe(&self.record_start)
-    }
-
-    pub(super) fn record_first_starts(&self) -> Sql {
-        safe(&self.record_first_starts)
-    }
-
-    pub(super) fn forget_starts(&self) -> Sql {
-        safe(&self.forget_starts)
-    }
-
-    pub(super) fn forget(&self) -> Sql {
-        safe(&self.forget)
-    }
-}
-
-pub(super) fn safe(sql: &Arc<str>) -> Sql {
-    AssertSqlSafe(Arc::clone(sql))
 }
 
 /// Begins what may be lost in a crash of the server, because it is done again then.

@@ -122,7 +122,8 @@ impl SqliteOutbox {
         let read: Result<Vec<_>, _> = non_utf8.iter().map(row::read).collect();
         let read = read.map_err(|source| self.decode_error(CALL, source))?;
         let positions = Value::from_iter(read.iter().map(|(position, _)| *position)).to_string();
-        let query = sqlx::query(self.sql.fail_non_utf8()).bind(token.as_str()).bind(positions).bind(REASON);
+        let query =
+            sqlx::query(self.sql.fail_non_utf8.clone()).bind(token.as_str()).bind(positions).bind(REASON);
         self.run(CALL, query).await?;
         for (_, event) in &read {
             tracing::error!(id = event.id.as_str(), "an event has failed and stays in the outbox: {REASON}");
@@ -170,7 +171,7 @@ impl OutboxStore for SqliteOutbox {
     ) -> Result<Vec<Claimed>, StoreError> {
         const CALL: &str = "claiming events";
         let ones = wanted.destinations.ones().map(|one| json!([one.name, one.routing_key]));
-        let query = sqlx::query(self.sql.claim())
+        let query = sqlx::query(self.sql.claim.clone())
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
@@ -194,7 +195,7 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        let query = sqlx::query(self.sql.renew())
+        let query = sqlx::query(self.sql.renew.clone())
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(Value::from(ids).to_string());
@@ -202,7 +203,8 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        let query = sqlx::query(self.sql.complete()).bind(token.as_str()).bind(Value::from(ids).to_string());
+        let query =
+            sqlx::query(self.sql.complete.clone()).bind(token.as_str()).bind(Value::from(ids).to_string());
         Ok(self.run("marking events as published", query).await?.len())
     }
 
@@ -212,19 +214,19 @@ impl OutboxStore for SqliteOutbox {
             json!([event.id, update.after, update.counts, update.is_final, update.error])
         });
         let updates = Value::from_iter(updates).to_string();
-        let query = sqlx::query(self.sql.put_back()).bind(token.as_str()).bind(updates);
+        let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
         Ok(self.run("putting events back", query).await?.len())
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let query = sqlx::query(self.sql.prune()).bind(age.as_secs_f64()).bind(limit);
+        let query = sqlx::query(self.sql.prune.clone()).bind(age.as_secs_f64()).bind(limit);
         Ok(self.run("deleting published events", query).await?.len())
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
         const CALL: &str = "counting events";
-        let rows = self.run(CALL, sqlx::query(self.sql.backlog())).await?;
+        let rows = self.run(CALL, sqlx::query(self.sql.backlog.clone())).await?;
         let backlog = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(row::backlog);
         backlog.map_err(|source| self.decode_error(CALL, source))
     }

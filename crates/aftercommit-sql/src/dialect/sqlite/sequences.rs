@@ -1,21 +1,19 @@
 //! How far consumers have come with aggregates, in SQLite.
 
-use std::sync::Arc;
-
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
 use async_trait::async_trait;
+use sqlx::SqlStr;
 use sqlx::sqlite::SqliteConnection;
 
 use super::options::SqliteInboxOptions;
 use super::standalone;
-use super::statements::safe;
 use super::store::SqliteInbox;
 
 pub(super) struct Statements {
-    advance: Arc<str>,
-    last: Arc<str>,
-    skip: Arc<str>,
+    advance: SqlStr,
+    last: SqlStr,
+    skip: SqlStr,
 }
 
 /// For an event that is ahead of its aggregate's first a row is written too; it goes with the failure.
@@ -36,8 +34,7 @@ const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, l
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
-        let sql = |text: &str| Arc::from(tables.fill(text));
-        Self { advance: sql(ADVANCE), last: sql(LAST), skip: sql(SKIP) }
+        Self { advance: tables.sql(ADVANCE), last: tables.sql(LAST), skip: tables.sql(SKIP) }
     }
 }
 
@@ -52,7 +49,7 @@ impl SequenceStore for SqliteInbox {
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
         let failed = |source| self.error("advancing in a sequence", source);
-        let query = sqlx::query_scalar(safe(&self.sequences().advance))
+        let query = sqlx::query_scalar(self.sequences().advance.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
@@ -62,7 +59,7 @@ impl SequenceStore for SqliteInbox {
             Some(now) => return Ok(Advance::After(now)),
             None => {}
         }
-        let query = sqlx::query_scalar(safe(&self.sequences().last)).bind(consumer.as_str()).bind(aggregate);
+        let query = sqlx::query_scalar(self.sequences().last.clone()).bind(consumer.as_str()).bind(aggregate);
         query.fetch_one(db).await.map(Advance::After).map_err(failed)
     }
 
@@ -73,7 +70,7 @@ impl SequenceStore for SqliteInbox {
         sequence: i64,
     ) -> Result<bool, StoreError> {
         let query =
-            sqlx::query(safe(&self.sequences().skip)).bind(consumer.as_str()).bind(aggregate).bind(sequence);
+            sqlx::query(self.sequences().skip.clone()).bind(consumer.as_str()).bind(aggregate).bind(sequence);
         let changed = standalone::run(&mut self.open().await?, "skipping in a sequence", query).await?;
         Ok(!changed.is_empty())
     }

@@ -10,13 +10,13 @@ use sqlx::{Connection, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
 use tokio::sync::OwnedMutexGuard;
 
+use super::fault;
 use super::file::DatabaseFile;
 use super::hooks::Hooks;
 use super::statements::BEGIN;
 use super::store::Shared;
-use super::{counters, fault};
-use crate::claimed::claim_results;
-use crate::session::Phase;
+use crate::counters::{self, Counters as _, Update};
+use crate::session::{NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint};
 
 /// One connection to SQLite. See [`Session`].
 ///
@@ -32,10 +32,6 @@ pub struct SqliteSession {
     held: HashSet<(ConsumerName, MessageId)>,
     pub(super) phase: Phase,
 }
-
-/// sqlx's depth while we are in our transaction, and in our savepoint.
-const IN_TRANSACTION: usize = 1;
-const IN_SAVEPOINT: usize = 2;
 
 impl SqliteSession {
     pub(super) fn new(
@@ -78,10 +74,6 @@ impl SqliteSession {
         })
     }
 
-    fn depth(&mut self) -> usize {
-        SqliteTransactionManager::get_transaction_depth(self.conn())
-    }
-
     /// Notes how a call ended.
     pub(super) fn finish_call<T>(
         &mut self,
@@ -90,33 +82,13 @@ impl SqliteSession {
         classify: fn(&sqlx::Error) -> Fault,
         then: Phase,
     ) -> Result<T, StoreError> {
-        match response {
-            Ok(value) => {
-                self.phase = then;
-                if then == Phase::Idle {
-                    self.write_guard = None;
-                }
-                Ok(value)
-            }
-            Err(source) => {
-                let error = fault::error(&self.shared.file(), classify(&source), call, source);
-                self.phase = Phase::after(&error);
-                Err(error)
-            }
+        let result =
+            response.map_err(|source| fault::error(&self.shared.file(), classify(&source), call, source));
+        let value = self.phase.finish(result, then)?;
+        if then == Phase::Idle {
+            self.write_guard = None;
         }
-    }
-
-    fn abort(&mut self, phase: Phase, what: impl Into<String>) -> StoreError {
-        self.phase = phase;
-        StoreError::new(Fault::Aborted, what)
-    }
-
-    fn expect_top_level(&mut self, call: &'static str) -> Result<(), StoreError> {
-        if self.depth() == IN_TRANSACTION {
-            return Ok(());
-        }
-        let what = format!("{call}: a handler left a nested transaction open, or ended ours");
-        Err(self.abort(Phase::Failed, what))
+        Ok(value)
     }
 
     fn holds(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> bool {
@@ -148,6 +120,16 @@ impl SqliteSession {
     }
 }
 
+impl NestingChecks for SqliteSession {
+    fn set_phase(&mut self, phase: Phase) {
+        self.phase = phase;
+    }
+
+    fn depth(&mut self) -> usize {
+        SqliteTransactionManager::get_transaction_depth(self.conn())
+    }
+}
+
 #[async_trait]
 impl Session for SqliteSession {
     type Connection = SqliteConnection;
@@ -164,7 +146,7 @@ impl Session for SqliteSession {
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Open], "claim")?;
         self.expect_top_level("claim")?;
-        let query = sqlx::query_scalar(self.shared.sql.claim()).bind(consumer.as_str()).bind(json(ids));
+        let query = sqlx::query_scalar(self.shared.sql.claim.clone()).bind(consumer.as_str()).bind(json(ids));
         self.phase = Phase::InCall;
         let response = query.fetch_all(self.conn()).await;
         let inserted = self.finish_call("claim", response, fault::of_own, Phase::Open)?;
@@ -198,9 +180,7 @@ impl Session for SqliteSession {
     async fn release(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "release")?;
         self.expect_not_rolled_back()?;
-        if self.depth() != IN_SAVEPOINT {
-            return Err(self.abort(Phase::Failed, "release: the handler left a nested transaction open"));
-        }
+        self.expect_innermost_savepoint()?;
         self.phase = Phase::InCall;
         let response = SqliteTransactionManager::commit(self.conn()).await;
         self.finish_call("release", response, fault::of_statement, Phase::Open)
@@ -209,11 +189,9 @@ impl Session for SqliteSession {
     async fn rollback_to(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
         self.expect_not_rolled_back()?;
-        if self.depth() < IN_SAVEPOINT {
-            return Err(self.abort(Phase::Failed, "rollback to the savepoint: there is none"));
-        }
+        self.expect_savepoint()?;
         self.phase = Phase::InCall;
-        let response = roll_back_to_savepoint(self.conn()).await;
+        let response = roll_back_to_savepoint::<Sqlite>(self.conn()).await;
         self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
     }
 
@@ -226,7 +204,7 @@ impl Session for SqliteSession {
                 self.abort(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
             );
         }
-        let query = sqlx::query(self.shared.sql.unclaim()).bind(consumer.as_str()).bind(json(ids));
+        let query = sqlx::query(self.shared.sql.unclaim.clone()).bind(consumer.as_str()).bind(json(ids));
         self.phase = Phase::InCall;
         let response = query.execute(self.conn()).await;
         self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?;
@@ -239,8 +217,9 @@ impl Session for SqliteSession {
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
         self.expect_top_level("the last statement")?;
-        let query =
-            sqlx::query_scalar::<_, i64>(self.shared.sql.prove()).bind(consumer.as_str()).bind(json(ids));
+        let query = sqlx::query_scalar::<_, i64>(self.shared.sql.prove.clone())
+            .bind(consumer.as_str())
+            .bind(json(ids));
         self.phase = Phase::InCall;
         let response = query.fetch_one(self.conn()).await;
         let held = self.finish_call("the last statement", response, fault::of_statement, Phase::Failed)?;
@@ -272,7 +251,7 @@ impl Session for SqliteSession {
         self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
         self.expect_not_rolled_back()?;
         self.phase = Phase::InCall;
-        let response = roll_back(self.conn()).await;
+        let response = roll_back_to::<Sqlite>(self.conn(), 0).await;
         self.finish_call("rollback", response, fault::of_statement, Phase::Idle)
     }
 
@@ -290,7 +269,7 @@ impl Session for SqliteSession {
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, &[id]).await
+        self.forget_starts_of(consumer, &[id]).await
     }
 
     async fn record_first_starts(
@@ -306,32 +285,16 @@ impl Session for SqliteSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, ids).await
+        self.update(consumer, Update::ForgetStarts(ids)).await.map(drop)
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget(self, consumer, id).await
+        self.update(consumer, Update::Forget(id)).await.map(drop)
     }
 
     fn discard(mut self) {
         self.close();
     }
-}
-
-async fn roll_back_to_savepoint(conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
-    while SqliteTransactionManager::get_transaction_depth(conn) > IN_TRANSACTION {
-        SqliteTransactionManager::rollback(conn).await?;
-    }
-    // sqlx leaves the savepoint itself defined; later ones would nest in it.
-    sqlx::raw_sql("RELEASE SAVEPOINT _sqlx_savepoint_1").execute(conn).await.map(drop)
-}
-
-/// To depth 0, whatever nested transactions were left open.
-pub(super) async fn roll_back(conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
-    while SqliteTransactionManager::get_transaction_depth(conn) > 0 {
-        SqliteTransactionManager::rollback(conn).await?;
-    }
-    Ok(())
 }
 
 pub(super) fn json(ids: &[&MessageId]) -> String {

@@ -8,9 +8,9 @@ use sqlx_core::transaction::TransactionManager;
 
 use super::fault;
 use super::hooks::Hooks;
-use super::session::{SqliteSession, roll_back};
+use super::session::SqliteSession;
 use super::statements::BEGIN;
-use crate::session::Phase;
+use crate::session::{Phase, roll_back_to};
 
 /// Runs one statement and commits it.
 pub(super) async fn run(
@@ -37,7 +37,7 @@ pub(super) async fn run_all(
     if session.phase == Phase::Failed {
         // What failed must leave the session usable.
         session.phase = Phase::InCall;
-        let response = roll_back(session.conn()).await;
+        let response = roll_back_to::<Sqlite>(session.conn(), 0).await;
         session.finish_call(call, response, fault::of_statement, Phase::Idle)?;
     }
     result

@@ -1,24 +1,19 @@
 //! The SQL, with our tables' names filled in.
 
-use std::sync::Arc;
-
-use sqlx::AssertSqlSafe;
+use sqlx::SqlStr;
 
 use super::options::SqliteInboxOptions;
 
-/// Text that is ours but for names that [`crate::names`] checked.
-pub(super) type Sql = AssertSqlSafe<Arc<str>>;
-
 pub(super) struct Statements {
-    claim: Arc<str>,
-    prove: Arc<str>,
-    unclaim: Arc<str>,
-    record_failure: Arc<str>,
-    record_start: Arc<str>,
-    record_first_starts: Arc<str>,
-    delete_starts: Arc<str>,
-    forget_starts: Arc<str>,
-    forget: Arc<str>,
+    pub(super) claim: SqlStr,
+    pub(super) prove: SqlStr,
+    pub(super) unclaim: SqlStr,
+    pub(super) record_failure: SqlStr,
+    pub(super) record_start: SqlStr,
+    pub(super) record_first_starts: SqlStr,
+    pub(super) delete_starts: SqlStr,
+    pub(super) forget_starts: SqlStr,
+    pub(super) forget: SqlStr,
 }
 
 /// Write intent at once: a transaction that reads first and writes later is refused without waiting.
@@ -68,57 +63,16 @@ const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = ?1 AND messag
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
-        let sql = |text: &str| Arc::from(tables.fill(text));
         Self {
-            claim: sql(CLAIM),
-            prove: sql(PROVE),
-            unclaim: sql(UNCLAIM),
-            record_failure: sql(RECORD_FAILURE),
-            record_start: sql(RECORD_START),
-            record_first_starts: sql(RECORD_FIRST_STARTS),
-            delete_starts: sql(DELETE_STARTS),
-            forget_starts: sql(FORGET_STARTS),
-            forget: sql(FORGET),
+            claim: tables.sql(CLAIM),
+            prove: tables.sql(PROVE),
+            unclaim: tables.sql(UNCLAIM),
+            record_failure: tables.sql(RECORD_FAILURE),
+            record_start: tables.sql(RECORD_START),
+            record_first_starts: tables.sql(RECORD_FIRST_STARTS),
+            delete_starts: tables.sql(DELETE_STARTS),
+            forget_starts: tables.sql(FORGET_STARTS),
+            forget: tables.sql(FORGET),
         }
     }
-
-    pub(super) fn claim(&self) -> Sql {
-        safe(&self.claim)
-    }
-
-    pub(super) fn prove(&self) -> Sql {
-        safe(&self.prove)
-    }
-
-    pub(super) fn unclaim(&self) -> Sql {
-        safe(&self.unclaim)
-    }
-
-    pub(super) fn record_failure(&self) -> Sql {
-        safe(&self.record_failure)
-    }
-
-    pub(super) fn record_start(&self) -> Sql {
-        safe(&self.record_start)
-    }
-
-    pub(super) fn record_first_starts(&self) -> Sql {
-        safe(&self.record_first_starts)
-    }
-
-    pub(super) fn delete_starts(&self) -> Sql {
-        safe(&self.delete_starts)
-    }
-
-    pub(super) fn forget_starts(&self) -> Sql {
-        safe(&self.forget_starts)
-    }
-
-    pub(super) fn forget(&self) -> Sql {
-        safe(&self.forget)
-    }
-}
-
-pub(super) fn safe(sql: &Arc<str>) -> Sql {
-    AssertSqlSafe(Arc::clone(sql))
 }

@@ -30,7 +30,7 @@ impl PgOutbox {
     ) -> Result<Vec<T>, StoreError> {
         let installed = self.inbox.installation().await?;
         let mut query = compose(Statement::new(&installed.tables, &DIALECT));
-        let rows = self.run(call, installed.sql.begin_durable(), query.build()).await?;
+        let rows = self.run(call, installed.sql.begin_durable.clone(), query.build()).await?;
         let read: Result<_, _> = rows.iter().map(read).collect();
         read.map_err(|source| fault::error(Fault::Schema, call, source))
     }

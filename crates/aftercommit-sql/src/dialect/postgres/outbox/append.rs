@@ -2,17 +2,17 @@
 
 use aftercommit_core::StoreError;
 use aftercommit_outbox::Event;
+use sqlx::SqlStr;
 use sqlx::postgres::{PgConnection, PgTransactionManager};
 use sqlx_core::transaction::TransactionManager;
 use time::OffsetDateTime;
 
 use super::super::fault;
-use super::super::statements::Sql;
 use crate::row::{encode_headers, not_in_transaction};
 
 pub(super) async fn run(
     db: &mut PgConnection,
-    sql: Sql,
+    sql: SqlStr,
     events: &[Event],
     named: bool,
 ) -> Result<(), StoreError> {

@@ -1,20 +1,20 @@
 //! The SQL, with our tables' names filled in.
 
-use std::sync::Arc;
+use sqlx::SqlStr;
 
 use super::super::options::PgInboxOptions;
-use super::super::statements::{Sql, begin_unsynced, safe};
-use crate::names::Tables;
+use super::super::statements::begin_unsynced;
+use crate::names::{Tables, shared_sql};
 
 pub(in super::super) struct Statements {
-    begin_claiming: Arc<str>,
-    append: Arc<str>,
-    claim: Arc<str>,
-    renew: Arc<str>,
-    complete: Arc<str>,
-    put_back: Arc<str>,
-    prune: Arc<str>,
-    backlog: Arc<str>,
+    pub(super) begin_claiming: SqlStr,
+    pub(super) append: SqlStr,
+    pub(super) claim: SqlStr,
+    pub(super) renew: SqlStr,
+    pub(super) complete: SqlStr,
+    pub(super) put_back: SqlStr,
+    pub(super) prune: SqlStr,
+    pub(super) backlog: SqlStr,
 }
 
 /// Rows get their positions in the order of the arrays.
@@ -115,9 +115,9 @@ const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCA
 
 impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
-        let sql = |text: &str| Arc::from(tables.fill(&text.replace("{due}", DUE).replace("{size}", SIZE)));
+        let sql = |text: &str| tables.sql(&text.replace("{due}", DUE).replace("{size}", SIZE));
         Self {
-            begin_claiming: format!("{}; {BY_INDEX}", begin_unsynced(options)).into(),
+            begin_claiming: shared_sql(format!("{}; {BY_INDEX}", begin_unsynced(options))),
             append: sql(APPEND),
             claim: sql(CLAIM),
             renew: sql(RENEW),
@@ -126,37 +126,5 @@ impl Statements {
             prune: sql(PRUNE),
             backlog: sql(BACKLOG),
         }
-    }
-
-    pub(super) fn begin_claiming(&self) -> Sql {
-        safe(&self.begin_claiming)
-    }
-
-    pub(super) fn append(&self) -> Sql {
-        safe(&self.append)
-    }
-
-    pub(super) fn claim(&self) -> Sql {
-        safe(&self.claim)
-    }
-
-    pub(super) fn renew(&self) -> Sql {
-        safe(&self.renew)
-    }
-
-    pub(super) fn complete(&self) -> Sql {
-        safe(&self.complete)
-    }
-
-    pub(super) fn put_back(&self) -> Sql {
-        safe(&self.put_back)
-    }
-
-    pub(super) fn prune(&self) -> Sql {
-        safe(&self.prune)
-    }
-
-    pub(super) fn backlog(&self) -> Sql {
-        safe(&self.backlog)
     }
 }

@@ -10,8 +10,7 @@ use super::PgSession;
 use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::fault;
 use crate::dialect::postgres::proof::{self, Violation};
-use crate::dialect::postgres::statements::safe;
-use crate::session::Phase;
+use crate::session::{NestingChecks as _, Phase};
 
 const PROOF: &str = "the last statement";
 
@@ -41,7 +40,7 @@ impl PgSession {
     /// Returns `false`, with the transaction still open, if the proof was inconclusive.
     async fn commit_with_quick_proof(&mut self, ids: &[&MessageId]) -> Result<bool, StoreError> {
         self.check_locally(ids)?;
-        let sql = safe(if self.is_batch { &self.protocol.finish_batch } else { &self.protocol.finish_one });
+        let sql = if self.is_batch { &self.protocol.finish_batch } else { &self.protocol.finish_one }.clone();
         // sqlx will count the transaction as still open.
         self.close_on_drop();
         let mut completed = 0;
@@ -66,10 +65,10 @@ impl PgSession {
     ) -> Result<(), StoreError> {
         self.check_locally(ids)?;
         // This must come first: outside a transaction, the second claim would commit by itself.
-        let sql = safe(&self.protocol.check);
+        let sql = self.protocol.check.clone();
         let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut 0)).await;
         self.finish_check(PROOF, response, proof::fault, Phase::Open).await?;
-        if self.claim_with(safe(&self.protocol.claim), consumer, ids).await?.contains(&true) {
+        if self.claim_with(self.protocol.claim.clone(), consumer, ids).await?.contains(&true) {
             return Err(self.abort(Phase::Failed, Violation::ClaimMissing.description()));
         }
         self.phase = Phase::Proved;
@@ -83,7 +82,7 @@ impl PgSession {
         let limit = self.start_call();
         let response = if self.is_batch {
             self.close_on_drop();
-            let sql = safe(&self.protocol.commit_batch);
+            let sql = self.protocol.commit_batch.clone();
             with_timeout(limit, proof::run(self.conn(), sql, &mut 0)).await
         } else {
             with_timeout(limit, PgTransactionManager::commit(self.conn())).await

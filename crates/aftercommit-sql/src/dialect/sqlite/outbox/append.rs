@@ -32,7 +32,7 @@ async fn write(db: &mut SqliteConnection, sql: &Statements, event: &Event) -> Re
         let what = format!("the time of the event {} cannot be kept", event.id());
         StoreError::new(Fault::Refused, what).with_source(error)
     })?;
-    let query = sqlx::query(sql.append())
+    let query = sqlx::query(sql.append.clone())
         .bind(event.id().as_str())
         .bind(message.aggregate_id.as_deref())
         .bind(event.sequence())

@@ -1,19 +1,18 @@
 //! The SQL, with our tables' names filled in.
 
-use std::sync::Arc;
+use sqlx::SqlStr;
 
 use super::super::options::SqliteInboxOptions;
-use super::super::statements::{Sql, safe};
 
 pub(super) struct Statements {
-    append: Arc<str>,
-    claim: Arc<str>,
-    renew: Arc<str>,
-    complete: Arc<str>,
-    put_back: Arc<str>,
-    fail_non_utf8: Arc<str>,
-    prune: Arc<str>,
-    backlog: Arc<str>,
+    pub(super) append: SqlStr,
+    pub(super) claim: SqlStr,
+    pub(super) renew: SqlStr,
+    pub(super) complete: SqlStr,
+    pub(super) put_back: SqlStr,
+    pub(super) fail_non_utf8: SqlStr,
+    pub(super) prune: SqlStr,
+    pub(super) backlog: SqlStr,
 }
 
 const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, event_type, schema_version, trace_id, \
@@ -94,7 +93,7 @@ const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NU
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
-        let sql = |text: &str| Arc::from(tables.fill(&text.replace("{due}", DUE).replace("{size}", SIZE)));
+        let sql = |text: &str| tables.sql(&text.replace("{due}", DUE).replace("{size}", SIZE));
         Self {
             append: sql(APPEND),
             claim: sql(CLAIM),
@@ -105,37 +104,5 @@ impl Statements {
             prune: sql(PRUNE),
             backlog: sql(BACKLOG),
         }
-    }
-
-    pub(super) fn append(&self) -> Sql {
-        safe(&self.append)
-    }
-
-    pub(super) fn claim(&self) -> Sql {
-        safe(&self.claim)
-    }
-
-    pub(super) fn renew(&self) -> Sql {
-        safe(&self.renew)
-    }
-
-    pub(super) fn complete(&self) -> Sql {
-        safe(&self.complete)
-    }
-
-    pub(super) fn put_back(&self) -> Sql {
-        safe(&self.put_back)
-    }
-
-    pub(super) fn fail_non_utf8(&self) -> Sql {
-        safe(&self.fail_non_utf8)
-    }
-
-    pub(super) fn prune(&self) -> Sql {
-        safe(&self.prune)
-    }
-
-    pub(super) fn backlog(&self) -> Sql {
-        safe(&self.backlog)
     }
 }
