@@ -27,8 +27,8 @@ impl Update<'_> {
             Self::Failure(..) => "counting a failure",
             Self::Start(_) => "counting a start",
             Self::FirstStarts(_) => "recording starts",
-            Self::ForgetStarts(_) => "forgetting starts",
-            Self::Forget(_) => "forgetting attempts",
+            Self::ForgetStarts(_) => "clearing start counters",
+            Self::Forget(_) => "clearing attempt counters",
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Errors of the driver, whichever database it talks to.
+//! Classification of sqlx errors that does not depend on the database.
 
 use std::error::Error;
 
 use aftercommit_inbox::Fault;
 
-/// What the driver itself says, without the database's codes.
+/// Classifies errors that carry no database error code.
 pub(crate) fn of_driver(error: &sqlx::Error) -> Option<Fault> {
     match error {
         sqlx::Error::Io(_)
@@ -13,13 +13,13 @@ pub(crate) fn of_driver(error: &sqlx::Error) -> Option<Fault> {
         | sqlx::Error::PoolClosed
         | sqlx::Error::WorkerCrashed
         | sqlx::Error::BeginFailed => Some(Fault::Unavailable),
-        // Not `Protocol`: a handler gets it for a statement with too many arguments, and a message
-        // that can never be handled must not stop all the others.
+        // Excludes `Protocol`: sqlx returns it for a statement with too many arguments, and a poison message must not
+        // pause the consumer.
         _ => None,
     }
 }
 
-/// The first answer of `classify` along an error's chain of sources.
+/// Returns the first fault that `classify` finds in an error's source chain.
 pub(crate) fn classify_chain(
     error: &(dyn Error + 'static),
     classify: impl Fn(&sqlx::Error) -> Option<Fault>,

@@ -1,4 +1,4 @@
-//! The operators' queries of the inbox. `$1` is the consumer and `$2` the message id; either may be NULL.
+//! The SQL of `InboxAdmin`. `$1` is the consumer and `$2` the message id; either may be NULL.
 
 use std::time::Duration;
 

@@ -1,10 +1,9 @@
-//! PostgreSQL and SQLite inbox stores for aftercommit, on sqlx.
+//! PostgreSQL and SQLite stores for aftercommit's transactional inbox and outbox, built on sqlx.
 //!
-//! Each database is a feature, `postgres` and `sqlite`; none is on by default. `tls` adds TLS for
-//! PostgreSQL. A store takes a pool of your own or opens one, has migrations of its own that leave
-//! `sqlx::migrate!` alone, and keeps plain tables that anybody may SELECT from: `inbox_messages` (what was handled),
-//! `inbox_attempts` (what failed or started, and how often), `inbox_sequences` (how far each aggregate has come),
-//! `inbox_leases`, `inbox_retention`, `inbox_archive` and `outbox_events`.
+//! Enable the `postgres` or `sqlite` feature; neither is on by default. `tls` adds TLS for PostgreSQL. A store uses
+//! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
+//! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
+//! (the position of each aggregate), `inbox_leases`, `inbox_retention`, `inbox_archive` and `outbox_events`.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -18,21 +17,23 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # What handlers may do on their connection
-//! Anything but end the transaction. Nested `begin` of sqlx makes savepoints. A handler that sends
-//! COMMIT or ROLLBACK itself, or swallows an error that PostgreSQL's transaction does not survive,
-//! is found by the store's last statement and has failed; on SQLite its COMMIT does not pass, on
-//! PostgreSQL it does, with whatever it had written. `SET` without `LOCAL` stays on the pool's
-//! connection.
+//! # Handlers and the transaction
+//! A handler may do anything on its connection except end the transaction; sqlx's nested `begin` creates a savepoint.
+//! The proof before COMMIT fails a handler that sent COMMIT or ROLLBACK, or ignored an error that aborted a PostgreSQL
+//! transaction. SQLite blocks a handler's COMMIT. PostgreSQL commits a single message's writes up to that point. `SET`
+//! without `LOCAL` persists on the connection.
 //!
-//! # What is refused at start
-//! | PostgreSQL | SQLite |
-//! |---|---|
-//! | `fsync`, `full_page_writes` or `synchronous_commit` off, `local` with synchronous standbys | WAL with `synchronous` below FULL, `journal_mode` DELETE below EXTRA, MEMORY, OFF |
-//! | tables that are missing, of another version, not logged, or without the rights | tables that are missing or of another version |
-//! | standbys, read-only transactions, encodings other than UTF8, poolers that do not follow prepared statements | databases in memory, files without the right to write |
+//! # Startup checks
+//! `check` rejects:
 //!
-//! A failover to an asynchronous standby loses what it had not received, and no setting shows it.
+//! - Missing tables, or tables of another schema version.
+//! - On PostgreSQL: `fsync`, `full_page_writes` or `synchronous_commit` off; `synchronous_commit = local` with
+//!   synchronous standbys; unlogged tables; missing privileges; standbys; read-only transactions; encodings other than
+//!   UTF8; poolers that do not support prepared statements.
+//! - On SQLite: `synchronous` below FULL (below EXTRA with `journal_mode = DELETE`); `journal_mode` MEMORY or OFF;
+//!   in-memory databases; read-only files.
+//!
+//! Failover to an asynchronous standby loses the commits that it had not received. No check can detect that.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod clock;
@@ -67,7 +68,7 @@ pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, 
 pub use dialect::sqlite::{
     SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession,
 };
-/// The driver, in the version whose connections handlers get.
+/// The version of sqlx whose connections handlers receive.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sqlx;
 #[cfg(feature = "postgres")]

@@ -1,8 +1,8 @@
-//! Which migrations are missing. How they are run is each database's own affair.
+//! Schema versions and pending migrations. Each dialect applies them itself.
 
 use aftercommit_inbox::{Fault, StoreError};
 
-/// One step of our schema. Steps are never changed once released, only followed by others.
+/// One schema migration. A released migration is never edited.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Migration {
     /// From 1, without gaps.
@@ -38,7 +38,7 @@ macro_rules! additions {
 }
 pub(crate) use additions;
 
-/// The migrations that are still to run on a database at version `found` (0: none has run).
+/// Returns the migrations still to apply at version `found`, which is 0 for a new database.
 pub(crate) fn missing(all: &'static [Migration], found: i32) -> Result<&'static [Migration], StoreError> {
     let known = latest(all);
     if found > known {
@@ -47,7 +47,7 @@ pub(crate) fn missing(all: &'static [Migration], found: i32) -> Result<&'static 
     Ok(all.get(usize::try_from(found).unwrap_or_default()..).unwrap_or_default())
 }
 
-/// Whether a database at version `found` can be used.
+/// Fails unless `found` is the latest version.
 pub(crate) fn current(all: &'static [Migration], found: i32) -> Result<(), StoreError> {
     let known = latest(all);
     if found > known {
@@ -55,7 +55,7 @@ pub(crate) fn current(all: &'static [Migration], found: i32) -> Result<(), Store
     }
     if found < known {
         let what = format!(
-            "the tables of inbox and outbox are of version {found}, this program needs {known}: run migrate()"
+            "the inbox and outbox tables are at version {found}, but this program needs {known}; run migrate()"
         );
         return Err(StoreError::new(Fault::Schema, what));
     }
@@ -63,14 +63,15 @@ pub(crate) fn current(all: &'static [Migration], found: i32) -> Result<(), Store
 }
 
 pub(crate) fn missing_table(table: &str) -> StoreError {
-    let what =
-        format!("there is no table {table}: run migrate(), or set the schema and prefix that were migrated");
+    let what = format!(
+        "table {table} does not exist; run migrate(), or set the schema and prefix that were migrated"
+    );
     StoreError::new(Fault::Schema, what)
 }
 
 fn newer(found: i32, known: i32) -> StoreError {
     let what = format!(
-        "the tables of inbox and outbox are of version {found}, this program knows {known}: run a newer program"
+        "the inbox and outbox tables are at version {found}, but this program supports {known}; run a newer program"
     );
     StoreError::new(Fault::Schema, what)
 }

@@ -1,4 +1,4 @@
-//! Names of our tables. They become part of SQL text, so they are checked and quoted.
+//! Table names. They are interpolated into SQL, so they are validated and quoted.
 
 use std::sync::Arc;
 
@@ -42,8 +42,7 @@ impl Tables {
         }
     }
 
-    /// SQL of ours with the tables' names in place of `{messages}`, `{attempts}` and the other fields,
-    /// what names start with in place of `{prefix}`, and PostgreSQL's constant for the inbox in place of `{messages_regclass}`.
+    /// Replaces `{messages}`, `{attempts}` and the other placeholders with the fields of the same names.
     pub(crate) fn fill(&self, sql: &str) -> String {
         sql.replace("{prefix}", &self.prefix)
             .replace("{messages_regclass}", &self.messages_regclass)
@@ -72,18 +71,18 @@ pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// A name that is safe inside double quotes and that PostgreSQL does not cut.
+/// An identifier that is safe inside double quotes and that PostgreSQL does not truncate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Name(String);
 
 impl Name {
-    /// PostgreSQL cuts identifiers at 63 bytes, silently: two prefixes could become one.
+    /// PostgreSQL silently truncates identifiers to 63 bytes, which could make two prefixes collide.
     const MAX_LEN: usize = 63;
     const LONGEST_SUFFIX: usize = "inbox_schema_versions".len();
 
     #[cfg(feature = "postgres")]
     pub(crate) fn schema(name: impl Into<String>) -> Result<Self, ConfigError> {
-        Self::checked("the schema's name", name.into(), Self::MAX_LEN)
+        Self::checked("the schema name", name.into(), Self::MAX_LEN)
     }
 
     /// May be empty.
@@ -108,7 +107,8 @@ impl Name {
         }
         let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         if !starts || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-            let reason = "it may have a-z, A-Z, 0-9 and _, and must not start with a digit".to_owned();
+            let reason =
+                "it may contain only a-z, A-Z, 0-9 and _, and must not start with a digit".to_owned();
             return Err(ConfigError::Invalid { what, reason });
         }
         Ok(Self(name))

@@ -1,5 +1,4 @@
-//! The SQL of operators' calls, put together from what they ask for. It is one text for both databases, but for what
-//! [`Dialect`] says.
+//! Builds the SQL of `OutboxAdmin` for both databases.
 
 use std::time::Duration;
 
@@ -8,27 +7,26 @@ use sqlx::{ColumnIndex, Database, Decode, Encode, QueryBuilder, Row, Type};
 
 use crate::names::Tables;
 
-/// What a database calls things.
+/// The SQL fragments that differ between the databases.
 pub(crate) struct Dialect {
-    /// Now, as the columns have it.
+    /// The current time, in the format of the columns.
     pub(crate) now: &'static str,
     /// The seconds since `occurred_at`.
     pub(crate) age: &'static str,
     pub(crate) least: &'static str,
-    /// What stands before and behind a query to mean one of its rows.
+    /// The text before and after a subquery, to test membership in its result.
     pub(crate) in_subquery: (&'static str, &'static str),
-    /// Passes over rows that somebody else is changing.
+    /// Locks rows, skipping those that are already locked.
     pub(crate) lock: &'static str,
 }
 
-/// What an operator does with events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
     Retry,
     Discard,
 }
 
-/// A part of the table that has an index of its own: whoever looks for failed events does not go through published ones.
+/// Rows that have their own partial index, so that listing failed events does not scan published ones.
 struct Subset {
     condition: &'static str,
     order: &'static str,
@@ -36,18 +34,18 @@ struct Subset {
 }
 
 const FAILED: Subset = Subset { condition: "outcome = 'failed'", order: "position", position: "position" };
-/// The plus keeps SQLite from going through the whole table in the order of its key.
+/// The unary plus stops SQLite from scanning the whole table in key order.
 const WAITING: Subset =
     Subset { condition: "outcome IS NULL", order: "next_attempt_at, position", position: "+position" };
 const PUBLISHED: Subset =
     Subset { condition: "published_at IS NOT NULL", order: "published_at DESC", position: "position" };
-/// For one that is named: the filter has its id.
+/// For a filter that has an event id.
 const BY_ID: Subset = Subset { condition: "true", order: "position", position: "position" };
 
-/// Only these can be changed: whatever a relay holds is its own, and what was published is gone.
+/// The events that an operator may change: not claimed by a relay, and not published.
 const IDLE: &str = "status IN ('failed', 'pending')";
 
-/// Without an alias for the table, which SQLite does not know in RETURNING.
+/// Uses no table alias, because SQLite does not allow one in RETURNING.
 const ENTRY: &str = "position, event_id, status, destination, routing_key, event_type, aggregate_id, sequence, occurred_at, \
     attempts, claims, last_error, next_attempt_at, claim_token, locked_until, published_at, \
     CAST(length(payload) AS bigint) AS size, \
@@ -70,7 +68,7 @@ const RETRY: &str = "UPDATE {events} SET status = 'pending', attempts = 0, next_
 const STATS_ROWS: &str = "SELECT destination, status, attempts, {age} AS age, \
     CASE WHEN status = 'failed' AND {next} IS NOT NULL THEN aggregate_id END AS waiting FROM {events} WHERE ";
 
-/// One statement that grows.
+/// A statement builder.
 pub(crate) struct Statement<'a, DB: Database> {
     query: QueryBuilder<DB>,
     tables: &'a Tables,
@@ -132,7 +130,6 @@ where
         self.query
     }
 
-    /// The ids of a batch.
     fn push_batch_ids(&mut self, action: Action, batch: &Batch) -> &mut Self {
         let filter = &batch.filter;
         let subset = match filter.status {
@@ -180,12 +177,12 @@ where
     }
 }
 
-/// A number of rows, as databases count them.
+/// Converts a row count to an SQL integer, saturating.
 pub(crate) fn row_limit(limit: usize) -> i64 {
     i64::try_from(limit).unwrap_or(i64::MAX)
 }
 
-/// Where the events of a filter are.
+/// The subsets that can contain a filter's events.
 const fn subsets(filter: &Filter) -> &'static [Subset] {
     match filter.status {
         _ if filter.id.is_some() => &[BY_ID],
@@ -196,7 +193,7 @@ const fn subsets(filter: &Filter) -> &'static [Subset] {
     }
 }
 
-/// A row of [`Statement::stats`], whose first column each database reads in its own way.
+/// Decodes a row of [`Statement::stats`]. Each dialect decodes the destination itself.
 pub(crate) fn group<R: Row>(row: &R, destination: String) -> Result<Group, sqlx::Error>
 where
     usize: ColumnIndex<R>,
@@ -210,7 +207,7 @@ where
         destination,
         status: Status::of(&status).ok_or(sqlx::Error::RowNotFound)?,
         events: row.try_get::<i64, _>(2)?.unsigned_abs(),
-        // What is to happen in the future is not old.
+        // An event with a future timestamp has age zero.
         oldest: Duration::try_from_secs_f64(age).unwrap_or_default(),
         attempts: row.try_get::<i64, _>(4)?.try_into().unwrap_or(u32::MAX),
         holds_up: row.try_get::<i64, _>(5)?.unsigned_abs(),

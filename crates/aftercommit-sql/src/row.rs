@@ -1,17 +1,17 @@
-//! Events between their columns and what is sent, whichever database they are in.
+//! Conversions between outbox events and their columns, for both databases.
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::headers::json;
 use aftercommit_core::{Fault, Headers, StoreError};
 use aftercommit_outbox::{Event, Unsent, Verdict};
 
-/// Where headers stand that cannot be read, as they were found.
+/// The header that carries the raw text of headers that cannot be parsed.
 const UNREADABLE: &str = "aftercommit-unreadable-headers";
 
-/// Headers as we wrote them or as anybody writes them. Never fails: an event that somebody else wrote is sent as far as it
-/// can be understood.
+/// Parses stored headers, in this crate's format or as a plain JSON object. Never fails, so that events inserted by
+/// other programs are still published.
 pub(crate) fn headers(text: Option<String>) -> Headers {
-    // JSON's own null is how some programs write that there are none.
+    // Some programs write JSON `null` for no headers.
     let Some(text) = text.filter(|text| text.trim() != "null") else { return Headers::new() };
     json::decode(&text).or_else(|| json::decode_object(&text)).unwrap_or_else(|| {
         let mut headers = Headers::new();
@@ -20,23 +20,24 @@ pub(crate) fn headers(text: Option<String>) -> Headers {
     })
 }
 
-/// An event's headers and native properties as they are stored.
+/// Encodes an event's headers and native properties for storage.
 pub(crate) fn encode_headers(event: &Event) -> Result<(Option<String>, Option<String>), StoreError> {
     let message = event.message();
     let both =
         json::encode(&message.headers).and_then(|headers| Ok((headers, json::encode(&message.native)?)));
     both.map_err(|error| {
-        StoreError::new(Fault::Refused, format!("the event {} cannot be kept", event.id())).with_source(error)
+        StoreError::new(Fault::Refused, format!("failed to encode the headers of event {}", event.id()))
+            .with_source(error)
     })
 }
 
-/// What is written to an event that was not published.
+/// The column changes for an event that was not published.
 pub(crate) struct UnsentUpdate {
-    /// Seconds; 0 keeps the time at which it was due.
+    /// The retry delay in seconds; 0 keeps the current due time.
     pub(crate) after: f64,
     pub(crate) counts: bool,
     pub(crate) is_final: bool,
-    /// `None` keeps the last one.
+    /// `None` keeps the previous error.
     pub(crate) error: Option<String>,
 }
 
@@ -48,15 +49,15 @@ impl UnsentUpdate {
             Verdict::Failed => (0.0, true, true),
             Verdict::Behind => (0.0, false, false),
         };
-        // A NUL in the text would make PostgreSQL refuse the row.
+        // PostgreSQL rejects text that contains NUL.
         let error = event.error.as_deref().map(|error| readable(error, MAX_ERROR));
         Self { after, counts, is_final, error }
     }
 }
 
-/// An event outside a transaction would stay whatever becomes of the change that it tells of.
+/// Outside a transaction, an event would be committed independently of the change that it describes.
 pub(crate) fn not_in_transaction() -> StoreError {
-    let what = "an event can be appended inside a transaction only: begin one with sqlx, write what the event tells of, \
-        append, commit";
+    let what =
+        "events must be appended inside a transaction; begin one with sqlx, and commit it after append";
     StoreError::new(Fault::Refused, what)
 }

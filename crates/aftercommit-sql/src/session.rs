@@ -10,34 +10,36 @@ pub(crate) const IN_TRANSACTION: usize = 1;
 /// sqlx's nesting depth inside the store's savepoint.
 const IN_SAVEPOINT: usize = 2;
 
-/// Where a session stands. Only a session at rest may go back to its pool.
+/// The state of a session. Only an idle session may return its connection to the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Outside a transaction, every call answered.
+    /// Outside a transaction, with no call in flight.
     Idle,
-    /// A call has not returned: nobody knows what the connection is in the middle of.
+    /// A call has not returned, so the connection's state is unknown.
     InCall,
     /// Inside a transaction.
     Open,
     /// Inside a transaction whose claims were just proved: COMMIT may follow.
     Proved,
-    /// A call failed: rollback or discard.
+    /// A call failed. Only rollback and discard are allowed.
     Failed,
-    /// Discard only.
+    /// Only discard is allowed.
     Dead,
 }
 
 impl Phase {
-    /// Refuses a call that is out of order, before anything is sent.
+    /// Rejects an out-of-order call before anything is sent.
     pub(crate) fn expect(self, allowed: &[Self], call: &'static str) -> Result<(), StoreError> {
         if allowed.contains(&self) {
             return Ok(());
         }
         Err(match self {
             Self::InCall | Self::Dead => {
-                StoreError::new(Fault::Unavailable, format!("{call} on a connection that is lost"))
+                StoreError::new(Fault::Unavailable, format!("{call} failed: the connection was lost"))
             }
-            other => StoreError::new(Fault::Aborted, format!("{call} out of order, in phase {other:?}")),
+            other => {
+                StoreError::new(Fault::Aborted, format!("{call} was called out of order, in phase {other:?}"))
+            }
         })
     }
 
@@ -70,7 +72,7 @@ pub(crate) trait NestingChecks {
         if self.depth() == IN_TRANSACTION {
             return Ok(());
         }
-        let what = format!("{call}: a handler left a nested transaction open, or ended ours");
+        let what = format!("{call}: a handler left a nested transaction open, or ended the transaction");
         Err(self.abort(Phase::Failed, what))
     }
 
@@ -86,7 +88,7 @@ pub(crate) trait NestingChecks {
         if self.depth() >= IN_SAVEPOINT {
             return Ok(());
         }
-        Err(self.abort(Phase::Failed, "rollback to the savepoint: there is none"))
+        Err(self.abort(Phase::Failed, "rollback to the savepoint: no savepoint is open"))
     }
 }
 
@@ -111,10 +113,10 @@ where
     conn.execute(sqlx::raw_sql("RELEASE SAVEPOINT _sqlx_savepoint_1")).await.map(drop)
 }
 
-/// One answer per id, given the ids that the database inserted. An id that occurs twice, which
-/// callers must not do, is claimed once: two `true` would be two effects.
+/// Returns, for each of the sorted `ids`, whether the database inserted it. Callers must not repeat an id; if one does,
+/// only the first is claimed, because a second `true` would run the handler twice.
 pub(crate) fn claim_results(ids: &[&MessageId], mut inserted: Vec<String>) -> Vec<bool> {
-    // Databases do not promise an order for RETURNING.
+    // RETURNING has no guaranteed order.
     inserted.sort_unstable();
     let mut inserted = inserted.into_iter().peekable();
     ids.iter().map(|id| inserted.next_if(|next| next == id.as_str()).is_some()).collect()

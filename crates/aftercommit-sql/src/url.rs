@@ -1,4 +1,4 @@
-//! URLs of databases. No error here repeats a value: it may be a password, or a part of one.
+//! Database URL parsing. Errors never include a value, because it could be part of a password.
 
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -1,4 +1,4 @@
-//! One folder per database, the same file names in each.
+//! One module per database. Files with the same job have the same name.
 
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;

@@ -4,8 +4,8 @@ use aftercommit_core::ConfigError;
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
-/// What sqlx knows, and `options[NAME]` besides. Of any other key it only says in the log that it ignores it, so that a
-/// mistyped `sslmode` would be a connection without TLS.
+/// The query keys that sqlx supports, besides `options[NAME]`. sqlx only logs other keys, so a mistyped `sslmode` would
+/// silently connect without TLS.
 const KEYS: [&str; 18] = [
     "sslmode",
     "ssl-mode",
@@ -27,12 +27,11 @@ const KEYS: [&str; 18] = [
     "options",
 ];
 
-/// The server, role and database that a URL names: `postgres://user:password@host:port/database`, with the query keys that
-/// sqlx has.
+/// Parses a `postgres://user:password@host:port/database` URL, with the query keys that sqlx supports.
 ///
 /// # Errors
-/// [`ConfigError`] when the URL cannot be understood, or has a query key that sqlx would ignore. It names the key, and
-/// never a value.
+/// [`ConfigError`] if the URL is invalid or has a query key that sqlx would ignore. The error names the key, never a
+/// value.
 pub fn postgres_server(url: &str) -> Result<PgConnectOptions, ConfigError> {
     let parsed = Url::parse(url).map_err(|error| unencoded(&error.to_string()))?;
     if !matches!(parsed.scheme(), "postgres" | "postgresql") || parsed.cannot_be_a_base() {
@@ -40,10 +39,10 @@ pub fn postgres_server(url: &str) -> Result<PgConnectOptions, ConfigError> {
     }
     let has_user = !parsed.username().is_empty() || parsed.password().is_some();
     if !has_user && after_host(&parsed).contains('@') {
-        return Err(unencoded("there is an @ behind the host"));
+        return Err(unencoded("it has an @ after the host"));
     }
     if parsed.fragment().is_some() {
-        return Err(unencoded("there is a # in it"));
+        return Err(unencoded("it contains a #"));
     }
     for (key, value) in parsed.query_pairs() {
         if !is_known(&key) {
@@ -51,7 +50,7 @@ pub fn postgres_server(url: &str) -> Result<PgConnectOptions, ConfigError> {
         }
         let alone = Url::parse_with_params("postgres://localhost", [(&key, &value)]);
         if !alone.is_ok_and(|alone| PgConnectOptions::from_str(alone.as_str()).is_ok()) {
-            return Err(invalid(format!("the value of its query key {key:?} is not understood")));
+            return Err(invalid(format!("invalid value for query key {key:?}")));
         }
     }
     PgConnectOptions::from_str(url).map_err(|_| unencoded("a percent-encoded part is not UTF-8"))
@@ -62,14 +61,14 @@ fn is_known(key: &str) -> bool {
     KEYS.contains(&key) || option.is_some_and(|name| !name.is_empty())
 }
 
-/// Where the rest of a password ends up that has a `/`, `?` or `#` in it.
+/// The text where the rest of a password lands if it contains an unencoded `/`, `?` or `#`.
 fn after_host(url: &Url) -> String {
     [url.path(), url.query().unwrap_or_default(), url.fragment().unwrap_or_default()].concat()
 }
 
 fn unencoded(reason: &str) -> ConfigError {
     invalid(format!(
-        "{reason}; in user and password / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25"
+        "{reason}; in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25"
     ))
 }
 
@@ -97,7 +96,7 @@ mod tests {
         }
     }
 
-    /// The driver is asked, so that a key that it learns or forgets is found here.
+    /// Goes through sqlx, so that a change in its keys shows up here.
     #[test]
     fn a_value_that_is_not_understood_names_its_key() {
         for key in ["sslmode", "statement-cache-capacity", "port", "hostaddr"] {
@@ -113,7 +112,7 @@ mod tests {
             assert!(text.contains("%2F") && text.contains("%40"), "{password}: {text}");
             assert!(!text.contains("sec") && !text.contains("ret"), "{password}: {text}");
         }
-        // With these the URL still says what is meant.
+        // These passwords parse correctly.
         for password in ["a@b", "a:b", "a%2Fb", ""] {
             assert_eq!(postgres_server(&format!("postgres://u:{password}@h/d")).unwrap().get_host(), "h");
         }

@@ -3,23 +3,23 @@ use std::path::PathBuf;
 use aftercommit_core::ConfigError;
 use sqlx_core::percent_encoding::percent_decode_str;
 
-/// The file that a URL names: `sqlite:path/to/file.db`, or `sqlite:///absolute/path/file.db`. In the path `%` and `?` are
-/// written `%25` and `%3f`. There are no query keys: how the file is opened is ours to say.
+/// Returns the path in an `sqlite:path/to/file.db` or `sqlite:///absolute/path/file.db` URL.
+///
+/// Write `%` and `?` in the path as `%25` and `%3f`. There are no query keys: the store chooses how the file is opened.
 ///
 /// # Errors
-/// [`ConfigError`] for another scheme, no path, any query key (which it names), and a database in memory, of which
-/// nothing would be left.
+/// [`ConfigError`] for another scheme, an empty path, any query key (which it names) or an in-memory database.
 pub fn sqlite_file(url: &str) -> Result<PathBuf, ConfigError> {
     let rest = url.strip_prefix("sqlite:").ok_or_else(|| invalid("it must start with sqlite:"))?;
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
     if let Some(pair) = query.split('&').find(|pair| !pair.is_empty()) {
         let key = pair.split('=').next().unwrap_or_default();
         return Err(invalid(format!(
-            "unknown query key {key:?}; it has none, and a ? in the path is written %3f"
+            "unknown query key {key:?}; none are supported, and a ? in the path is written %3f"
         )));
     }
     let path = match path.strip_prefix("//") {
-        // What would stand between the second and the third slash is a host.
+        // Text between the second and third slash would be a host.
         Some(absolute) if absolute.starts_with('/') => absolute,
         Some(_) => return Err(invalid("write sqlite:path or sqlite:///absolute/path")),
         None => path,
@@ -27,12 +27,12 @@ pub fn sqlite_file(url: &str) -> Result<PathBuf, ConfigError> {
     let path = percent_decode_str(path).decode_utf8();
     let path = path.map_err(|_| invalid("a percent-encoded part is not UTF-8"))?;
     if path.is_empty() {
-        return Err(invalid("it names no file: write sqlite:path or sqlite:///absolute/path"));
+        return Err(invalid("it names no file; write sqlite:path or sqlite:///absolute/path"));
     }
-    // SQLite itself takes what begins with `file:` for a URL, whose database may be in memory as well.
+    // SQLite treats a `file:` path as a URI, which can also name an in-memory database.
     if path == ":memory:" || path.starts_with("file:") {
         return Err(invalid(
-            "a database in memory ends with its process: write sqlite:path, the path of a file",
+            "a database in memory is not durable; write sqlite:path with the path of a file",
         ));
     }
     Ok(PathBuf::from(path.into_owned()))

@@ -101,8 +101,8 @@ async fn handle_all(store: &SqliteInbox, ids: &[&MessageId]) -> Result<usize, St
     Ok(claims.len())
 }
 
-/// Pauses a consumer, names the file, and says what to do.
-fn is_said(error: &StoreError, fault: Fault, wanted: &[&str]) {
+/// Asserts the fault, and that the message names the file and the fix.
+fn assert_error(error: &StoreError, fault: Fault, wanted: &[&str]) {
     let text = error.to_string();
     assert_eq!(error.fault(), fault, "{text}");
     assert!(text.contains("inbox.db"), "{text}");
@@ -111,13 +111,13 @@ fn is_said(error: &StoreError, fault: Fault, wanted: &[&str]) {
     }
 }
 
-const DAMAGED: &[&str] = &["damaged", "restore a copy"];
+const DAMAGED: &[&str] = &["corrupt", "restore a backup"];
 
 #[tokio::test]
 async fn what_is_no_database_is_damaged() {
     let world = World::empty();
     fs::write(world.file(), "this is no database, and long enough to be looked at ".repeat(100)).unwrap();
-    is_said(&world.start().await, Fault::Unavailable, DAMAGED);
+    assert_error(&world.start().await, Fault::Unavailable, DAMAGED);
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn a_file_with_a_garbage_header_is_damaged_and_one_restored_is_read_on() {
     let mut garbage = whole.clone();
     garbage[..100].fill(0xa5);
     fs::write(world.file(), garbage).unwrap();
-    is_said(&world.start().await, Fault::Unavailable, DAMAGED);
+    assert_error(&world.start().await, Fault::Unavailable, DAMAGED);
     fs::write(world.file(), whole).unwrap();
     let store = world.open().await.unwrap();
     assert!(!handle(&store, &format!("{:0>200}", 7)).await.unwrap(), "a handled message was forgotten");
@@ -141,7 +141,7 @@ async fn a_file_that_was_cut_off_is_damaged() {
     let troubles = world.troubles().await;
     assert!(!troubles.is_empty(), "nothing was noticed");
     for trouble in troubles {
-        is_said(&trouble, Fault::Unavailable, DAMAGED);
+        assert_error(&trouble, Fault::Unavailable, DAMAGED);
     }
 }
 
@@ -160,10 +160,10 @@ async fn overwritten_pages_are_damage() {
     }
     fs::write(world.file(), bytes).unwrap();
     for trouble in world.troubles().await {
-        is_said(&trouble, Fault::Unavailable, DAMAGED);
+        assert_error(&trouble, Fault::Unavailable, DAMAGED);
     }
     let store = world.open().await.unwrap();
-    is_said(&handle(&store, "new").await.unwrap_err(), Fault::Unavailable, DAMAGED);
+    assert_error(&handle(&store, "new").await.unwrap_err(), Fault::Unavailable, DAMAGED);
 }
 
 /// Somebody else's tables have our names.
@@ -178,7 +178,7 @@ async fn foreign_tables_are_refused_and_left_alone() {
         // Beside nothing of ours: making our own fails, and what is there stays.
         let world = World::empty();
         world.run(foreign).await;
-        is_said(&world.start().await, Fault::Schema, &["prefix"]);
+        assert_error(&world.start().await, Fault::Schema, &["prefix"]);
         assert_eq!(schema_of(&world, table).await, foreign);
         // In the place of ours.
         let world = World::new().await;
@@ -186,12 +186,12 @@ async fn foreign_tables_are_refused_and_left_alone() {
         let troubles = world.troubles().await;
         assert!(troubles.len() >= 2, "{table} was noticed by {troubles:?} alone");
         for trouble in troubles {
-            is_said(&trouble, Fault::Schema, &["prefix"]);
+            assert_error(&trouble, Fault::Schema, &["prefix"]);
         }
     }
     let world = World::empty();
     world.run("CREATE TABLE inbox_schema_versions (name TEXT)").await;
-    is_said(&world.start().await, Fault::Schema, &["prefix"]);
+    assert_error(&world.start().await, Fault::Schema, &["prefix"]);
 }
 
 async fn schema_of(world: &World, table: &str) -> String {
@@ -211,10 +211,10 @@ async fn tables_that_vanish_are_no_message_s_fault() {
         .await;
     let id = MessageId::new("new").unwrap();
     session.begin().await.unwrap();
-    is_said(&session.claim(&consumer(), &[&id]).await.unwrap_err(), Fault::Schema, &["missing"]);
+    assert_error(&session.claim(&consumer(), &[&id]).await.unwrap_err(), Fault::Schema, &["missing"]);
     session.rollback().await.unwrap();
     let counted = session.record_failure(&consumer(), &id, "x").await;
-    is_said(&counted.unwrap_err(), Fault::Schema, &["missing"]);
+    assert_error(&counted.unwrap_err(), Fault::Schema, &["missing"]);
     world
         .run("ALTER TABLE gone RENAME TO inbox_messages; ALTER TABLE also_gone RENAME TO inbox_attempts")
         .await;
@@ -226,9 +226,9 @@ async fn tables_that_vanish_are_no_message_s_fault() {
 async fn a_file_of_a_newer_program_is_refused_by_name() {
     let world = World::new().await;
     world.run("INSERT INTO inbox_schema_versions (version, name) VALUES (1000, 'later')").await;
-    is_said(&world.start().await, Fault::Schema, &["newer program"]);
+    assert_error(&world.start().await, Fault::Schema, &["newer program"]);
     let store = world.open().await.unwrap();
-    is_said(&store.check().await.unwrap_err(), Fault::Schema, &["newer program"]);
+    assert_error(&store.check().await.unwrap_err(), Fault::Schema, &["newer program"]);
 }
 
 /// A file that is moved or deleted under its users can still be written, and nobody may be told that it is kept.
@@ -244,11 +244,11 @@ async fn a_file_that_is_moved_away_takes_no_message_until_it_is_back() {
     session.prove(&consumer(), &[&id]).await.unwrap();
     let away = world.folder.path().join("away.db");
     fs::rename(world.file(), &away).unwrap();
-    is_said(&session.commit().await.unwrap_err(), Fault::Unknown, wanted);
+    assert_error(&session.commit().await.unwrap_err(), Fault::Unknown, wanted);
     session.discard();
-    is_said(&store.open().await.unwrap_err(), Fault::Unavailable, wanted);
-    is_said(&store.check().await.unwrap_err(), Fault::Unavailable, wanted);
-    is_said(&resting.begin().await.unwrap_err(), Fault::Unavailable, wanted);
+    assert_error(&store.open().await.unwrap_err(), Fault::Unavailable, wanted);
+    assert_error(&store.check().await.unwrap_err(), Fault::Unavailable, wanted);
+    assert_error(&resting.begin().await.unwrap_err(), Fault::Unavailable, wanted);
     resting.discard();
     assert!(!world.file().exists(), "only a start makes a file");
     fs::rename(&away, world.file()).unwrap();
@@ -271,8 +271,8 @@ async fn a_file_that_was_replaced_takes_no_message_until_a_start() {
     }
     fs::write(world.file(), copy).unwrap();
     let counted = resting.record_failure(&consumer(), &MessageId::new("new").unwrap(), "x").await;
-    is_said(&counted.unwrap_err(), Fault::Unavailable, &["restart the program"]);
-    is_said(&store.open().await.unwrap_err(), Fault::Unavailable, &["restart the program"]);
+    assert_error(&counted.unwrap_err(), Fault::Unavailable, &["restart the program"]);
+    assert_error(&store.open().await.unwrap_err(), Fault::Unavailable, &["restart the program"]);
     let started = world.open().await.unwrap();
     started.check().await.unwrap();
     assert!(handle(&started, "new").await.unwrap());
@@ -283,7 +283,7 @@ async fn a_folder_that_is_not_there_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("nowhere/inbox.db");
     let error = SqliteInbox::open(file, SqliteInboxOptions::default()).await.unwrap_err();
-    is_said(&error, Fault::Unavailable, &["cannot be opened", "nowhere", "folder"]);
+    assert_error(&error, Fault::Unavailable, &["cannot be opened", "nowhere", "directory"]);
 }
 
 #[tokio::test]
@@ -293,7 +293,7 @@ async fn a_lock_that_is_held_too_long_is_a_conflict_by_name() {
     let mut other = world.other().await;
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut other).await.unwrap();
     let wanted = &["another process", "end the transaction"];
-    is_said(&handle(&store, "new").await.unwrap_err(), Fault::Conflict, wanted);
+    assert_error(&handle(&store, "new").await.unwrap_err(), Fault::Conflict, wanted);
     other.close().await.unwrap();
     assert!(handle(&store, "new").await.unwrap());
 }
@@ -315,7 +315,7 @@ async fn a_full_disk_is_said_and_what_was_committed_stays() {
             Err(error) => break error,
         }
     };
-    is_said(&error, Fault::Full, &["disk is full", "make room"]);
+    assert_error(&error, Fault::Full, &["disk is full", "free some space"]);
     let store = world.open().await.unwrap();
     for id in kept {
         assert!(!handle(&store, &id).await.unwrap(), "{id} was forgotten");

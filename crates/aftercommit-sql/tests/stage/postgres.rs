@@ -195,7 +195,7 @@ impl StoreStage<PgInbox> for Stage {
         let unlogged = self.store_at(self.server(), 3, self.options().table_prefix("u_")?).await?;
         unlogged.migrate().await?;
         self.outside("ALTER TABLE {s}.u_inbox_messages SET UNLOGGED").await?;
-        Ok(vec![("synchronous_commit = off", asynchronous), ("u_inbox_messages is not logged", unlogged)])
+        Ok(vec![("synchronous_commit = off", asynchronous), ("u_inbox_messages is unlogged", unlogged)])
     }
 
     async fn pretend_newer(&self) -> Result<(), BoxError> {

@@ -1,4 +1,4 @@
-//! The operators' queries of the inbox in PostgreSQL.
+//! `InboxAdmin` for PostgreSQL.
 
 use aftercommit_inbox::admin::{Entry, Filter, Summary};
 use aftercommit_inbox::{InboxAdmin, StoreError};

@@ -1,4 +1,4 @@
-//! Settings that let a COMMIT vanish, and tables that are not ours.
+//! Startup checks of durability settings, tables and privileges.
 
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::{PgConnection, PgRow};
@@ -10,7 +10,7 @@ use crate::names::Tables;
 
 const MIN_VERSION: i32 = 130_000;
 
-/// Everything as this connection sees it: role, database and connection settings included.
+/// Reads the effective settings, including overrides for the role, database and connection.
 const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS version, \
     pg_is_in_recovery() AS standby, \
     current_setting('transaction_read_only') AS read_only, \
@@ -20,7 +20,7 @@ const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS ver
     current_setting('synchronous_commit') AS synchronous_commit, \
     current_setting('synchronous_standby_names') <> '' AS has_standbys";
 
-/// Whose tables are used.
+/// Selects the tables to check.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Feature {
     Inbox,
@@ -30,7 +30,7 @@ pub(super) enum Feature {
 }
 
 impl Feature {
-    /// What is needed, as pairs of a table and a right on it.
+    /// The required privileges, as parallel lists of tables and privileges.
     fn privileges(self, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
         const ALL: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
         let privileges: &[(&str, &[&'static str])] = match self {
@@ -50,7 +50,7 @@ impl Feature {
     }
 }
 
-/// In one transaction, so that a pooler keeps it on one server connection.
+/// Runs in one transaction, so that a pooler keeps all checks on one server connection.
 pub(super) async fn run(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
@@ -76,7 +76,7 @@ pub(super) async fn run(
     if findings.is_empty() {
         return Ok(());
     }
-    let what = format!("a COMMIT can vanish: {}", findings.join("; "));
+    let what = format!("commits are not durable: {}", findings.join("; "));
     if options.allow_unsafe_commit {
         tracing::warn!("{what}");
         return Ok(());
@@ -84,8 +84,8 @@ pub(super) async fn run(
     Err(StoreError::new(Fault::Unsafe, what))
 }
 
-/// Whether the connection is inside a transaction that somebody left open. In a transaction of one
-/// simple query both times are the same instant.
+/// Whether the connection was left inside a transaction. The two timestamps are equal only in the implicit transaction
+/// of a simple query.
 pub(super) async fn is_in_transaction(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
     let row = sqlx::raw_sql("SELECT now() <> statement_timestamp()").fetch_one(conn).await?;
     row.try_get(0)
@@ -118,19 +118,20 @@ impl Settings {
 
     fn can_write(&self) -> Result<(), StoreError> {
         let (fault, what) = if self.version < MIN_VERSION {
-            let what = format!("PostgreSQL {} is too old: 13 is the oldest supported", self.version / 10_000);
+            let what =
+                format!("PostgreSQL {} is too old; version 13 or later is required", self.version / 10_000);
             (Fault::Schema, what)
         } else if self.standby {
             let what =
-                "the server is a standby in recovery: connect to the primary, or wait for its promotion";
+                "the server is a standby in recovery; connect to the primary, or wait for its promotion";
             (Fault::Unavailable, what.to_owned())
         } else if self.read_only != "off" {
-            let what = "transactions are read-only here: set default_transaction_read_only = off for the role, \
+            let what = "transactions are read-only; set default_transaction_read_only = off for the role, \
                 the database or the server";
             (Fault::Unavailable, what.to_owned())
         } else if self.encoding != "UTF8" {
             let what = format!(
-                "the database's encoding is {}, in which some message ids cannot be written: use a database with UTF8",
+                "the database's encoding is {}, which cannot store every message id; use a UTF8 database",
                 self.encoding
             );
             (Fault::Schema, what)
@@ -142,19 +143,19 @@ impl Settings {
 
     fn unsafe_settings(&self) -> impl Iterator<Item = String> {
         let fsync = (self.fsync == "off").then_some(
-            "fsync = off: a crash of the machine loses committed rows; set fsync = on in postgresql.conf and restart",
+            "fsync = off: a machine crash can lose committed rows; set fsync = on in postgresql.conf and restart",
         );
         let pages = (self.full_page_writes == "off").then_some(
-            "full_page_writes = off: a crash of the machine can tear pages with committed rows; \
+            "full_page_writes = off: a machine crash can corrupt committed rows; \
              set full_page_writes = on in postgresql.conf and reload",
         );
         let commit = match (self.synchronous_commit.as_str(), self.has_standbys) {
             ("off", _) => Some(
-                "synchronous_commit = off: a crash of the server loses the last committed rows; \
+                "synchronous_commit = off: a server crash can lose recent commits; \
                  ALTER ROLE or ALTER DATABASE … SET synchronous_commit = on, or set it in postgresql.conf",
             ),
             ("local", true) => Some(
-                "synchronous_commit = local with synchronous standbys: a failover loses the last committed rows; \
+                "synchronous_commit = local with synchronous standbys: a failover can lose recent commits; \
                  ALTER ROLE or ALTER DATABASE … SET synchronous_commit = on, or set it in postgresql.conf",
             ),
             _ => None,
@@ -163,7 +164,7 @@ impl Settings {
     }
 }
 
-/// A right that the role lacks on our tables.
+/// Describes the first missing privilege, with the GRANT that fixes it.
 async fn missing_privilege(
     conn: &mut PgConnection,
     names: &[&str],
@@ -174,10 +175,10 @@ async fn missing_privilege(
         WHERE NOT has_table_privilege(place, wanted) LIMIT 1";
     let query = sqlx::query_scalar(sql).bind(names).bind(privileges).persistent(false);
     let grant: Option<String> = query.fetch_optional(conn).await?;
-    Ok(grant.map(|grant| format!("the role lacks a right on our tables: {grant}")))
+    Ok(grant.map(|grant| format!("the role lacks a required privilege; run {grant}")))
 }
 
-/// Tables that a crash of the server empties.
+/// Describes each table that a server crash would empty.
 async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<String>, sqlx::Error> {
     let sql = "SELECT oid::regclass::text FROM pg_class \
         WHERE oid IN (SELECT to_regclass(place) FROM unnest($1::text[]) AS t (place)) AND relpersistence <> 'p'";
@@ -185,7 +186,7 @@ async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<String>
     Ok(found
         .iter()
         .map(|table| {
-            format!("{table} is not logged: a crash of the server empties it; ALTER TABLE {table} SET LOGGED")
+            format!("{table} is unlogged, so a server crash empties it; run ALTER TABLE {table} SET LOGGED")
         })
         .collect())
 }

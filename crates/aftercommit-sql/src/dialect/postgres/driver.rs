@@ -34,7 +34,7 @@ pub(super) async fn begin_and_execute(
     Ok(conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?.rows_affected())
 }
 
-/// A call that is not answered in time ends like a lost connection.
+/// Reports a timeout as an I/O error, so that it is treated as a lost connection.
 pub(super) async fn with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, sqlx::Error>>,
@@ -44,10 +44,10 @@ pub(super) async fn with_timeout<T>(
         .unwrap_or_else(|_| Err(sqlx::Error::Io(io::ErrorKind::TimedOut.into())))
 }
 
-/// To depth 0, whatever nested transactions were left open.
+/// Rolls back the whole transaction, including open savepoints.
 pub(super) async fn roll_back(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
     if PgTransactionManager::get_transaction_depth(conn) == 0 {
-        // A handler used sqlx to end our transaction and may have begun another one.
+        // A handler ended the transaction through sqlx and may have begun another.
         return sqlx::raw_sql("ROLLBACK").execute(conn).await.map(drop);
     }
     roll_back_to::<Postgres>(conn, 0).await

@@ -1,4 +1,4 @@
-//! What PostgreSQL's errors mean, by SQLSTATE. Texts are translated by `lc_messages` and never read.
+//! Classifies PostgreSQL errors by SQLSTATE. Messages depend on `lc_messages` and are never inspected.
 
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::{PgDatabaseError, PgSeverity};
@@ -8,9 +8,8 @@ use crate::fault::of_driver;
 const READ_ONLY: &str = "25006";
 const DISK_FULL: &str = "53100";
 
-/// A handler's error. What is not listed is the handler's own affair and costs an attempt: a lock
-/// that its statement waited for (55P03), a statement that took too long (57014), a transaction that
-/// it left idle for too long (25P03).
+/// Classifies a handler's error. Unlisted errors count as a failed attempt, including a lock timeout (55P03), a
+/// statement timeout (57014) and an idle transaction timeout (25P03).
 pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
     match of_database(error) {
         // A schema change invalidated a prepared statement. It works again on a new connection.
@@ -22,42 +21,42 @@ pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
     }
 }
 
-/// An error of a statement of ours, other than COMMIT.
+/// Classifies an error of one of the store's statements other than COMMIT.
 pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
     let Some(found) = of_database(error) else {
-        // Protocol errors and the like: the connection cannot be trusted any more.
+        // After a protocol error or similar, the connection is unusable.
         return of_driver(error).unwrap_or(Fault::Unavailable);
     };
     match found.code() {
-        // Somebody holds what we wait for, or ended our wait: run again.
+        // A lock wait timed out or was cancelled: retry.
         "55P03" | "57014" => Fault::Conflict,
-        // A handler swallowed an error, ended the transaction itself, or left it idle for too long.
+        // A handler ignored an error, ended the transaction or left it idle for too long.
         "25P01" | "25P02" | "25P03" | "3B001" => Fault::Aborted,
         "42P01" | "42703" | "3F000" => Fault::Schema,
-        // A failover left us on a standby.
+        // After a failover, the server may be a standby.
         READ_ONLY => Fault::Unavailable,
         code => by_code(code).unwrap_or(Fault::Refused),
     }
 }
 
-/// An error of COMMIT.
+/// Classifies an error of COMMIT.
 ///
-/// PostgreSQL answers COMMIT with ERROR only while it can still roll back (later it escalates to
-/// PANIC), so ERROR is "not committed". Not believed are FATAL and PANIC, and these classes, which
-/// poolers, proxies and compatible servers also use for "I do not know":
+/// PostgreSQL reports ERROR for a COMMIT only while it can still roll back, and PANIC after that, so ERROR means not
+/// committed. The outcome is unknown after FATAL and PANIC, and for the classes that poolers, proxies and compatible
+/// servers also use for an unknown outcome:
 ///
-/// | SQLSTATE | what | fault |
+/// | SQLSTATE | meaning | fault |
 /// |---|---|---|
 /// | 08 | connection exception | unknown |
 /// | 40003 | statement completion unknown | unknown |
 /// | 53 | out of memory, disk or connections | unknown |
 /// | 57 | operator intervention: shutdown, crash, cancel | unknown |
 /// | 58, XX | system and internal errors | unknown |
-/// | 40001, 40P01, 55P03 | serialization failure, deadlock, lock wait | conflict |
-/// | 23, 44, P0, 22, 25, 42, all others | deferred constraints and triggers that said no | refused |
+/// | 40001, 40P01, 55P03 | serialization failure, deadlock, lock timeout | conflict |
+/// | 23, 44, P0, 22, 25, 42, all others | a deferred constraint or trigger failed | refused |
 ///
-/// Unlisted codes are definite, because a deferred trigger may raise any code it likes, and calling
-/// it unknown would run the message for ever without an attempt.
+/// Unlisted codes are definite failures. A deferred trigger can raise any code, and an unknown outcome would retry the
+/// message indefinitely without counting an attempt.
 pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
     let Some(found) = of_database(error) else {
         return Fault::Unknown;
@@ -73,22 +72,24 @@ pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
     }
 }
 
-/// An error of ours with what was being done.
+/// Wraps a driver error with the failed operation and, where known, the fix.
 pub(super) fn error(fault: Fault, call: &'static str, source: sqlx::Error) -> StoreError {
     let what = match (fault, code(&source)) {
         (_, Some("42P05" | "26000" | "08P01")) => format!(
-            "{call}: the pooler in front of PostgreSQL does not follow prepared statements: \
+            "{call} failed: the connection pooler does not support prepared statements; \
              set its max_prepared_statements, or PgInboxOptions::named_statements(false)"
         ),
         (_, Some(READ_ONLY)) => {
             format!(
-                "{call}: the server takes no writes: connect to the primary, or set default_transaction_read_only = off"
+                "{call} failed: the server is read-only; connect to the primary, or set default_transaction_read_only = off"
             )
         }
         (Fault::Schema, _) => {
-            format!("{call}: the tables of inbox and outbox are missing or of another version: run migrate()")
+            format!(
+                "{call} failed: the inbox and outbox tables are missing or of another version; run migrate()"
+            )
         }
-        _ => call.to_owned(),
+        _ => format!("{call} failed"),
     };
     StoreError::new(fault, what).with_source(source)
 }
@@ -101,7 +102,8 @@ fn of_database(error: &sqlx::Error) -> Option<&PgDatabaseError> {
     error.as_database_error()?.try_downcast_ref()
 }
 
-/// Poolers that lost our prepared statements, connections, credentials, a missing database, resources, a server that stops or starts, the system.
+/// SQLSTATE prefixes for prepared statements lost by a pooler, and for connection, authentication, missing-database,
+/// resource, shutdown, startup and system errors.
 const UNAVAILABLE: [&str; 13] =
     ["42P05", "26000", "40003", "57P01", "57P02", "57P03", "57P04", "57P05", "08", "28", "3D", "53", "58"];
 

@@ -72,8 +72,8 @@ pub(super) async fn locate(
     if existing != first {
         tracing::warn!(
             "the search_path starts with the schema {first:?}, but the existing inbox and outbox in {existing:?} stay in use; \
-             deployments that share them and a consumer name skip each other's message ids. \
-             Choose the schema with PgInboxOptions::schema or --schema"
+             deployments that share them and a consumer name skip each other's message ids; \
+             choose the schema with PgInboxOptions::schema or --schema"
         );
     }
     Ok(Location::Existing(existing))

@@ -1,4 +1,4 @@
-//! Our own bookkeeping of versions: `sqlx::migrate!` belongs to the application.
+//! Migrations, tracked in their own table because `sqlx::migrate!` belongs to the application.
 
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::PgConnection;
@@ -25,8 +25,8 @@ const MIGRATIONS: &[Migration] = &[
 
 const ADDITIONS: &[Addition] = additions!("postgres");
 
-/// One transaction with a lock that ends with it, so that a pooler in transaction mode and a
-/// process that dies in the middle do no harm.
+/// Migrations use one transaction and a transaction-level lock, so they are safe behind a transaction pooler and after
+/// a crash.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '60s'; \
     SET LOCAL statement_timeout = '10min'; SET LOCAL idle_in_transaction_session_timeout = '60s'";
 
@@ -39,9 +39,10 @@ const IN_PUBLIC: &str =
 pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Result<(), StoreError> {
     const CALL: &str = "migrating";
     let failed = |source| match fault::of_statement(&source) {
-        // "Run migrate()" is no help here.
+        // The usual advice to run migrate() does not apply here.
         Fault::Schema => {
-            StoreError::new(Fault::Schema, "the tables were changed by somebody else").with_source(source)
+            StoreError::new(Fault::Schema, "migration failed: the tables were modified externally")
+                .with_source(source)
         }
         fault => fault::error(fault, CALL, source),
     };
@@ -55,7 +56,7 @@ pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Resul
     add_tables(&mut transaction, target).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
     for step in steps {
-        tracing::info!(version = step.version, name = step.name, "migrated the tables of inbox and outbox");
+        tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");
     }
     Ok(())
 }
@@ -92,7 +93,7 @@ pub(super) async fn pending(conn: &mut PgConnection, tables: &Tables) -> Result<
     Ok(pending)
 }
 
-/// Takes the lock, makes schema and bookkeeping where they are missing, and answers the version.
+/// Takes the migration lock, creates the schema and versions table if needed, and returns the version.
 async fn lock_and_read_version(
     conn: &mut PgConnection,
     schema: &str,
@@ -103,7 +104,7 @@ async fn lock_and_read_version(
         .persistent(false)
         .execute(&mut *conn)
         .await?;
-    // Asked first: CREATE … IF NOT EXISTS needs the right to create even when there is nothing to do.
+    // CREATE … IF NOT EXISTS needs the CREATE privilege even when the schema exists.
     let found: Option<i32> = sqlx::query_scalar("SELECT 1 FROM pg_namespace WHERE nspname = $1")
         .bind(schema)
         .persistent(false)
@@ -135,7 +136,7 @@ async fn apply(conn: &mut PgConnection, tables: &Tables, step: &Migration) -> Re
         .map(drop)
 }
 
-/// Refuses tables that are missing or of another version.
+/// Rejects missing tables and other schema versions.
 pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str]) -> Result<(), StoreError> {
     let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
     let found = version(conn, tables).await.map_err(failed)?;
@@ -154,7 +155,7 @@ pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str
     Ok(())
 }
 
-/// `None` without the bookkeeping table.
+/// `None` if the versions table does not exist.
 async fn version(conn: &mut PgConnection, tables: &Tables) -> Result<Option<i32>, sqlx::Error> {
     if !exists(conn, &tables.versions).await? {
         return Ok(None);

@@ -4,8 +4,10 @@ use aftercommit_core::ConfigError;
 
 use crate::names::Name;
 
-/// How [`PgInbox`](crate::PgInbox) behaves. Every limit is set for one transaction at a time, so it works behind a
-/// transaction pooler and never reaches other users of your pool.
+/// Options for a [`PgInbox`](crate::PgInbox).
+///
+/// Timeouts are set per transaction, so they work behind a transaction pooler and do not affect other users of the
+/// pool.
 #[derive(Clone, Debug)]
 pub struct PgInboxOptions {
     pub(super) schema: Option<Name>,
@@ -21,8 +23,7 @@ pub struct PgInboxOptions {
 pub type PgOutboxOptions = PgInboxOptions;
 
 impl Default for PgInboxOptions {
-    /// The schema of the `search_path`, no prefix; a statement may take 30 seconds, wait 10 seconds for a lock, and
-    /// a transaction may do nothing for 60 seconds.
+    /// No schema or prefix; timeouts of 30 seconds for statements, 10 for locks and 60 for idle transactions.
     fn default() -> Self {
         Self {
             schema: None,
@@ -37,74 +38,75 @@ impl Default for PgInboxOptions {
 }
 
 impl PgInboxOptions {
-    /// The schema of the tables. Without it, see [`PgInbox::schema`](crate::PgInbox::schema).
+    /// Sets the schema of the tables. For the default, see [`PgInbox::schema`](crate::PgInbox::schema).
     ///
     /// # Errors
-    /// [`ConfigError`] when it is not a plain name.
+    /// [`ConfigError`] unless it is an ASCII identifier of at most 63 bytes.
     pub fn schema(mut self, schema: impl Into<String>) -> Result<Self, ConfigError> {
         self.schema = Some(Name::schema(schema)?);
         Ok(self)
     }
 
-    /// What the tables' names start with.
+    /// Sets a prefix for all table names.
     ///
     /// # Errors
-    /// [`ConfigError`] when it is not a plain name.
+    /// [`ConfigError`] unless it is empty or an ASCII identifier of at most 42 bytes.
     pub fn table_prefix(mut self, prefix: impl Into<String>) -> Result<Self, ConfigError> {
         self.prefix = Name::prefix(prefix)?;
         Ok(self)
     }
 
-    /// How long one statement may take, handlers' statements included.
+    /// Sets the timeout for each statement, including those of handlers.
     ///
     /// # Errors
-    /// [`ConfigError`] below one millisecond and above 24 days.
+    /// [`ConfigError`] if it is below one millisecond or above `i32::MAX` milliseconds (24 days).
     pub fn statement_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.statement_timeout = checked("statement_timeout", timeout)?;
         Ok(self)
     }
 
-    /// How long one statement may wait for a lock, a claim of somebody else included.
+    /// Sets how long a statement may wait for a lock, including another transaction's claim.
     ///
     /// # Errors
-    /// [`ConfigError`] below one millisecond and above 24 days.
+    /// As for [`statement_timeout`](Self::statement_timeout).
     pub fn lock_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.lock_timeout = checked("lock_timeout", timeout)?;
         Ok(self)
     }
 
-    /// How long a transaction may wait for its next statement before the server ends it. It frees
-    /// the claims of a consumer that is frozen. Must be longer than handlers spend on anything but
-    /// SQL.
+    /// Sets how long a transaction may be idle before the server aborts it.
+    ///
+    /// This frees the claims of a frozen consumer. It must exceed the time that a handler spends between statements.
     ///
     /// # Errors
-    /// [`ConfigError`] below one millisecond and above 24 days.
+    /// As for [`statement_timeout`](Self::statement_timeout).
     pub fn idle_in_transaction_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.idle_timeout = checked("idle_in_transaction_session_timeout", timeout)?;
         Ok(self)
     }
 
-    /// Runs on servers whose COMMIT can vanish: **messages can be lost** then, because they are
-    /// confirmed to the broker after a commit that a crash undoes. What would have been refused is
-    /// logged as a warning. For tests, or where the file system itself makes a setting safe.
+    /// Logs a warning instead of failing when the server's commits are not durable.
+    ///
+    /// **Messages can be lost**: a crash can undo a commit after its message was acknowledged. Use it for tests, or
+    /// where the file system makes the setting safe.
     #[must_use]
     pub const fn allow_unsafe_commit(mut self, allow: bool) -> Self {
         self.allow_unsafe_commit = allow;
         self
     }
 
-    /// Whether the store prepares its statements once per connection (the default). Behind a pooler
-    /// in transaction mode that does not follow named statements (PgBouncer before 1.21, or with
-    /// `max_prepared_statements = 0`) this must be `false`; each statement then costs one more round
-    /// trip. Handlers must say `.persistent(false)` there as well.
+    /// Sets whether statements are prepared once per connection. The default is `true`.
+    ///
+    /// Use `false` behind a transaction pooler that does not support named statements (PgBouncer before 1.21, or with
+    /// `max_prepared_statements = 0`). Each statement then costs an extra round trip, and handlers must also use
+    /// `.persistent(false)`.
     #[must_use]
     pub const fn named_statements(mut self, named: bool) -> Self {
         self.named_statements = named;
         self
     }
 
-    /// What the server cannot end (a network that swallows everything) is ended here, later than the
-    /// server would have.
+    /// The client-side timeout, for when the server's own timeout error cannot arrive, as in a network partition.
     pub(super) fn response_timeout(&self) -> Duration {
         self.statement_timeout.saturating_add(Duration::from_secs(5))
     }

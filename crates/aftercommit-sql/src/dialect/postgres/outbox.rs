@@ -114,7 +114,7 @@ impl PgOutbox {
         Self { inbox, scan_hint: Arc::default(), prune_hint: Arc::default() }
     }
 
-    /// Claims among all events, or among those behind a place.
+    /// Claims events after `cursor`, or from the start.
     async fn claim_from(
         &self,
         cursor: Option<Cursor>,
@@ -152,7 +152,7 @@ impl PgOutbox {
         Ok(events.into_iter().map(|(_, event)| event).collect())
     }
 
-    /// One statement in a transaction of its own.
+    /// Runs one statement in its own transaction.
     async fn run(
         &self,
         call: &'static str,
@@ -163,7 +163,7 @@ impl PgOutbox {
         standalone::run(&mut self.inbox.open().await?, call, begin, query).await
     }
 
-    /// The same for a statement that answers how many rows it changed.
+    /// Runs a statement that returns the number of changed rows.
     async fn count(
         &self,
         call: &'static str,
@@ -173,7 +173,6 @@ impl PgOutbox {
         self.fetch_one(call, begin, query, row::count).await
     }
 
-    /// The same for any statement that answers one row.
     async fn fetch_one<T>(
         &self,
         call: &'static str,
@@ -187,7 +186,7 @@ impl PgOutbox {
     }
 }
 
-/// Whether a claim is for all that is due, or nearly: others find other things.
+/// Whether a claim is for nearly all due events. Only such claims use and update the scan hint.
 const fn is_general(wanted: &Wanted<'_>) -> bool {
     wanted.newer_than.is_none() && !wanted.destinations.is_only() && !matches!(wanted.refused, Some(true))
 }
@@ -232,7 +231,7 @@ impl OutboxStore for PgOutbox {
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(ids);
-        self.count("holding events for longer", installed.sql.begin_durable.clone(), query).await
+        self.count("renewing event leases", installed.sql.begin_durable.clone(), query).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
@@ -253,7 +252,8 @@ impl OutboxStore for PgOutbox {
             .bind(updates.iter().map(|update| update.counts).collect::<Vec<_>>())
             .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
             .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
-        let released = self.count("putting events back", installed.sql.begin_durable.clone(), query).await;
+        let released =
+            self.count("releasing unpublished events", installed.sql.begin_durable.clone(), query).await;
         if is_due {
             self.scan_hint.reset();
         }

@@ -1,7 +1,6 @@
-//! Poolers in transaction mode, which give each transaction another server connection.
+//! Detects transaction poolers that do not support prepared statements.
 //!
-//! One that does not follow prepared statements is worse than an error: under a name of ours it may
-//! run a statement of somebody else.
+//! Such a pooler does not always fail visibly: it can run another client's statement that has the same name.
 
 use std::time::Duration;
 
@@ -11,10 +10,8 @@ use sqlx::postgres::PgConnection;
 use super::driver::with_timeout;
 use super::fault;
 
-/// Whether statements that are prepared once are found again. `second` prepares one, `first` then
-/// takes the server connection that it was prepared on, if a pooler has lent it for that moment only.
-///
-/// An error leaves both connections in doubt.
+/// Checks that a prepared statement stays usable. `second` prepares one, `first` occupies the server connection that a
+/// pooler would have used for it, and `second` runs it again. After an error, neither connection is reusable.
 pub(super) async fn check_prepared_statements(
     first: &mut PgConnection,
     second: &mut PgConnection,
@@ -27,8 +24,8 @@ pub(super) async fn check_prepared_statements(
     };
     with_timeout(Duration::from_secs(10), probes).await.map_err(|source| match source {
         sqlx::Error::Io(_) => {
-            let what = "no answer beside an open transaction: does the pooler in front of PostgreSQL \
-                have server connections enough (its default_pool_size)?";
+            let what = "a query timed out while another connection was in a transaction; \
+             check that the connection pooler has enough server connections (default_pool_size)";
             StoreError::new(Fault::Unavailable, what).with_source(source)
         }
         source => fault::error(fault::of_statement(&source), "preparing a statement", source),

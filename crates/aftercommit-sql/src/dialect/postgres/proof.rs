@@ -144,16 +144,16 @@ impl Violation {
     }
 }
 
-/// After [`Violation::NotDurable`]: whether the setting is still unsafe without the handler's changes. Then an operator lowered
-/// it, which is no message's fault.
+/// After [`Violation::NotDurable`]: whether the setting is still unsafe without the handler's changes. If so, an
+/// operator lowered it and the message is not at fault.
 pub(super) async fn is_unsafe_by_default(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
     let sql = "ROLLBACK AND CHAIN; SELECT current_setting('synchronous_commit') = 'off' OR \
         current_setting('synchronous_commit') = 'local' AND current_setting('synchronous_standby_names') <> ''";
     sqlx::raw_sql(sql).fetch_one(conn).await?.try_get(0)
 }
 
-/// Any other error of the proof. It waits for nobody: what cancels it is a COPY that a handler left unfinished, or an
-/// unresponsive server.
+/// Classifies any other error of the proof. The proof takes no locks, so a cancellation means that a handler left a
+/// COPY unfinished or that the server is unresponsive.
 pub(super) fn fault(error: &sqlx::Error) -> Fault {
     if fault::code(error) == Some("57014") { Fault::Unavailable } else { fault::of_statement(error) }
 }

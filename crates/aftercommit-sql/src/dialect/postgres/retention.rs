@@ -18,7 +18,7 @@ use super::store::PgInbox;
 use crate::clock::Clock;
 use crate::retention::{self, PRUNED_THROUGH};
 
-/// The most records that one transaction deletes.
+/// The maximum number of records that one transaction deletes.
 const BATCH: i64 = 1000;
 
 /// The pages that one statement reads: 1 MiB, or about 10,000 records.
@@ -96,7 +96,7 @@ impl RetentionStore for PgInbox {
         let first: i64 = match cursor.as_deref() {
             Some(page) => page
                 .parse()
-                .map_err(|_| StoreError::new(Fault::Refused, "the prune cursor is not this store's"))?,
+                .map_err(|_| StoreError::new(Fault::Refused, "the prune cursor is from another store"))?,
             None => 0,
         };
         let (pages, scans_ranges): (i64, bool) =

@@ -1,4 +1,4 @@
-//! How far consumers have come with aggregates, in PostgreSQL.
+//! Per-aggregate sequence tracking in PostgreSQL.
 
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
@@ -16,15 +16,15 @@ pub(super) struct Statements {
     skip: SqlStr,
 }
 
-/// The conflict takes the row's lock, and looks at what the transaction before has committed; where that is not in this one's
-/// snapshot, it fails to serialize. A row is written also for an event that is ahead of its aggregate's first, so that two
-/// transactions meet there as well; it goes with the failure.
+/// ON CONFLICT locks the row and sees the latest committed value, or fails to serialize if that is outside the
+/// snapshot. An event that arrives before its aggregate's first also inserts a row, so that concurrent transactions
+/// conflict on it. That row is rolled back with the failed attempt.
 const ADVANCE: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, last_applied) \
     VALUES ($1, $2, CASE WHEN $3::bigint = 1 OR $4::bool THEN $3 ELSE 0 END) \
     ON CONFLICT (consumer_name, aggregate_id) DO UPDATE SET last_applied = $3, updated_at = now() \
     WHERE s.last_applied = $3 - 1 RETURNING last_applied";
 
-/// After an advance that did nothing: the row is locked.
+/// Runs after an advance that changed nothing, which has locked the row.
 const LAST: &str = "SELECT last_applied FROM {sequences} WHERE consumer_name = $1 AND aggregate_id = $2";
 
 const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, last_applied) VALUES ($1, $2, $3) \
@@ -48,7 +48,7 @@ impl SequenceStore for PgInbox {
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
         let installed = self.installation_on(db).await?;
-        let failed = |source| fault::error(fault::of_statement(&source), "advancing in a sequence", source);
+        let failed = |source| fault::error(fault::of_statement(&source), "advancing a sequence", source);
         let query = sqlx::query_scalar(installed.sequences.advance.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
@@ -81,7 +81,7 @@ impl SequenceStore for PgInbox {
             .persistent(self.options().named_statements);
         let begin = installed.sql.begin_durable.clone();
         let changed =
-            standalone::run(&mut self.open().await?, "skipping in a sequence", begin, query).await?;
+            standalone::run(&mut self.open().await?, "skipping a sequence number", begin, query).await?;
         Ok(!changed.is_empty())
     }
 }

@@ -21,7 +21,7 @@ use super::store::Shared;
 use crate::counters::{self, Counters as _, Update};
 use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 
-/// One connection to PostgreSQL. See [`Session`].
+/// A [`Session`] on one PostgreSQL connection.
 ///
 /// When dropped, the connection is closed if it is in a transaction or has run a consumer's handlers, which may have
 /// changed its session state. Otherwise it returns to its pool.
@@ -74,14 +74,13 @@ impl PgSession {
         self.conn.as_mut().expect("a session has its connection until it ends")
     }
 
-    /// Notes that a call is under way, so that a dropped future closes the connection. Answers how
-    /// long it may take.
+    /// Marks a call as in flight, so that a dropped future closes the connection. Returns the call's timeout.
     pub(super) fn start_call(&mut self) -> Duration {
         self.phase = Phase::InCall;
         self.shared.options.response_timeout()
     }
 
-    /// Notes how the call ended.
+    /// Classifies a call's error and sets the next phase.
     pub(super) fn finish_call<T>(
         &mut self,
         call: &'static str,
@@ -107,7 +106,7 @@ impl PgSession {
         Ok(())
     }
 
-    /// Forgets the previous transaction.
+    /// Clears the state of the previous transaction.
     async fn reset(&mut self, is_batch: bool) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
         (self.claims, self.is_batch) = (Claims::default(), is_batch);
@@ -156,7 +155,7 @@ impl PgSession {
         Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| claim_results(ids, inserted)))
     }
 
-    /// No other user of the pool may get this connection.
+    /// Keeps this connection from returning to the pool.
     fn close_on_drop(&mut self) {
         if let Some(conn) = &mut self.conn {
             conn.close_on_drop();
@@ -266,9 +265,7 @@ impl Session for PgSession {
         let deleted =
             self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?.rows_affected();
         if usize::try_from(deleted) != Ok(ids.len()) {
-            return Err(
-                self.abort(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
-            );
+            return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
         }
         self.claims.held = self.claims.held.saturating_sub(ids.len());
         Ok(())
@@ -362,7 +359,7 @@ pub(super) fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
 
 impl Drop for PgSession {
     fn drop(&mut self) {
-        // sqlx spawns a task to give a connection back, and panics where there is no runtime.
+        // sqlx spawns a task to return a connection to the pool, and panics without a runtime.
         if self.phase != Phase::Idle || tokio::runtime::Handle::try_current().is_err() {
             self.detach();
         }

@@ -1,4 +1,4 @@
-//! One short transaction of ours, on a session at rest.
+//! Runs the store's own statements in a separate transaction, on an idle session.
 
 use aftercommit_core::{Fault, StoreError};
 use sqlx::postgres::{PgArguments, PgConnection, PgRow, PgTransactionManager, Postgres};
@@ -60,7 +60,7 @@ async fn finish(
 ) -> Result<Vec<PgRow>, StoreError> {
     let result = session.finish_call(call, response, fault::of_statement, Phase::Idle);
     if session.phase == Phase::Failed {
-        // What failed must leave the session usable.
+        // Roll back, so that the session stays usable.
         let response = with_timeout(session.start_call(), roll_back(session.conn())).await;
         session.finish_call(call, response, fault::of_statement, Phase::Idle)?;
     }

@@ -1,4 +1,4 @@
-//! The SQL, with our tables' names filled in.
+//! The SQL for counters, unclaiming and the store's own transactions.
 
 use sqlx::SqlStr;
 
@@ -17,7 +17,7 @@ pub(super) struct Statements {
     pub(super) forget: SqlStr,
 }
 
-/// Only what this transaction claimed: what was handled earlier must not be forgotten.
+/// Deletes only this transaction's claims, never an earlier inbox record.
 const UNCLAIM: &str = "DELETE FROM {messages} WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) \
     AND xmin = pg_current_xact_id_if_assigned()::xid";
 
@@ -40,7 +40,7 @@ const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, m
     SELECT $1, unnest($2::text[]), 1 \
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
 
-/// A row without failures has nothing left to say.
+/// A row without failures is deleted instead of reset.
 const FORGET_STARTS: &str = "WITH gone AS (DELETE FROM {attempts} \
     WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures = 0) \
     UPDATE {attempts} SET starts = 0 WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures > 0";
@@ -51,7 +51,7 @@ impl Statements {
     pub(super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let limits = set_local(&timeouts(options));
         Self {
-            // Counting must not fail with 40001 because the application's default is stricter.
+            // READ COMMITTED avoids 40001 where the application's default isolation level is stricter.
             begin_durable: shared_sql(format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}")),
             begin_unsynced: shared_sql(begin_unsynced(options)),
             unclaim: tables.sql(UNCLAIM),
@@ -64,7 +64,7 @@ impl Statements {
     }
 }
 
-/// Begins what may be lost in a crash of the server, because it is done again then.
+/// Begins a transaction whose commit is not flushed, for work that is repeated if a server crash loses it.
 pub(super) fn begin_unsynced(options: &PgInboxOptions) -> String {
     let limits = set_local(&timeouts(options));
     format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}; SET LOCAL synchronous_commit = off")

@@ -44,13 +44,13 @@ pub(super) struct Shared {
 }
 
 impl PgInbox {
-    /// An inbox on your own pool, which needs at least as many connections as lanes and two more.
+    /// Creates an inbox on an existing pool, which needs at least one connection per lane plus two.
     #[must_use]
     pub fn new(pool: PgPool) -> Self {
         Self::with_options(pool, PgInboxOptions::default())
     }
 
-    /// An inbox on your own pool.
+    /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(pool: PgPool, options: PgInboxOptions) -> Self {
         let named = options.schema.as_ref().map(|schema| Installation::new(schema.as_str(), &options));
@@ -58,50 +58,49 @@ impl PgInbox {
         Self(Arc::new(Shared { pool, options, installation }))
     }
 
-    /// An inbox on a pool of its own, of ten connections.
+    /// Connects with a new pool of ten connections and default options.
     ///
     /// # Errors
-    /// [`Fault::Refused`] when the URL is not understood (see [`postgres_server`]), [`Fault::Unavailable`] when the server
-    /// cannot be reached. Neither shows the URL.
+    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`]), [`Fault::Unavailable`] if the server is
+    /// unreachable. Neither error contains the URL.
     ///
     /// # Cancel safety
-    /// Cancel safe: a dropped future leaves no connection.
+    /// Cancel safe: a dropped future leaves no connection open.
     pub async fn connect(url: &str) -> Result<Self, StoreError> {
         Self::connect_with(url, PgInboxOptions::default()).await
     }
 
-    /// An inbox on a pool of its own, of ten connections.
+    /// Like [`connect`](Self::connect), with options.
     ///
     /// # Errors
-    /// As [`connect`](Self::connect).
+    /// As for [`connect`](Self::connect).
     ///
     /// # Cancel safety
-    /// As [`connect`](Self::connect).
+    /// As for [`connect`](Self::connect).
     pub async fn connect_with(url: &str, options: PgInboxOptions) -> Result<Self, StoreError> {
         let mut server =
             postgres_server(url).map_err(|error| StoreError::new(Fault::Refused, error.to_string()))?;
         if server.get_application_name().is_none() {
             server = server.application_name("aftercommit");
         }
-        // A pool would try again and again, and in the end say only that it timed out.
+        // A pool would keep retrying and then report only a timeout.
         drop(connect(&server).await?);
         let pool = PgPoolOptions::new().acquire_timeout(CONNECT_TIMEOUT).connect_lazy_with(server);
         Ok(Self::with_options(pool, options))
     }
 
-    /// Makes or updates the tables of inbox and outbox. Any number of instances may call it at once; a call that
-    /// finds nothing to do changes nothing. The application's own migrations are not touched.
+    /// Creates or upgrades the inbox and outbox tables.
+    ///
+    /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
     ///
     /// # Errors
-    /// [`Fault::Schema`] when the tables are newer than this program, [`Fault::Refused`] when the
-    /// role may not create them, [`Fault::Unavailable`] and [`Fault::Conflict`] when it may work
-    /// later. Nothing is left half done.
+    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Refused`] if the role may not create them,
+    /// [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed. A failed migration changes nothing.
     ///
     /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// A dropped future has applied either all migrations or none.
     pub async fn migrate(&self) -> Result<(), StoreError> {
-        // Taken out of the pool, so that neither an error nor a dropped future gives it back inside a
-        // transaction.
+        // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
         let mut conn = self.acquire().await?.detach();
         let target = self.installation_on(&mut conn).await?;
         migrate::run(&mut conn, &target).await?;
@@ -109,14 +108,15 @@ impl PgInbox {
         Ok(())
     }
 
-    /// The optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix. Lease mode,
-    /// retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
+    /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix.
+    ///
+    /// Lease mode, retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
     ///
     /// # Errors
-    /// [`StoreError`] when the database cannot be queried.
+    /// [`StoreError`] if the query fails.
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// Cancel safe: it only reads.
     pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
         let tables = &self.installation().await?.tables;
         let pending = migrate::pending(&mut *self.acquire().await?, tables).await;
@@ -125,28 +125,28 @@ impl PgInbox {
         Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
-    /// The schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.
+    /// Returns the schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.
     ///
-    /// Unless [`PgInboxOptions::schema`] names it, a new installation uses the first schema of the connection's
-    /// `search_path`. Tables that already exist in `public` stay in use, with a warning. Once the tables are found, the
-    /// store keeps to them whatever a handler does to the path.
+    /// Unless [`PgInboxOptions::schema`] is set, a new installation uses the first schema of the connection's
+    /// `search_path`. Tables that already exist in `public` stay in use, with a warning. Once the tables are found,
+    /// changes to the `search_path` have no effect.
     ///
     /// # Errors
-    /// [`Fault::Unavailable`] when the server cannot be reached.
+    /// [`Fault::Unavailable`] if the server is unreachable.
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// Cancel safe: it only reads.
     pub async fn schema(&self) -> Result<String, StoreError> {
         Ok(self.installation().await?.schema.clone())
     }
 
-    /// The outbox beside it: the same pool, schema, prefix and limits. [`migrate`](Self::migrate) makes the tables of both.
+    /// Returns an outbox with the same pool and options. [`migrate`](Self::migrate) creates the tables of both.
     #[must_use]
     pub fn outbox(&self) -> PgOutbox {
         PgOutbox::from_inbox(self.clone())
     }
 
-    /// The pool.
+    /// Returns the connection pool.
     #[must_use]
     pub fn pool(&self) -> &PgPool {
         &self.0.pool
@@ -196,15 +196,14 @@ impl PgInbox {
         Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol))
     }
 
-    /// Looks at settings, tables and the rights on those that `feature` uses.
+    /// Checks the server's settings, the tables and the privileges that `feature` needs.
     pub(super) async fn check_feature(&self, feature: Feature) -> Result<(), StoreError> {
-        // Taken out of the pool, so that neither an error nor a dropped future gives it back in the
-        // middle of something.
+        // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
         let mut conn = self.acquire().await?.detach();
         let installed = self.installation_on(&mut conn).await?;
         let checking = check::run(&mut conn, &self.0.options, &installed.tables, feature);
         tokio::time::timeout(self.0.options.response_timeout(), checking).await.unwrap_or_else(|_| {
-            Err(StoreError::new(Fault::Unavailable, "checking the settings: PostgreSQL does not answer"))
+            Err(StoreError::new(Fault::Unavailable, "timed out checking PostgreSQL's settings"))
         })?;
         self.check_pooler(conn).await
     }
@@ -213,7 +212,7 @@ impl PgInbox {
         if !self.0.options.named_statements || self.0.pool.options().get_max_connections() < 2 {
             return Ok(());
         }
-        // Where the application has all others, nothing can be found out, and nothing is refused.
+        // The check needs two connections. Skip it if the pool is exhausted.
         let Ok(second) = self.0.pool.acquire().await else {
             return Ok(());
         };
@@ -225,20 +224,20 @@ impl PgInbox {
             Ok(conn) => return Ok(conn),
             Err(source) => source,
         };
-        // It says no more than that whatever the reason is, so the server is asked for one.
+        // The pool reports a timeout whatever the cause, so connect directly to get the real error.
         if matches!(source, sqlx::Error::PoolTimedOut) {
             drop(connect(&self.0.pool.connect_options()).await?);
-            let what = "all connections of the pool are taken: it needs as many as lanes and two more";
+            let what = "the connection pool is exhausted; it needs one connection per lane plus two";
             return Err(StoreError::new(Fault::Unavailable, what).with_source(source));
         }
-        Err(StoreError::new(Fault::Unavailable, "no connection to PostgreSQL").with_source(source))
+        Err(StoreError::new(Fault::Unavailable, "failed to acquire a PostgreSQL connection")
+            .with_source(source))
     }
 }
 
-/// How long one connection may take to open, and a pool to give one.
+/// The timeout for opening a connection, and for acquiring one from the store's own pool.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection, or what the server or the way to it says.
 async fn connect(server: &PgConnectOptions) -> Result<PgConnection, StoreError> {
     with_timeout(CONNECT_TIMEOUT, PgConnection::connect_with(server)).await.map_err(|source| {
         let address = match server.get_socket() {
@@ -246,7 +245,7 @@ async fn connect(server: &PgConnectOptions) -> Result<PgConnection, StoreError> 
             None => format!("PostgreSQL at {}:{}", server.get_host(), server.get_port()),
         };
         let what = match &source {
-            sqlx::Error::Database(_) => "takes no connection from us",
+            sqlx::Error::Database(_) => "rejected the connection",
             _ => "cannot be reached",
         };
         StoreError::new(Fault::Unavailable, format!("{address} {what}")).with_source(source)
@@ -272,8 +271,8 @@ impl InboxStore for PgInbox {
     }
 
     async fn open(&self) -> Result<PgSession, StoreError> {
-        // A connection that the application left inside a transaction would make our BEGIN a mere
-        // warning: its writes would be committed with ours, or ours thrown away with its.
+        // If the application left a connection inside a transaction, BEGIN would only warn, and its writes would commit
+        // or roll back together with the handler's.
         const ATTEMPTS: usize = 4;
         for _ in 0..ATTEMPTS {
             let mut conn = self.acquire().await?;
@@ -285,7 +284,7 @@ impl InboxStore for PgInbox {
             };
             drop(conn.detach());
             if let Some(source) = source {
-                return Err(fault::error(Fault::Unavailable, "taking a connection", source));
+                return Err(fault::error(Fault::Unavailable, "acquiring a connection", source));
             }
             tracing::warn!("closed a pooled connection that was left inside a transaction");
         }
@@ -304,7 +303,7 @@ impl InboxStore for PgInbox {
 
 impl std::fmt::Debug for PgInbox {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the pool: its connect options hold the password.
+        // Omits the pool, whose connect options contain the password.
         f.debug_struct("PgInbox").field("options", &self.0.options).finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! The operators' queries of the inbox in SQLite.
+//! `InboxAdmin` for SQLite.
 
 use aftercommit_inbox::admin::{Entry, Filter, Summary};
 use aftercommit_inbox::{InboxAdmin, StoreError};

@@ -1,4 +1,4 @@
-//! Settings that let a COMMIT vanish, and tables that are not ours.
+//! Startup checks of durability settings, tables and write access.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub(super) async fn run(
     let Some(finding) = unsafe_setting else {
         return Ok(());
     };
-    let what = format!("a COMMIT can vanish: {finding}");
+    let what = format!("commits are not durable: {finding}");
     if options.allow_unsafe_commit {
         tracing::warn!("{what}");
         return Ok(());
@@ -45,8 +45,8 @@ async fn unsafe_setting(conn: &mut SqliteConnection) -> Result<Option<String>, s
     Ok(unsafe_journal(&journal, synchronous))
 }
 
-/// `EXTRA` is needed with `DELETE`: only then is the folder synced after the journal was removed,
-/// and a journal that is back after a power cut rolls the commit back.
+/// `DELETE` needs `EXTRA`, which syncs the directory after removing the journal. Otherwise the journal can reappear
+/// after a power failure and roll the commit back.
 fn unsafe_journal(journal: &str, synchronous: i64) -> Option<String> {
     const FIX: &str = "use journal_mode = WAL with synchronous = FULL";
     let needed = match journal {
@@ -57,14 +57,14 @@ fn unsafe_journal(journal: &str, synchronous: i64) -> Option<String> {
     (synchronous < needed).then(|| {
         let level = ["OFF", "NORMAL", "FULL", "EXTRA"];
         let level = usize::try_from(synchronous).ok().and_then(|index| level.get(index)).unwrap_or(&"?");
-        format!("synchronous = {level} with journal_mode = {journal}: a power cut undoes commits; {FIX}")
+        format!(
+            "synchronous = {level} with journal_mode = {journal}: a power failure can undo commits; {FIX}"
+        )
     })
 }
 
-/// A file without the right to write is found at start, not at the first message.
-///
-/// `BEGIN IMMEDIATE` alone is taken for `BEGIN` there; a statement that would write is refused, even
-/// if it has nothing to write.
+/// Detects a read-only file at startup instead of at the first message. `BEGIN IMMEDIATE` succeeds on such a file, but
+/// a write statement fails even if it matches no rows.
 async fn can_write(
     conn: &mut SqliteConnection,
     write_lock: &WriteLock,
@@ -75,9 +75,9 @@ async fn can_write(
     let _guard = write_lock.lock().await;
     let result = sqlx::raw_sql(AssertSqlSafe(sql)).execute(conn).await;
     result.map(drop).or_else(|source| match fault::of_statement(&source) {
-        // Somebody is writing, so it can be written.
+        // Another process holds the write lock, so the file is writable.
         Fault::Conflict => Ok(()),
-        fault => Err(fault::error(file, fault, "trying to write", source)),
+        fault => Err(fault::error(file, fault, "checking write access", source)),
     })
 }
 

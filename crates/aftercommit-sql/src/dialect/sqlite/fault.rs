@@ -1,4 +1,4 @@
-//! What SQLite's errors mean, by result code.
+//! Classifies SQLite errors by result code.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::fault::of_driver;
 
 /// Primary result codes: the low byte of an extended one.
 mod code {
-    /// A statement that is wrong, for what is in the file.
+    /// The statement is invalid, or does not match the schema.
     pub(super) const ERROR: i32 = 1;
     pub(super) const PERM: i32 = 3;
     pub(super) const BUSY: i32 = 5;
@@ -24,11 +24,11 @@ mod code {
     pub(super) const SCHEMA: i32 = 17;
     pub(super) const CONSTRAINT: i32 = 19;
     pub(super) const NOTADB: i32 = 26;
-    /// Extended: our hook refused a commit.
+    /// Extended code: the commit hook rejected a commit.
     pub(super) const CONSTRAINT_COMMITHOOK: i32 = 531;
 }
 
-/// A handler's error. What is not listed is the handler's own affair and costs an attempt.
+/// Classifies a handler's error. Unlisted errors count as a failed attempt.
 pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
     match of_database(error) {
         Some(code) => by_code(code),
@@ -36,7 +36,7 @@ pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
     }
 }
 
-/// An error of a statement of ours, other than COMMIT.
+/// Classifies an error of one of the store's statements other than COMMIT.
 pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
     match of_database(error) {
         Some(code::CONSTRAINT_COMMITHOOK) => Fault::Aborted,
@@ -45,19 +45,20 @@ pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
     }
 }
 
-/// An error of COMMIT. BUSY and a deferred constraint leave the transaction open: it did not commit.
-/// A write or sync that failed may have put enough on the disk for recovery to find the commit.
+/// Classifies an error of COMMIT. BUSY and a deferred constraint leave the transaction open and uncommitted. After a
+/// failed write or sync, recovery may still find the commit on disk.
 pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
     match of_database(error).map(primary) {
         Some(code::BUSY | code::LOCKED) => Fault::Conflict,
         Some(code::CONSTRAINT) => Fault::Refused,
-        // The same, and the next transaction writes over what there is of it.
+        // Not committed either: the next transaction overwrites the partial write.
         Some(code::FULL) => Fault::Full,
         _ => Fault::Unknown,
     }
 }
 
-/// An error of BEGIN. It is refused on a connection that somebody left inside a transaction: another one will do.
+/// Classifies an error of BEGIN. It fails on a connection that was left inside a transaction, and another connection
+/// will work.
 pub(super) fn of_begin(error: &sqlx::Error) -> Fault {
     match of_database(error).map(primary) {
         Some(code::ERROR) => Fault::Unavailable,
@@ -65,8 +66,8 @@ pub(super) fn of_begin(error: &sqlx::Error) -> Fault {
     }
 }
 
-/// An error of a statement of ours that no handler ran before in its transaction: a table or a column that is not there is
-/// nobody's doing.
+/// Classifies an error of a store statement that no handler preceded in its transaction. A missing table or column is
+/// then a schema fault.
 pub(super) fn of_own(error: &sqlx::Error) -> Fault {
     match of_database(error).map(primary) {
         Some(code::ERROR | code::SCHEMA) => Fault::Schema,
@@ -74,28 +75,29 @@ pub(super) fn of_own(error: &sqlx::Error) -> Fault {
     }
 }
 
-/// An error of ours with what was being done, and to which file.
+/// Wraps a driver error with the failed operation, the file and, where known, the fix.
 pub(super) fn error(file: &Path, fault: Fault, call: &'static str, source: sqlx::Error) -> StoreError {
     let file = file.display();
     let advice = match of_database(&source).map(primary) {
-        Some(code::FULL) => "its disk is full; make room",
+        Some(code::FULL) => "the disk is full; free some space",
         Some(code::READONLY | code::PERM) => {
-            "it, its folder or its disk is read-only; give this user the right to write there"
+            "the file, its directory or its file system is read-only; give this user write access"
         }
         Some(code::CANTOPEN) => {
-            "it cannot be opened; see to its folder and to the right to read and write there"
+            "the file cannot be opened; check that its directory exists and that this user can read and write there"
         }
-        Some(code::IOERR) => "the disk failed to read or write; see to the disk",
+        Some(code::IOERR) => "disk I/O error; check the disk",
         Some(code::CORRUPT | code::NOTADB) => {
-            "it is damaged or no SQLite file; end the programs that use it and restore a copy"
+            "the file is corrupt or not an SQLite database; stop the programs that use it and restore a backup"
         }
-        Some(code::BUSY) => "another process holds its write lock; end the transaction that is open there",
+        Some(code::BUSY) => "another process holds the write lock; end the transaction in that process",
         _ if fault == Fault::Schema => {
-            "the tables of inbox and outbox are missing or not as migrate() makes them; restore them, or set a prefix of their own"
+            "the inbox and outbox tables are missing or differ from what migrate() creates; \
+             restore them, or set a table prefix"
         }
-        _ => return StoreError::new(fault, format!("{call} in {file}")).with_source(source),
+        _ => return StoreError::new(fault, format!("{call} failed in {file}")).with_source(source),
     };
-    StoreError::new(fault, format!("{call} in {file}: {advice}")).with_source(source)
+    StoreError::new(fault, format!("{call} failed in {file}: {advice}")).with_source(source)
 }
 
 fn by_code(code: i32) -> Option<Fault> {

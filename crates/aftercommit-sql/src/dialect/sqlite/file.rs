@@ -1,4 +1,4 @@
-//! Where the database is, and whether it is still there.
+//! Detects that the database file was moved, deleted or replaced.
 
 use std::path::{Path, PathBuf};
 
@@ -6,18 +6,18 @@ use aftercommit_inbox::{Fault, StoreError};
 
 use super::write_lock::{WriteLock, write_lock};
 
-/// The file of a store and the queue of its writers.
+/// A store's file and its write lock.
 ///
-/// A file that was moved, deleted or replaced under an open connection can still be written, and what is written there is
-/// lost: so it is looked at before each transaction and after each COMMIT.
+/// An open connection can still write to a file that was moved, deleted or replaced, and those writes are lost. So the
+/// file is checked before each transaction and after each COMMIT.
 pub(super) struct DatabaseFile {
     pub(super) write_lock: WriteLock,
-    /// `None` for a database in memory.
+    /// `None` for an in-memory database.
     file: Option<(PathBuf, Option<Identity>)>,
 }
 
 impl DatabaseFile {
-    /// The file as it is now; `None` for a database in memory.
+    /// Records the file's current identity.
     pub(super) fn new(file: Option<PathBuf>) -> Self {
         let write_lock = file.as_deref().map_or_else(WriteLock::default, write_lock);
         let file = file.map(|path| {
@@ -34,19 +34,18 @@ impl DatabaseFile {
     pub(super) fn changed_error(&self, fault: Fault, call: &'static str) -> StoreError {
         let path = self.file.as_ref().map(|(path, _)| path.display().to_string()).unwrap_or_default();
         let what = format!(
-            "{call} in {path}: it was moved, deleted or replaced while this program uses it; \
-             put it back, or restart the program to go on with what is there"
+            "{call} failed in {path}: the file was moved, deleted or replaced while in use; \
+             put it back, or restart the program to use the current file"
         );
         StoreError::new(fault, what)
     }
 
-    /// Refuses to begin anything in a file that is not the one of before.
     pub(super) fn expect_unchanged(&self, call: &'static str) -> Result<(), StoreError> {
         if self.is_unchanged() { Ok(()) } else { Err(self.changed_error(Fault::Unavailable, call)) }
     }
 }
 
-/// What a path leads to.
+/// Device and inode.
 type Identity = (u64, u64);
 
 #[cfg(unix)]
@@ -55,7 +54,7 @@ fn identity(path: &Path) -> Option<Identity> {
     path.metadata().ok().map(|found| (found.dev(), found.ino()))
 }
 
-/// Elsewhere an open file can be neither moved nor deleted.
+/// On other platforms an open file cannot be moved or deleted.
 #[cfg(not(unix))]
 fn identity(path: &Path) -> Option<Identity> {
     path.metadata().ok().map(|_| (0, 0))

@@ -1,14 +1,13 @@
-//! SQLite tells us when a transaction ends.
+//! Commit and rollback hooks that guard the store's transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use sqlx::sqlite::SqliteConnection;
 
-/// A handler can end our transaction: by a raw COMMIT or ROLLBACK, or by a constraint or trigger
-/// that rolls back. Whatever it writes then commits by itself, statement by statement, and would
-/// stay although the message is not handled. So no COMMIT passes that the store has not armed, and
-/// every rollback is noticed.
+/// A handler can end the transaction with a raw COMMIT or ROLLBACK, or through a constraint or trigger that rolls back.
+/// Its later writes would then autocommit although the message is not recorded as handled. The hooks block every commit
+/// that the store has not armed, and record every rollback.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hooks {
     armed: Arc<AtomicBool>,
@@ -25,18 +24,17 @@ impl Hooks {
         Ok(hooks)
     }
 
-    /// Before BEGIN.
+    /// Call before BEGIN.
     pub(super) fn reset(&self) {
         self.armed.store(false, Ordering::SeqCst);
         self.rolled_back.store(false, Ordering::SeqCst);
     }
 
-    /// Lets one COMMIT pass.
+    /// Allows commits until [`disarm`](Self::disarm).
     pub(super) fn arm(&self) {
         self.armed.store(true, Ordering::SeqCst);
     }
 
-    /// After COMMIT.
     pub(super) fn disarm(&self) {
         self.armed.store(false, Ordering::SeqCst);
     }

@@ -1,4 +1,4 @@
-//! Our own bookkeeping of versions: `sqlx::migrate!` belongs to the application.
+//! Migrations, tracked in their own table because `sqlx::migrate!` belongs to the application.
 
 use std::path::Path;
 
@@ -27,7 +27,7 @@ const ADDITIONS: &[Addition] = additions!("sqlite");
 const VERSIONS: &str = "CREATE TABLE {versions} (version INTEGER PRIMARY KEY CHECK (version > 0), \
     name TEXT NOT NULL, applied_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))) STRICT";
 
-/// The write lock of one transaction keeps other instances out.
+/// Runs in one transaction, whose write lock excludes other instances.
 pub(super) async fn run(
     conn: &mut SqliteConnection,
     file: &Path,
@@ -55,7 +55,7 @@ pub(super) async fn run(
     }
     transaction.commit().await.map_err(failed)?;
     for step in steps {
-        tracing::info!(version = step.version, name = step.name, "migrated the tables of inbox and outbox");
+        tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");
     }
     Ok(())
 }
@@ -75,7 +75,7 @@ async fn apply(
         .map(drop)
 }
 
-/// Refuses tables that are missing or of another version.
+/// Rejects missing tables and other schema versions.
 pub(super) async fn check(
     conn: &mut SqliteConnection,
     file: &Path,
@@ -91,7 +91,7 @@ pub(super) async fn check(
             return Err(with_path(file, &missing_table(table)));
         }
     }
-    // A table of that name may be somebody else's: without the key nothing would be a duplicate.
+    // An unrelated table may have the same name. Without the expected key, duplicates would go undetected.
     for statement in [statements::CLAIM, statements::RECORD_FAILURE, statements::RECORD_START, ADVANCE] {
         let sql = format!("EXPLAIN {}", tables.fill(statement));
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await.map_err(failed)?;
@@ -116,7 +116,7 @@ pub(super) fn with_path(file: &Path, error: &StoreError) -> StoreError {
     StoreError::new(error.fault(), format!("{}: {error}", file.display()))
 }
 
-/// `None` without the bookkeeping table.
+/// `None` if the versions table does not exist.
 async fn version(
     conn: &mut SqliteConnection,
     options: &SqliteInboxOptions,

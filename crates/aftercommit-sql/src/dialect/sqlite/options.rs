@@ -6,10 +6,10 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
 use crate::names::{Name, Tables};
 
-/// How [`SqliteInbox`](crate::SqliteInbox) behaves.
+/// Options for an [`SqliteInbox`](crate::SqliteInbox).
 ///
-/// SQLite has no limits for statements or idle transactions: a frozen process that holds the write
-/// lock blocks every other process until it is ended.
+/// SQLite has no statement or idle transaction timeout: a frozen process that holds the write lock blocks all other
+/// writers until it is killed.
 #[derive(Clone, Debug)]
 pub struct SqliteInboxOptions {
     prefix: Name,
@@ -21,33 +21,34 @@ pub struct SqliteInboxOptions {
 pub type SqliteOutboxOptions = SqliteInboxOptions;
 
 impl Default for SqliteInboxOptions {
-    /// No prefix; waits 5 seconds for another process's write.
+    /// No prefix, and a busy timeout of 5 seconds.
     fn default() -> Self {
         Self { prefix: Name::default(), busy_timeout: Duration::from_secs(5), allow_unsafe_commit: false }
     }
 }
 
 impl SqliteInboxOptions {
-    /// What the tables' names start with.
+    /// Sets a prefix for all table names.
     ///
     /// # Errors
-    /// [`ConfigError`] when it is not a plain name.
+    /// [`ConfigError`] unless it is empty or an ASCII identifier of at most 42 bytes.
     pub fn table_prefix(mut self, prefix: impl Into<String>) -> Result<Self, ConfigError> {
         self.prefix = Name::prefix(prefix)?;
         Ok(self)
     }
 
-    /// How long a transaction waits for the write of another process before it is run again. Writers
-    /// of this process wait for each other without it. Does not change a pool of your own.
+    /// Sets how long a transaction waits for another process's write lock before it is retried.
+    ///
+    /// Writers within this process queue without a timeout. It has no effect on a pool that you supply.
     #[must_use]
     pub const fn busy_timeout(mut self, timeout: Duration) -> Self {
         self.busy_timeout = timeout;
         self
     }
 
-    /// Runs where a COMMIT can vanish: **messages can be lost** then, because they are confirmed to
-    /// the broker after a commit that a power cut undoes. What would have been refused is logged as
-    /// a warning.
+    /// Logs a warning instead of failing when commits are not durable.
+    ///
+    /// **Messages can be lost**: a power failure can undo a commit after its message was acknowledged.
     #[must_use]
     pub const fn allow_unsafe_commit(mut self, allow: bool) -> Self {
         self.allow_unsafe_commit = allow;
@@ -58,7 +59,7 @@ impl SqliteInboxOptions {
         Tables::new(None, &self.prefix)
     }
 
-    /// A write-ahead log that is synced at every COMMIT; on Apple's systems past the drive's cache.
+    /// WAL mode, synced at every commit. `fullfsync` also flushes the drive's cache on Apple platforms.
     pub(super) fn connect(&self, path: &Path) -> SqliteConnectOptions {
         SqliteConnectOptions::new()
             .filename(path)

@@ -101,7 +101,7 @@ impl SqliteOutbox {
         Self { inbox, sql }
     }
 
-    /// One statement in a transaction of its own.
+    /// Runs one statement in its own transaction.
     async fn run(
         &self,
         call: &'static str,
@@ -110,15 +110,16 @@ impl SqliteOutbox {
         standalone::run(&mut self.inbox.open().await?, call, query).await
     }
 
-    /// Events that have no name by which their result could be written down. What is behind them in their aggregates stays.
+    /// Fails events whose keys are not UTF-8, because the relay could not record their results by id. Releases the
+    /// other claimed events of their aggregates.
     async fn fail_non_utf8(
         &self,
         token: &Token,
         non_utf8: &[SqliteRow],
         events: &mut Vec<(i64, Claimed)>,
     ) -> Result<(), StoreError> {
-        const CALL: &str = "setting aside events that are not UTF-8";
-        const REASON: &str = "its id, aggregate id, destination or routing key is not UTF-8: write it again as UTF-8, and discard this one";
+        const CALL: &str = "marking non-UTF-8 events as failed";
+        const REASON: &str = "its id, aggregate id, destination or routing key is not UTF-8; append a corrected event and discard this one";
         let read: Result<Vec<_>, _> = non_utf8.iter().map(row::read).collect();
         let read = read.map_err(|source| self.decode_error(CALL, source))?;
         let positions = Value::from_iter(read.iter().map(|(position, _)| *position)).to_string();
@@ -126,7 +127,7 @@ impl SqliteOutbox {
             sqlx::query(self.sql.fail_non_utf8.clone()).bind(token.as_str()).bind(positions).bind(REASON);
         self.run(CALL, query).await?;
         for (_, event) in &read {
-            tracing::error!(id = event.id.as_str(), "an event has failed and stays in the outbox: {REASON}");
+            tracing::error!(id = event.id.as_str(), "event failed and remains in the outbox: {REASON}");
         }
         let is_behind = |event: &Claimed| {
             let aggregate = &event.message.aggregate_id;
@@ -199,7 +200,7 @@ impl OutboxStore for SqliteOutbox {
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(Value::from(ids).to_string());
-        Ok(self.run("holding events for longer", query).await?.len())
+        Ok(self.run("renewing event leases", query).await?.len())
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
@@ -215,7 +216,7 @@ impl OutboxStore for SqliteOutbox {
         });
         let updates = Value::from_iter(updates).to_string();
         let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
-        Ok(self.run("putting events back", query).await?.len())
+        Ok(self.run("releasing unpublished events", query).await?.len())
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {

@@ -17,7 +17,7 @@ use crate::retention::{self, PRUNED_THROUGH};
 /// The cutoff, in the format of the stored times.
 const CUTOFF: &str = "strftime('%Y-%m-%dT%H:%M:%fZ', $2)";
 
-/// The records that one batch reads, and so the most that it deletes.
+/// The number of records that one batch reads, and so the maximum that it deletes.
 const WINDOW: u32 = 2000;
 
 impl SqliteInbox {

@@ -1,4 +1,4 @@
-//! How far consumers have come with aggregates, in SQLite.
+//! Per-aggregate sequence tracking in SQLite.
 
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
@@ -16,14 +16,14 @@ pub(super) struct Statements {
     skip: SqlStr,
 }
 
-/// For an event that is ahead of its aggregate's first a row is written too; it goes with the failure.
+/// An event that arrives before its aggregate's first also inserts a row, which is rolled back with the failed attempt.
 pub(super) const ADVANCE: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, last_applied) \
     VALUES (?1, ?2, iif(?3 = 1 OR ?4, ?3, 0)) \
     ON CONFLICT (consumer_name, aggregate_id) \
     DO UPDATE SET last_applied = ?3, updated_at = strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
     WHERE s.last_applied = ?3 - 1 RETURNING last_applied";
 
-/// After an advance that did nothing.
+/// Runs after an advance that changed nothing.
 const LAST: &str = "SELECT last_applied FROM {sequences} WHERE consumer_name = ?1 AND aggregate_id = ?2";
 
 const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, last_applied) VALUES (?1, ?2, ?3) \
@@ -48,7 +48,7 @@ impl SequenceStore for SqliteInbox {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
-        let failed = |source| self.error("advancing in a sequence", source);
+        let failed = |source| self.error("advancing a sequence", source);
         let query = sqlx::query_scalar(self.sequences().advance.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
@@ -71,7 +71,7 @@ impl SequenceStore for SqliteInbox {
     ) -> Result<bool, StoreError> {
         let query =
             sqlx::query(self.sequences().skip.clone()).bind(consumer.as_str()).bind(aggregate).bind(sequence);
-        let changed = standalone::run(&mut self.open().await?, "skipping in a sequence", query).await?;
+        let changed = standalone::run(&mut self.open().await?, "skipping a sequence number", query).await?;
         Ok(!changed.is_empty())
     }
 }

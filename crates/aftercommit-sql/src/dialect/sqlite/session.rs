@@ -18,9 +18,9 @@ use super::store::Shared;
 use crate::counters::{self, Counters as _, Update};
 use crate::session::{NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint};
 
-/// One connection to SQLite. See [`Session`].
+/// A [`Session`] on one SQLite connection.
 ///
-/// Always closed when it ends, since its hooks must not stay on a connection that others use.
+/// The connection is closed when the session ends, so that its hooks never reach other users of the pool.
 #[must_use]
 pub struct SqliteSession {
     conn: Option<PoolConnection<Sqlite>>,
@@ -61,12 +61,12 @@ impl SqliteSession {
         if self.write_guard.is_none() {
             self.write_guard = Some(Arc::clone(&self.db_file.write_lock).lock_owned().await);
         }
-        // From here on a dropped future leaves the connection in doubt.
+        // From here on, a dropped future leaves the connection in an unknown state.
         self.phase = Phase::InCall;
         self.hooks.reset();
     }
 
-    /// Nothing is begun in a file that is not the one of before.
+    /// Ends the session if the file was moved, deleted or replaced.
     pub(super) fn expect_same_file(&mut self, call: &'static str) -> Result<(), StoreError> {
         self.db_file.expect_unchanged(call).inspect_err(|_| {
             self.phase = Phase::Dead;
@@ -74,7 +74,7 @@ impl SqliteSession {
         })
     }
 
-    /// Notes how a call ended.
+    /// Classifies a call's error and sets the next phase. An idle session releases the write lock.
     pub(super) fn finish_call<T>(
         &mut self,
         call: &'static str,
@@ -95,10 +95,12 @@ impl SqliteSession {
         ids.iter().all(|id| self.held.contains(&(consumer.clone(), (*id).clone())))
     }
 
-    /// Refuses to go on in a transaction that is over.
     fn expect_not_rolled_back(&mut self) -> Result<(), StoreError> {
         if self.hooks.has_rolled_back() {
-            return Err(self.abort(Phase::Dead, "a handler ended the transaction, or an error in it did"));
+            return Err(self.abort(
+                Phase::Dead,
+                "a handler ended the transaction, directly or through an error that rolled it back",
+            ));
         }
         Ok(())
     }
@@ -109,8 +111,8 @@ impl SqliteSession {
         };
         let conn = conn.detach();
         let write_guard = self.write_guard.take();
-        // The connection's own thread still has to roll back: the next writer of this process waits
-        // for that here rather than for the file's lock.
+        // The connection's worker thread still has to roll back. Holding the guard until then keeps this process's next
+        // writer from polling the file lock.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 let _ = conn.close().await;
@@ -198,11 +200,9 @@ impl Session for SqliteSession {
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
         self.expect_not_rolled_back()?;
-        // What was handled earlier must not be forgotten.
+        // An earlier transaction's inbox record must never be deleted.
         if !self.holds(consumer, ids) {
-            return Err(
-                self.abort(Phase::Failed, "unclaim: not all of these were claimed in this transaction")
-            );
+            return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
         }
         let query = sqlx::query(self.shared.sql.unclaim.clone()).bind(consumer.as_str()).bind(json(ids));
         self.phase = Phase::InCall;
@@ -215,15 +215,15 @@ impl Session for SqliteSession {
     }
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved], "the last statement")?;
-        self.expect_top_level("the last statement")?;
+        self.phase.expect(&[Phase::Open, Phase::Proved], "the proof")?;
+        self.expect_top_level("the proof")?;
         let query = sqlx::query_scalar::<_, i64>(self.shared.sql.prove.clone())
             .bind(consumer.as_str())
             .bind(json(ids));
         self.phase = Phase::InCall;
         let response = query.fetch_one(self.conn()).await;
-        let held = self.finish_call("the last statement", response, fault::of_statement, Phase::Failed)?;
-        // Asked after the statement: by then everything that was queued on the connection has run.
+        let held = self.finish_call("the proof", response, fault::of_statement, Phase::Failed)?;
+        // Checked after the statement, when everything queued on the connection has run.
         self.expect_not_rolled_back()?;
         let same = self.held.len() == ids.len() && self.holds(consumer, ids);
         if !same || usize::try_from(held) != Ok(ids.len()) {

@@ -1,4 +1,4 @@
-//! One short transaction of ours, on a session at rest.
+//! Runs the store's own statements in a separate transaction, on an idle session.
 
 use aftercommit_core::StoreError;
 use sqlx::SqlSafeStr;
@@ -35,7 +35,7 @@ pub(super) async fn run_all(
     hooks.disarm();
     let result = session.finish_call(call, response, fault::of_own, Phase::Idle);
     if session.phase == Phase::Failed {
-        // What failed must leave the session usable.
+        // Roll back, so that the session stays usable.
         session.phase = Phase::InCall;
         let response = roll_back_to::<Sqlite>(session.conn(), 0).await;
         session.finish_call(call, response, fault::of_statement, Phase::Idle)?;

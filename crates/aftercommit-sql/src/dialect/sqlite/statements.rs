@@ -1,4 +1,4 @@
-//! The SQL, with our tables' names filled in.
+//! The SQL for claims, the proof and counters.
 
 use sqlx::SqlStr;
 
@@ -16,16 +16,15 @@ pub(super) struct Statements {
     pub(super) forget: SqlStr,
 }
 
-/// Write intent at once: a transaction that reads first and writes later is refused without waiting.
+/// Takes the write lock up front: upgrading a read transaction fails without waiting for the busy timeout.
 pub(super) const BEGIN: &str = "BEGIN IMMEDIATE";
 
-/// Only a duplicate of this very key is passed over. `WHERE true` keeps SQLite from reading
-/// `ON CONFLICT` as the condition of a join.
+/// Ignores only conflicts on this key. `WHERE true` keeps SQLite from parsing `ON CONFLICT` as a join condition.
 pub(super) const CLAIM: &str = "INSERT INTO {messages} (consumer_name, message_id) \
     SELECT ?1, value FROM json_each(?2) WHERE true \
     ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id";
 
-/// That the transaction is still the one that made the claims is known from the hooks.
+/// Counts the claims. The hooks show whether this is still the transaction that made them.
 const PROVE: &str = "SELECT count(*) FROM json_each(?2) AS given CROSS JOIN {messages} AS m \
     ON m.consumer_name = ?1 AND m.message_id = given.value";
 
@@ -51,7 +50,7 @@ const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, m
     SELECT ?1, value, 1 FROM json_each(?2) WHERE true \
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
 
-/// A row without failures has nothing left to say.
+/// A row without failures is deleted instead of reset.
 const DELETE_STARTS: &str = "DELETE FROM {attempts} \
     WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2)) AND failures = 0 RETURNING 1";
 

@@ -53,7 +53,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Where the pool's connections go, for errors.
+    /// The pool's file, for error messages.
     pub(super) fn file(&self) -> PathBuf {
         self.pool.connect_options().get_filename().to_owned()
     }
@@ -64,13 +64,13 @@ impl Shared {
 }
 
 impl SqliteInbox {
-    /// Opens a file, and makes it if there is none: write-ahead log, synced at every commit.
+    /// Opens or creates a database file, in WAL mode and synced at every commit.
     ///
     /// # Errors
-    /// [`Fault::Unavailable`] when it cannot be opened.
+    /// [`Fault::Unavailable`] if the file cannot be opened.
     ///
     /// # Cancel safety
-    /// Cancel safe: a dropped future leaves no connection; the file may have been made.
+    /// Cancel safe: a dropped future leaves no connection open, but may have created the file.
     pub async fn open(
         path: impl AsRef<Path> + Send,
         options: SqliteInboxOptions,
@@ -83,14 +83,16 @@ impl SqliteInbox {
         Ok(Self::with_options(pool, options))
     }
 
-    /// An inbox on your own pool. Set `journal_mode(Wal)`, `synchronous(Full)` and a busy timeout on
-    /// it; [`check`](InboxStore::check) refuses settings under which a COMMIT can vanish.
+    /// Creates an inbox on an existing pool, with default options.
+    ///
+    /// Set `journal_mode(Wal)`, `synchronous(Full)` and a busy timeout on the pool. [`check`](InboxStore::check)
+    /// rejects settings under which commits are not durable.
     #[must_use]
     pub fn new(pool: SqlitePool) -> Self {
         Self::with_options(pool, SqliteInboxOptions::default())
     }
 
-    /// An inbox on your own pool.
+    /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
         let (sql, sequences) = (Statements::new(&options), sequences::Statements::new(&options));
@@ -98,42 +100,44 @@ impl SqliteInbox {
         Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, db_file: OnceLock::new() }))
     }
 
-    /// Makes or updates the tables of inbox and outbox. Any number of instances may call it at once; a call that
-    /// finds nothing to do changes nothing. The application's own migrations are not touched.
+    /// Creates or upgrades the inbox and outbox tables.
+    ///
+    /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
     ///
     /// # Errors
-    /// [`Fault::Schema`] when the tables are newer than this program, [`Fault::Unavailable`] and
-    /// [`Fault::Conflict`] when it may work later. Nothing is left half done.
+    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Unavailable`] or [`Fault::Conflict`] if a
+    /// retry may succeed. A failed migration changes nothing.
     ///
     /// # Cancel safety
-    /// A dropped future has done all or nothing.
+    /// A dropped future has applied either all migrations or none.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         let mut conn = self.acquire().await?;
         let db_file = self.db_file(&mut conn).await?;
         let _guard = db_file.write_lock.lock().await;
         let result = migrate::run(&mut conn, &self.0.file(), &self.0.options).await;
         if result.is_err() {
-            // Perhaps inside a transaction.
+            // It may still be inside a transaction.
             let _ = conn.close().await;
         }
         result
     }
 
-    /// The optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix. Lease mode,
-    /// retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
+    /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without the prefix.
+    ///
+    /// Lease mode, retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
     ///
     /// # Errors
-    /// [`StoreError`] when the database cannot be queried.
+    /// [`StoreError`] if the query fails.
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// Cancel safe: it only reads.
     pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
         let pending = migrate::pending(&mut *self.acquire().await?, &self.0.options).await;
         let pending = pending.map_err(|source| self.error("checking the tables", source))?;
         Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
-    /// Refuses a feature whose tables are missing.
+    /// Fails if an optional table is missing.
     pub(super) async fn check_additions(&self) -> Result<(), StoreError> {
         match self.pending_tables().await?.first() {
             Some(table) => Err(migrate::with_path(&self.0.file(), &missing_table(table))),
@@ -141,12 +145,12 @@ impl SqliteInbox {
         }
     }
 
-    /// A statement with the tables' names filled in.
+    /// Builds a query, filling in the table names.
     pub(super) fn query(&self, sql: &str) -> SqliteQuery {
         sqlx::query(AssertSqlSafe(self.0.tables.fill(sql)))
     }
 
-    /// Runs a query without waiting for the writer.
+    /// Runs a query without taking the write lock.
     pub(super) async fn read<T: for<'r> FromRow<'r, SqliteRow>>(
         &self,
         call: &'static str,
@@ -173,7 +177,7 @@ impl SqliteInbox {
         &self.0.leases
     }
 
-    /// The outbox beside it: the same file and prefix. [`migrate`](Self::migrate) makes the tables of both.
+    /// Returns an outbox with the same pool and options. [`migrate`](Self::migrate) creates the tables of both.
     #[must_use]
     pub fn outbox(&self) -> SqliteOutbox {
         SqliteOutbox::from_inbox(self.clone())
@@ -187,32 +191,31 @@ impl SqliteInbox {
         &self.0.sequences
     }
 
-    /// The pool.
+    /// Returns the connection pool.
     #[must_use]
     pub fn pool(&self) -> &SqlitePool {
         &self.0.pool
     }
 
     async fn acquire(&self) -> Result<PoolConnection<Sqlite>, StoreError> {
-        // Before the pool makes an empty file in the place of one that is gone.
+        // Checked first, because the pool would replace a missing file with an empty one.
         if let Some(db_file) = self.0.db_file.get() {
-            db_file.expect_unchanged("taking a connection")?;
+            db_file.expect_unchanged("acquiring a connection")?;
         }
-        self.0.pool.acquire().await.map_err(|source| self.0.unavailable("taking a connection", source))
+        self.0.pool.acquire().await.map_err(|source| self.0.unavailable("acquiring a connection", source))
     }
 
     async fn db_file(&self, conn: &mut SqliteConnection) -> Result<Arc<DatabaseFile>, StoreError> {
         if let Some(known) = self.0.db_file.get() {
             return Ok(Arc::clone(known));
         }
-        let file = file(conn)
-            .await
-            .map_err(|source| self.0.unavailable("asking for the database's file", source))?;
+        let file =
+            file(conn).await.map_err(|source| self.0.unavailable("reading the database's path", source))?;
         Ok(Arc::clone(self.0.db_file.get_or_init(|| Arc::new(DatabaseFile::new(file)))))
     }
 }
 
-/// Where the database is, `None` for one in memory.
+/// Returns the database's path, or `None` if it is in memory.
 pub(super) async fn file(conn: &mut SqliteConnection) -> Result<Option<PathBuf>, sqlx::Error> {
     let row =
         sqlx::query("SELECT file FROM pragma_database_list WHERE name = 'main'").fetch_one(conn).await?;
@@ -244,7 +247,7 @@ impl InboxStore for SqliteInbox {
         let db_file = self.db_file(&mut conn).await?;
         let hooks = Hooks::install(&mut conn)
             .await
-            .map_err(|source| self.0.unavailable("taking a connection", source))?;
+            .map_err(|source| self.0.unavailable("acquiring a connection", source))?;
         Ok(SqliteSession::new(conn, Arc::clone(&self.0), hooks, db_file))
     }
 

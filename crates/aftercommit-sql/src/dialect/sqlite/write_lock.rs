@@ -1,7 +1,7 @@
-//! One writer per file and process.
+//! An in-process write lock per database file.
 //!
-//! SQLite has one write lock per file. Writers of one process queue here, in order and for as long
-//! as it takes, instead of polling for that lock until their busy timeout is over.
+//! SQLite allows one writer per file. This process's writers queue here, in order and without a timeout, instead of
+//! polling SQLite's lock until their busy timeout expires.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -9,12 +9,12 @@ use std::sync::{Arc, LazyLock, PoisonError, Weak};
 
 use tokio::sync::Mutex;
 
-/// Held from begin to the end of the transaction.
+/// Held for the whole of a transaction.
 pub(super) type WriteLock = Arc<Mutex<()>>;
 
 static FILES: LazyLock<std::sync::Mutex<HashMap<PathBuf, Weak<Mutex<()>>>>> = LazyLock::new(Default::default);
 
-/// The queue of a file, the same for every pool and store of this process that writes to it.
+/// Returns the lock that all of this process's stores on `file` share.
 pub(super) fn write_lock(file: &Path) -> WriteLock {
     let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     let mut files = FILES.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! The outbox in an operator's hands.
+//! `OutboxAdmin` for PostgreSQL.
 
 use aftercommit_core::{Destination, Fault, Message, StoreError};
 use aftercommit_outbox::OutboxAdmin;
@@ -11,7 +11,7 @@ use super::super::fault;
 use super::{PgOutbox, row};
 use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
 
-/// `ARRAY` runs the query once and before all else, so that no more rows are locked than it may answer.
+/// `ARRAY` evaluates the subquery once, up front, so that no more rows are locked than its limit.
 const DIALECT: Dialect = Dialect {
     now: "now()",
     age: "extract(epoch FROM now() - occurred_at)::float8",
@@ -21,7 +21,7 @@ const DIALECT: Dialect = Dialect {
 };
 
 impl PgOutbox {
-    /// Runs what `compose` makes, and reads each row.
+    /// Runs the statement that `compose` builds, and decodes each row.
     async fn fetch<T>(
         &self,
         call: &'static str,
@@ -55,7 +55,7 @@ impl OutboxAdmin for PgOutbox {
 
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
         let with_message = |row: &PgRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
-        Ok(self.fetch("looking at an event", |statement| statement.show(id), with_message).await?.pop())
+        Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())
     }
 
     async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {

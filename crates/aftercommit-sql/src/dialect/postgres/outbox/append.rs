@@ -1,4 +1,4 @@
-//! Many events with one statement, in somebody else's transaction.
+//! Appends any number of events with one statement, in the caller's transaction.
 
 use aftercommit_core::StoreError;
 use aftercommit_outbox::Event;

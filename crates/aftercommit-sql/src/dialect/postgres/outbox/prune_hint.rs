@@ -1,31 +1,31 @@
-//! How far old events are deleted.
+//! Remembers where the last prune stopped.
 //!
-//! Their entries stay in the index until a vacuum takes them, which a transaction that somebody holds open puts off for as long
-//! as it lasts. Whoever looked for the oldest event each time would read them all for each thousand that he deletes. So the next
-//! ones are looked for from where the last ones were. The whole is looked at now and then: what somebody held is found by that.
+//! Deleted events stay in the index until a vacuum, which a long-running transaction delays. Starting each batch at the
+//! oldest event would reread all of those entries, so a batch resumes after the previous one. A periodic full scan
+//! picks up rows that were skipped because they were locked.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use time::OffsetDateTime;
 
-/// How often the whole is looked at. Nobody waits for these events.
+/// Long, because pruning is not urgent.
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What the last deletions have found. A hint: they are right whatever it says.
+/// Affects only performance, not correctness.
 #[derive(Default)]
 pub(super) struct PruneHint(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// When the newest that was deleted had been published.
+    /// The publication time of the newest deleted event.
     last: Option<OffsetDateTime>,
-    /// When the whole was last looked at.
+    /// When the last full scan began.
     full_scan: Option<Instant>,
 }
 
 impl PruneHint {
-    /// From which time on to look; `None`: at the whole.
+    /// Returns the publication time to resume from, or `None` for a full scan.
     pub(super) fn since(&self, now: Instant) -> Option<OffsetDateTime> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if state
@@ -37,7 +37,6 @@ impl PruneHint {
         state.last
     }
 
-    /// Notes the newest that was deleted, if any was.
     pub(super) fn record(&self, last: Option<OffsetDateTime>) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.last = state.last.max(last);

@@ -1,4 +1,4 @@
-//! Rows as the statements answer them.
+//! Decodes the rows that outbox statements return.
 
 use std::time::Duration;
 
@@ -12,7 +12,6 @@ use time::OffsetDateTime;
 use super::scan_hint::Cursor;
 use crate::row::headers;
 
-/// A claimed event and its place.
 pub(super) fn read(row: &PgRow) -> Result<(Cursor, Claimed), sqlx::Error> {
     let mut message = Message::default();
     message.event_type = row.try_get("event_type")?;
@@ -34,12 +33,11 @@ pub(super) fn read(row: &PgRow) -> Result<(Cursor, Claimed), sqlx::Error> {
     Ok((Cursor(row.try_get("next_attempt_at")?, row.try_get("position")?), event))
 }
 
-/// How many rows a statement changed.
 pub(super) fn count(row: &PgRow) -> Result<usize, sqlx::Error> {
     Ok(usize::try_from(row.try_get::<i64, _>(0)?).unwrap_or_default())
 }
 
-/// How many events were deleted, and when the newest of them had been published.
+/// The number of deleted events, and the publication time of the newest.
 pub(super) fn pruned(row: &PgRow) -> Result<(usize, Option<OffsetDateTime>), sqlx::Error> {
     Ok((count(row)?, row.try_get(1)?))
 }

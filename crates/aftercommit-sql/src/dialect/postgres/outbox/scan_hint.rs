@@ -1,55 +1,53 @@
-//! How far a claim looks.
+//! Remembers where the last claim stopped.
 //!
-//! Events leave from the front of the index on what is due, and their entries stay there until a vacuum takes them, which a
-//! transaction that somebody holds open puts off for as long as it lasts. Events that wait behind a stuck one of their
-//! aggregate are there as well. A claim that always begins at the front reads all of them each time. So after a claim that
-//! found some the next one looks behind its place only. The whole is looked at whenever that finds nothing. It is looked at
-//! anyway, as long as that takes no more than a tenth of the time longer: what commits late, became due again, or waited for
-//! an event of its aggregate that has left meanwhile, is found by that.
+//! The front of the due index collects entries that cannot be claimed: published events until a vacuum (which a
+//! long-running transaction delays), and events blocked by an earlier one of their aggregate. To avoid rereading them,
+//! a claim resumes after the last claimed event (a *partial scan*). A *full scan* runs when that finds nothing, and
+//! otherwise as often as it can while adding at most a tenth to the elapsed time. It finds events that committed late,
+//! became due again or were unblocked.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use time::OffsetDateTime;
 
-/// When an event was due, and its position.
+/// An event's due time and position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cursor(pub(super) OffsetDateTime, pub(super) i64);
 
-/// Of the time, one part in so many may be lost by looking at the whole.
+/// Full scans may cost one part in this many of the elapsed time.
 const FULL_SCAN_RATIO: u32 = 10;
 
-/// The longest that the whole is not looked at.
 const MAX_FULL_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the last claims have found. A hint: claims are right whatever it says.
+/// Affects only performance, not correctness.
 #[derive(Default)]
 pub(super) struct ScanHint(Mutex<State>);
 
 #[derive(Clone, Copy, Default)]
 struct State {
-    /// The last place of the last claim, if that found anything.
+    /// The end of the last claim, unless it was empty.
     last: Option<Cursor>,
-    /// When the whole was last looked at, and how long that took.
+    /// When the last full scan ran, and how long it took.
     full_scan: Option<(Instant, Duration)>,
-    /// How long the last look behind a place took, if there was one since then.
+    /// How long the last partial scan took, if there was one since then.
     partial_scan: Option<Duration>,
 }
 
 impl ScanHint {
-    /// Behind which place to look first, if not at the whole.
+    /// Returns the cursor for a partial scan, or `None` for a full scan.
     pub(super) fn start(&self) -> Option<Cursor> {
         let mut state = self.state();
         let last = state.last?;
         let (at, full_scan) = state.full_scan?;
-        // Most of the time may go into what both have in common, such as the way to the server.
+        // Count only the extra cost: both scans pay for the round trip.
         let interval = |partial_scan| {
             (full_scan.saturating_sub(partial_scan) * FULL_SCAN_RATIO).min(MAX_FULL_SCAN_INTERVAL)
         };
         if state.partial_scan.is_none_or(|partial_scan| at.elapsed() < interval(partial_scan)) {
             return Some(last);
         }
-        // Other lanes look nearby meanwhile.
+        // Other lanes keep using partial scans while this one runs.
         (state.full_scan, state.partial_scan) = (Some((Instant::now(), full_scan)), None);
         None
     }
@@ -64,7 +62,7 @@ impl ScanHint {
         }
     }
 
-    /// Something is due again that was passed over.
+    /// Forces a full scan, because an event before the cursor is due again.
     pub(super) fn reset(&self) {
         self.state().last = None;
     }
@@ -84,15 +82,15 @@ mod tests {
     #[test]
     fn a_claim_resumes_after_the_previous_one() {
         let hint = ScanHint::default();
-        assert_eq!(hint.start(), None, "nothing is known");
+        assert_eq!(hint.start(), None, "no claim yet");
         hint.record(true, Some(CURSOR), HOUR);
         assert_eq!(hint.start(), Some(CURSOR));
         hint.record(false, None, Duration::ZERO);
-        assert_eq!(hint.start(), None, "nothing more is nearby");
+        assert_eq!(hint.start(), None, "the partial scan found nothing");
         hint.record(false, Some(CURSOR), Duration::ZERO);
-        assert_eq!(hint.start(), Some(CURSOR), "the whole takes an hour");
+        assert_eq!(hint.start(), Some(CURSOR), "a full scan takes an hour");
         hint.reset();
-        assert_eq!(hint.start(), None, "something is due again before that place");
+        assert_eq!(hint.start(), None, "an event before the cursor is due again");
     }
 
     #[test]

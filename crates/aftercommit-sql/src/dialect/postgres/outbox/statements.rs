@@ -1,4 +1,4 @@
-//! The SQL, with our tables' names filled in.
+//! The outbox's SQL.
 
 use sqlx::SqlStr;
 
@@ -27,16 +27,18 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
     (event_id, aggregate_id, sequence, event_type, schema_version, trace_id, correlation_id, destination, \
     routing_key, partition_key, headers, native, payload, occurred_at)";
 
-/// An event with a sequence is passed over while an earlier one of its aggregate has not left for the same destination, where
-/// there is an order. That one may be in nobody's hands, in ours, or in those of a claim that has not committed: it is seen as
-/// unsent in each case, so nothing passes the first that has not left.
+/// For an ordered destination, an event with a sequence is skipped while an earlier event of its aggregate and
+/// destination is unpublished. The earlier event looks unpublished whether it is unclaimed, claimed, or locked by an
+/// uncommitted claim, so nothing overtakes it.
 ///
-/// Whoever has the first event of an aggregate (its *head*) takes those behind it along, up to the first that is not due.
+/// A claim that takes the first unpublished event of an aggregate (its *head*) also takes the following ones, up to the
+/// first that is not due.
 ///
-/// Rows are found again by `ctid`: no plan then reads the whole table for a few of them, however wrong its estimates are. They
-/// come in the order of the index, and no further than needed, since nothing sorts them in between.
+/// Rows are joined by `ctid`, so no plan scans the whole table, however wrong its estimates. Nothing sorts them, so the
+/// index is read in order and only as far as needed.
 ///
-/// The parameters from the sixth on say how far to look, see [`ScanHint`](super::scan_hint::Reach), and the last but one how many bytes to take.
+/// `$6` and `$7` are the cursor of the [`ScanHint`](super::scan_hint::ScanHint), `$13` is the byte limit, and the other
+/// parameters from `$8` on are filters.
 const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     SELECT e.ctid, aggregate_id, destination, sequence, $4 <> (destination = ANY ($5::text[])) AS ordered, {size} AS size \
     FROM (SELECT ctid AS place FROM {events} WHERE {due} \
@@ -66,11 +68,11 @@ const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers::text, native::text, payload, \
     occurred_at";
 
-/// What waits for its time, and what was held for longer than it may be.
+/// Unpublished and due, with no lease or an expired one.
 const DUE: &str =
     "outcome IS NULL AND next_attempt_at <= now() AND (locked_until IS NULL OR locked_until <= now())";
 
-/// Known without reading the payload, however large it is.
+/// Does not read the payload.
 const SIZE: &str = "coalesce(octet_length(payload), 0)";
 
 const RENEW: &str = "WITH done AS (UPDATE {events} SET locked_until = now() + make_interval(secs => $2) \
@@ -98,8 +100,8 @@ const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT event_id FROM {events} \
     gone AS (DELETE FROM {events} AS e USING old WHERE e.event_id = old.event_id RETURNING published_at) \
     SELECT count(*), max(published_at) FROM gone";
 
-/// Who was put off is due anew each time, so its age counts from when it happened. Those that are put off for longest have been
-/// so most often: some of them say how old they all are.
+/// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
+/// longest delays have been retried most, so a sample of them gives the oldest age.
 const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NULL), \
     (SELECT count(*) FROM {events} WHERE outcome = 'failed'), \
     coalesce(greatest((SELECT extract(epoch FROM now() - next_attempt_at)::float8 FROM {events} WHERE {due} \
@@ -107,9 +109,9 @@ const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NU
     (SELECT extract(epoch FROM now() - min(occurred_at))::float8 FROM (SELECT occurred_at FROM {events} \
     WHERE outcome IS NULL AND next_attempt_at > now() ORDER BY next_attempt_at DESC LIMIT 1000) AS put_off)), 0)";
 
-/// A plan that was made while the outbox was empty reads the whole table again and again once it is full, until the next ANALYZE:
-/// two seconds for a claim among 40,000 events. There is one good plan, by index, and it is kept. Its costs count as high where
-/// others are switched off, and compiling it for that reason takes seconds as well.
+/// Forces the index plan. A plan made for an empty outbox keeps scanning the whole table until the next ANALYZE: two
+/// seconds per claim at 40,000 events. Disabling plan types inflates the estimated cost, which would trigger seconds of
+/// JIT compilation.
 const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off; \
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_sort = off; SET LOCAL jit = off";
 

@@ -12,7 +12,7 @@ use crate::dialect::postgres::fault;
 use crate::dialect::postgres::proof::{self, Violation};
 use crate::session::{NestingChecks as _, Phase};
 
-const PROOF: &str = "the last statement";
+const PROOF: &str = "the proof";
 
 /// How many transactions use the full proof after an inconclusive quick one. The cause may be permanent, and each
 /// inconclusive proof is an error in the server's log.
@@ -100,7 +100,7 @@ impl PgSession {
         Ok(())
     }
 
-    /// [`finish_call`](Self::leave) for a statement that fails when it finds a [`Violation`].
+    /// [`finish_call`](Self::finish_call) for a statement that fails when it finds a [`Violation`].
     pub(super) async fn finish_check(
         &mut self,
         call: &'static str,
@@ -119,8 +119,8 @@ impl PgSession {
                 fault::of_statement,
                 Phase::Failed,
             )? {
-                let what = "a COMMIT can vanish: synchronous_commit was lowered for this server, database or role: \
-                    set it to on again, and reload";
+                let what = "commits are not durable: synchronous_commit was lowered for this server, database or role; \
+             set it to on again and reload";
                 return Err(StoreError::new(Fault::Unsafe, what));
             }
         }

@@ -1,4 +1,4 @@
-//! The outbox in an operator's hands.
+//! `OutboxAdmin` for SQLite.
 
 use aftercommit_core::{Destination, Message, StoreError};
 use aftercommit_outbox::OutboxAdmin;
@@ -19,7 +19,7 @@ const DIALECT: Dialect = Dialect {
 };
 
 impl SqliteOutbox {
-    /// Whoever only looks waits for no writer.
+    /// Runs a read-only statement without taking the write lock.
     async fn fetch<T>(
         &self,
         call: &'static str,
@@ -61,7 +61,7 @@ impl OutboxAdmin for SqliteOutbox {
 
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
         let with_message = |row: &SqliteRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
-        Ok(self.fetch("looking at an event", |statement| statement.show(id), with_message).await?.pop())
+        Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())
     }
 
     async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {

@@ -1,4 +1,4 @@
-//! Events in somebody else's transaction.
+//! Appends events in the caller's transaction.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub(super) async fn run(
 async fn write(db: &mut SqliteConnection, sql: &Statements, event: &Event) -> Result<(), StoreError> {
     let (message, (headers, native)) = (event.message(), encode_headers(event)?);
     let occurred_at = message.occurred_at.map(|at| at.format(&Rfc3339)).transpose().map_err(|error| {
-        let what = format!("the time of the event {} cannot be kept", event.id());
+        let what = format!("failed to format the timestamp of event {}", event.id());
         StoreError::new(Fault::Refused, what).with_source(error)
     })?;
     let query = sqlx::query(sql.append.clone())

@@ -1,4 +1,4 @@
-//! Rows as the statements answer them.
+//! Decodes the rows that outbox statements return.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ pub(super) fn read(row: &SqliteRow) -> Result<(i64, Claimed), sqlx::Error> {
     Ok((row.try_get("position")?, event))
 }
 
-/// As RFC 3339 has it, or SQLite's own functions, which mean UTC. Others write times as they like; one that cannot be read is
-/// left out.
+/// Parses RFC 3339, or the format of SQLite's date functions as UTC. Any other format, written by another program,
+/// gives `None`.
 pub(super) fn time(row: &SqliteRow, column: &str) -> Result<Option<OffsetDateTime>, sqlx::Error> {
     let parsed = |at: &str| OffsetDateTime::parse(at, &Rfc3339).ok();
     Ok(text(row, column)?.and_then(|at| {
@@ -46,7 +46,7 @@ pub(super) fn time(row: &SqliteRow, column: &str) -> Result<Option<OffsetDateTim
     }))
 }
 
-/// Whether the texts are UTF-8 by which an event is known and sent.
+/// Whether the columns that identify and route an event are valid UTF-8.
 pub(super) fn has_utf8_keys(row: &SqliteRow) -> bool {
     ["event_id", "destination", "routing_key", "aggregate_id"].into_iter().all(|column| {
         let bytes = row.try_get_unchecked::<Option<Vec<u8>>, _>(column);
@@ -54,7 +54,7 @@ pub(super) fn has_utf8_keys(row: &SqliteRow) -> bool {
     })
 }
 
-/// SQLite does not check that a text is UTF-8.
+/// Decodes lossily, because SQLite does not validate UTF-8.
 pub(super) fn text(row: &SqliteRow, column: &str) -> Result<Option<String>, sqlx::Error> {
     let bytes = row.try_get_unchecked::<Option<Vec<u8>>, _>(column)?;
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))

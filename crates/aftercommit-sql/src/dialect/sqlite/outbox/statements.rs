@@ -1,4 +1,4 @@
-//! The SQL, with our tables' names filled in.
+//! The outbox's SQL.
 
 use sqlx::SqlStr;
 
@@ -20,9 +20,9 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
     VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, \
     coalesce(?14, strftime('%Y-%m-%dT%H:%M:%fZ', 'now')))";
 
-/// An event with a sequence is passed over while an earlier one of its aggregate has not left for the same destination, where
-/// there is an order. Whoever has the first event of an aggregate (its *head*) takes those behind it along, up to the first
-/// that is not due. Sequences have no gaps, which bounds how many are looked at.
+/// For an ordered destination, an event with a sequence is skipped while an earlier event of its aggregate and
+/// destination is unpublished. A claim that takes the first unpublished event of an aggregate (its *head*) also takes
+/// the following ones, up to the first that is not due. Sequences have no gaps, which bounds the scan.
 const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     SELECT position, aggregate_id, destination, sequence, \
     ?4 <> (destination IN (SELECT value FROM json_each(?5))) AS ordered, {size} AS size FROM {events} AS e \
@@ -50,11 +50,11 @@ const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     RETURNING position, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
     schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers, native, payload, occurred_at";
 
-/// What waits for its time, and what was held for longer than it may be.
+/// Unpublished and due, with no lease or an expired one.
 const DUE: &str = "outcome IS NULL AND next_attempt_at <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
     AND (locked_until IS NULL OR locked_until <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))";
 
-/// Known without reading the payload, however large it is.
+/// Does not read the payload.
 const SIZE: &str = "coalesce(length(payload), 0)";
 
 const RENEW: &str = "UPDATE {events} SET locked_until = strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '+' || ?2 || ' seconds') \
@@ -80,8 +80,8 @@ const PRUNE: &str = "DELETE FROM {events} WHERE position IN (SELECT position FRO
     WHERE published_at < strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '-' || ?1 || ' seconds') \
     ORDER BY published_at LIMIT ?2) RETURNING 1";
 
-/// Who was put off is due anew each time, so its age counts from when it happened. Those that are put off for longest have been
-/// so most often: some of them say how old they all are.
+/// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
+/// longest delays have been retried most, so a sample of them gives the oldest age.
 const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NULL), \
     (SELECT count(*) FROM {events} WHERE outcome = 'failed'), \
     max(coalesce((SELECT (julianday('now') - julianday(next_attempt_at)) * 86400.0 FROM {events} WHERE {due} \
