@@ -102,7 +102,7 @@ fn interrupted_by(which: Signal) {
     interrupted_by_all(&[which]);
 }
 
-fn ends_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, signals: &[Signal]) {
+pub(crate) fn ends_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, signals: &[Signal]) {
     // They arrive together, however long this takes: those a second apart are two wishes.
     let still = Still::new(&child);
     signals.iter().for_each(|which| signal(&child, *which));

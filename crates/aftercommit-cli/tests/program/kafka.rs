@@ -1,147 +1,70 @@
 //! Kafka and PostgreSQL.
 
 mod hints;
-mod interrupted;
 mod node;
 
-use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::crash::{EXPECTED, fails_by, logs, story};
-use crate::database::Database;
-use crate::run::{Ended, Home};
+use crate::frozen::Between;
+use crate::run::Home;
+use crate::suite::{Broker, suite};
 
-fn lab(home: &Home, broker: &str, database: &Database, more: &[&str]) -> Ended {
-    let database = database.url();
-    let arguments = ["lab", "kafka", "consumer-crash", "--broker", broker, "--database", &database];
-    home.run(&[&arguments[..], more].concat())
-}
+struct Kafka;
 
-/// With the settings that a run has if nobody says otherwise.
-#[test]
-fn the_figures_and_the_lines_are_those_of_the_experiment() {
-    let (home, database) = (Home::new(), Database::new());
-    let (ended, run) = thread::scope(|scope| {
-        let ended = scope.spawn(|| lab(&home, &node::plain_url(), &database, &[]));
-        let mut run = None;
-        while run.is_none() && !ended.is_finished() {
-            thread::sleep(Duration::from_millis(50));
-            run = node::run_in(&database);
+suite!(Kafka, a_kafka_that_is_frozen_costs_no_schema_and_all_of_it_is_named);
+
+impl Broker for Kafka {
+    const NAME: &str = "kafka";
+    /// Each run waits for a dead member's session to expire. At most three overlap, or live members would time out too.
+    const CONCURRENT: bool = true;
+
+    fn url() -> String {
+        node::url()
+    }
+
+    fn default_url() -> String {
+        node::plain_url()
+    }
+
+    fn interrupted_url() -> String {
+        format!("{}?{}", node::plain_url(), node::SHORT)
+    }
+
+    fn proxy(number: usize) -> (Between, String) {
+        let listener = node::proxied(number);
+        let between = Between::new(format!("127.0.0.1:{}", listener.port), listener.advertised);
+        (between, format!("kafka://127.0.0.1:{}?{}", listener.advertised, node::SHORT))
+    }
+
+    fn left(topic: &str, run: &str) -> Vec<String> {
+        node::left(topic, run)
+    }
+
+    fn clean_up(commands: &[&str], run: &str) {
+        let end = Instant::now() + Duration::from_secs(60);
+        while node::has_members(&format!("orders.demo.{run}.inventory-service")) {
+            assert!(Instant::now() < end, "the dead member's session has not expired");
         }
-        (ended.join().unwrap().expect(0), run.unwrap())
-    });
-    assert_eq!(ended.lines("[assert]"), EXPECTED);
-    // All three may have been with the process that died.
-    assert_eq!(
-        story(&ended),
-        [
-            "[producer] mid-1 - - confirmed",
-            "[producer] mid-2 - - confirmed",
-            "[producer] mid-3 - - confirmed",
-            "[consumer] mid-1 1 unknown received",
-            "[consumer] mid-1 1 unknown business_committed",
-            "[consumer] mid-1 1 unknown crash_injected",
-            "[lab] mid-1 - - snapshot",
-            "[consumer] mid-1 1 unknown received",
-            "[consumer] mid-1 1 unknown duplicate_skipped",
-            "[consumer] mid-1 1 unknown done",
-            "[consumer] mid-2 1 unknown received",
-            "[consumer] mid-2 1 unknown business_committed",
-            "[consumer] mid-2 1 unknown done",
-            "[consumer] mid-3 1 unknown received",
-            "[consumer] mid-3 1 unknown business_committed",
-            "[consumer] mid-3 1 unknown done",
-            "[lab] mid-1 - - snapshot",
-            "[lab] mid-2 - - snapshot",
-            "[lab] mid-3 - - snapshot",
-        ]
-    );
-    let first = ended.lines("[producer]")[0];
-    assert!(first.contains(" product=kafka ") && first.contains(" destination=orders.crash routingKey=- "));
-    assert_eq!(node::left("orders.crash", &run), Vec::<String>::new(), "left behind");
-    assert_eq!(database.left(), Vec::<String>::new(), "left behind");
-    home.is_clean();
-}
-
-#[test]
-fn ten_runs_have_one_log_on_either_database() {
-    let (home, database) = (Home::new(), Database::new());
-    let url = node::url();
-    let on_a_file = ["lab", "kafka", "consumer-crash", "--broker", &url, "--out", "runs"];
-    // Beside each other, because each end waits for a dead member's session; but few, because living ones must not count as
-    // dead.
-    thread::scope(|scope| {
-        for _ in 0..3 {
-            scope.spawn(|| {
-                for _ in 0..3 {
-                    lab(&home, &url, &database, &["--out", "runs"]).expect(0);
-                }
-            });
+        // Bypass the proxy: if thawed, it would forward the run's earlier requests.
+        let proxy = format!("127.0.0.1:{}", node::proxied(0).advertised);
+        for command in commands {
+            node::typed(&command.replacen(&proxy, &node::place(), 1)).unwrap();
         }
-    });
-    home.run(&on_a_file).expect(0);
-    let logs = logs(&home.path("runs"));
-    assert_eq!(logs.len(), 10);
-    assert!(logs.iter().all(|log| *log == logs[0]), "they differ");
-    home.is_clean();
-}
-
-#[test]
-fn the_card_says_what_is_known_of_client_and_server() {
-    let (home, database) = (Home::new(), Database::new());
-    let card = lab(&home, &node::url(), &database, &["--json"]).expect(0).json();
-    assert_eq!(card.at("/figures/queueDepthAfter"), 0);
-    assert_eq!(card.at("/components/brokerClient/sha256").as_str().unwrap().len(), 64);
-    let client = card.at("/components/brokerClient/version").as_str().unwrap();
-    assert!(client.starts_with("rdkafka 0.") && client.contains(" with librdkafka 2."), "{client}");
-    let broker = card.at("/components/broker/version").as_str().unwrap();
-    assert!(broker.starts_with("kafka of an unknown version"), "{broker}");
-    let level = broker.split("metadata.version ").nth(1).unwrap().split(' ').next().unwrap();
-    assert!(level.parse::<u16>().unwrap() > 20, "{broker}");
-}
-
-#[test]
-fn each_counter_experiment_fails_by_what_it_breaks() {
-    let (home, database) = (Home::new(), Database::new());
-    let lost = [
-        "crashAfterBusinessCommit",
-        "receivedTotal",
-        // What the dead process had in hand was not written down as received: the offset is the broker's only word.
-        "redeliveredCount",
-        "duplicatesObserved",
-        "business_rows",
-        "processed_rows",
-    ];
-    let twice = ["duplicatesObserved", "duplicatesApplied", "business_rows"];
-    let unknown = [&twice[..], &["processed_rows"]].concat();
-    let counters = [("confirm-first", &lost[..]), ("two-transactions", &twice), ("no-inbox", &unknown)];
-    let url = node::url();
-    thread::scope(|scope| {
-        for (name, failed) in counters {
-            let (home, url, database) = (&home, &url, &database);
-            scope.spawn(move || fails_by(&lab(home, url, database, &["--counter", name]).expect(1), failed));
+        let end = Instant::now() + Duration::from_secs(60);
+        while !node::left("orders.demo", run).is_empty() {
+            assert!(Instant::now() < end, "still there: {:?}", node::left("orders.demo", run));
         }
-    });
-    assert_eq!(database.left(), Vec::<String>::new(), "left behind");
-    home.is_clean();
+    }
+
+    fn check_versions(client: &str, broker: &str) {
+        assert!(client.starts_with("rdkafka 0.") && client.contains(" with librdkafka 2."), "{client}");
+        assert!(broker.starts_with("kafka of an unknown version"), "{broker}");
+        let level = broker.split("metadata.version ").nth(1).unwrap().split(' ').next().unwrap();
+        assert!(level.parse::<u16>().unwrap() > 20, "{broker}");
+    }
 }
 
-#[test]
-fn the_demonstration_does_the_same() {
-    let (home, database) = (Home::new(), Database::new());
-    let (broker, url) = (node::url(), database.url());
-    let commit_first = ["demo", "--json", "--broker", &broker, "--database", &url];
-    let confirm_first = ["demo", "--order", "confirm-first", "--broker", &broker, "--seed", "226"];
-    let ended = thread::scope(|scope| {
-        scope.spawn(|| crate::demo::check(&home.run(&commit_first).expect(0), 1));
-        home.run(&confirm_first).expect(1)
-    });
-    assert!(ended.lines("lost")[0].split_whitespace().nth(1) == Some("4"), "{}", ended.all());
-    assert_eq!(database.left(), Vec::<String>::new(), "left behind");
-    home.is_clean();
-}
-
-/// It remembers a position only, and letters that stay are in the way.
+/// With one partition, skipped dead letters block the offset and must be moved.
 #[test]
 fn dead_letters_go_to_their_consumer_alone() {
     crate::letters::story(&Home::new(), &format!("{}&partitions=1", node::url()));

@@ -43,4 +43,11 @@ mod run;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod servers;
 mod sqlqueue;
+#[cfg(all(
+    any(feature = "kafka", feature = "pulsar"),
+    feature = "rabbitmq",
+    feature = "postgres",
+    feature = "sqlite"
+))]
+mod suite;
 mod variables;

@@ -1,6 +1,6 @@
 //! A virtual host and a database for one test alone, so that what is left behind can be seen.
 
-use serde_json::Value;
+use xtask::services::rabbitmq::operator;
 
 use crate::database::{Database, HELP};
 
@@ -11,10 +11,7 @@ pub(crate) struct Servers {
 impl Servers {
     pub(crate) fn new() -> Self {
         let database = Database::new();
-        let name = database.name();
-        ask("PUT", &format!("vhosts/{name}"), "{}");
-        let rights = r#"{"configure": ".*", "write": ".*", "read": ".*"}"#;
-        ask("PUT", &format!("permissions/{name}/guest"), rights);
+        operator().unwrap().create_vhost(database.name()).expect(HELP);
         Self { database }
     }
 
@@ -32,8 +29,7 @@ impl Servers {
     /// Queues, exchanges that are not built in, and schemas of runs.
     pub(crate) fn left(&self) -> Vec<String> {
         let names = |kind: &str| -> Vec<String> {
-            let all: Value =
-                serde_json::from_str(&ask("GET", &format!("{kind}/{}", self.database.name()), "")).unwrap();
+            let all = operator().unwrap().get(&format!("{kind}/{}", self.database.name())).expect(HELP);
             let all = all.as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap().to_owned());
             all.filter(|name| !name.is_empty() && !name.starts_with("amq.")).collect()
         };
@@ -47,20 +43,6 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        ask("DELETE", &format!("vhosts/{}", self.database.name()), "");
+        operator().unwrap().delete_vhost(self.database.name()).expect(HELP);
     }
-}
-
-fn ask(method: &str, path: &str, body: &str) -> String {
-    let base = xtask::services::rabbitmq::management_url().unwrap();
-    let request = ureq::http::Request::builder()
-        .method(method)
-        .uri(format!("{base}/api/{path}"))
-        .header("content-type", "application/json")
-        .header("authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")
-        .body(body.to_owned())
-        .unwrap();
-    let answer = ureq::run(request);
-    let mut answer = answer.unwrap_or_else(|error| panic!("RabbitMQ's management API: {error}; {HELP}"));
-    answer.body_mut().read_to_string().unwrap()
 }

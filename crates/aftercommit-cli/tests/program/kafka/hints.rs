@@ -4,12 +4,12 @@ use super::node;
 use crate::hints::{START, answering, hints};
 use crate::run::Home;
 
-const ANSWER: &str = "does Kafka run there, and answer?";
+const ANSWER: &str = "check that Kafka is running";
 
 #[test]
 fn a_kafka_that_says_no() {
     let wrong = node::with_login("secret");
-    hints(&["demo", "--broker", &wrong], &["see to the user, the password", "sasl=scram-sha-512"]);
+    hints(&["demo", "--broker", &wrong], &["check the user, password", "sasl=scram-sha-512"]);
 }
 
 #[test]

@@ -4,8 +4,6 @@ use std::sync::OnceLock;
 
 use xtask::services::kafka::{Node, NodeOptions, Operator, Proxied, Security, User};
 
-use crate::database::Database;
-
 /// Who may log in to the listener that asks for it.
 pub(super) const USER: User<'_> = User { name: "lab", password: "right" };
 
@@ -57,12 +55,6 @@ pub(super) fn typed(command: &str) -> Result<String, String> {
     };
     let words: Vec<_> = words.collect();
     node().tool(class, &words).map_err(|error| error.to_string())
-}
-
-/// What makes the names of the run its own that is in this database now; `None` while it has made nothing there.
-pub(super) fn run_in(database: &Database) -> Option<String> {
-    let schemas = database.left();
-    schemas.first().map(|schema| schema.strip_prefix("aftercommit_lab_").unwrap().to_owned())
 }
 
 /// What Kafka has of a run of `lab` or `demo`, as somebody else sees it: topic, dead letters, group.

@@ -4,9 +4,9 @@ use super::node;
 use crate::hints::{START, answering, hints};
 use crate::run::Home;
 
-const ANSWER: &str = "does Pulsar run there, and answer?";
-const TOKEN: &str = "see to the token";
-const ADMIN: &str = "see to the REST API's place in the URL";
+const ANSWER: &str = "check that Pulsar is running";
+const TOKEN: &str = "check the token";
+const ADMIN: &str = "check the REST API's address in the URL";
 
 #[test]
 fn a_pulsar_that_says_no() {

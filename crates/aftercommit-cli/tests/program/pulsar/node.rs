@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use xtask::services::pulsar::{Node, NodeOptions, Operator};
 
-use crate::database::Database;
-
 /// Who the lab is to the node.
 const SUBJECT: &str = "operator";
 
@@ -61,12 +59,6 @@ pub(super) fn with_token(url: &str, token: &str) -> String {
 /// With all that a run needs.
 pub(super) fn url() -> String {
     with_token(&plain_url(), &token())
-}
-
-/// What makes the names of the run its own that is in this database now; `None` while it has made nothing there.
-pub(super) fn run_in(database: &Database) -> Option<String> {
-    let schemas = database.left();
-    schemas.first().map(|schema| schema.strip_prefix("aftercommit_lab_").unwrap().to_owned())
 }
 
 /// What Pulsar has of a run of `lab` or `demo`, as somebody else sees it: topic and dead letters.
