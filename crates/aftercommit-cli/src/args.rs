@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line arguments. The doc comments on commands and fields are the `--help` texts.
 
 mod dlq;
 mod duration;
@@ -11,27 +11,25 @@ mod url;
 use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
 
+use crate::error::CliError;
 pub(crate) use dlq::{ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs};
+pub(crate) use duration::{format_age, format_duration};
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
-
-use crate::error::CliError;
-pub(crate) use duration::{format_age, format_duration};
 pub(crate) use relay::RelayArgs;
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0    all is as it must be
-  1    the promise was broken, or an assertion failed (a counter-experiment always fails); `dlq` or `outbox` did not do
-       all it was told; `inbox reconcile` found a difference; `inbox show` found no such message
-  2    the command line, or a variable that stands for a part of it, is wrong
-  3    it could not be run: a server, a file or a feature of this build is missing
-  4    a counter-experiment passed: the experiment proves nothing
-  130  interrupted; what it had made was removed, or is named";
+  0    success
+  1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
+       selected message; `inbox reconcile` found a difference; `show` found no such message
+  2    invalid arguments or environment variables
+  3    the command could not run: a server, file or build feature is unavailable
+  4    a counter-experiment passed, so the experiment proves nothing
+  130  interrupted; anything that was created and not removed is listed";
 
-/// A consumer core for every broker: the business write and the inbox record commit in one transaction, then the broker
-/// is told.
+/// Operate and test the aftercommit transactional inbox and outbox
 #[derive(Debug, Parser)]
 #[command(name = "aftercommit", version, after_help = EXIT_CODES, arg_required_else_help = true)]
 pub(crate) struct Args {
@@ -41,35 +39,35 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Send 1,000 orders, 200 of them twice, through four crashes of the consumer, and count
+    /// Process 1,000 orders, 200 of them sent twice, through four consumer crashes and count the results
     Demo(DemoArgs),
-    /// Run a crash experiment against a real product and print an evidence card
+    /// Run a crash experiment against a real broker and print an evidence card
     Lab(LabArgs),
-    /// Make or update the tables of inbox and outbox in a database
+    /// Create or upgrade the inbox and outbox tables
     Migrate(MigrateArgs),
-    /// Send the events of an outbox to a broker, until it is ended
+    /// Publish outbox events to a broker until stopped
     Relay(RelayArgs),
-    /// Look at the dead letters of a consumer, send them to it again, or throw them away
+    /// Inspect, replay or discard a consumer's dead letters
     Dlq(Box<DlqArgs>),
-    /// Look at the events of an outbox, have those that failed sent again, or throw them away
+    /// Inspect outbox events, and retry or discard failed ones
     Outbox(Box<OutboxArgs>),
     /// Inspect or prune an inbox, or compare two services' databases
     Inbox(Box<InboxArgs>),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     #[command(
         after_help = "Example:\n  aftercommit completions bash > ~/.local/share/bash-completion/completions/aftercommit"
     )]
     Completions {
-        /// Which shell
+        /// The shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// A process of a run; started by `demo` and `lab`.
+    /// Run as a child process of `demo` or `lab`
     #[command(hide = true)]
     Role,
 }
 
 impl Command {
-    /// Whether the answer is to be one JSON object.
+    /// Whether `--json` was given.
     pub(crate) const fn json(&self) -> bool {
         match self {
             Self::Demo(args) => args.run.json,
@@ -84,7 +82,7 @@ impl Command {
         }
     }
 
-    /// What a reader of an error must know and does not see on the command line.
+    /// Notes for an error report that name the URLs taken from environment variables.
     pub(crate) fn notes(&self) -> Vec<String> {
         match self {
             Self::Demo(args) => args.run.notes(),
@@ -102,33 +100,25 @@ impl Command {
     }
 }
 
-pub(crate) const MIGRATE_EXAMPLES: &str = "\
+const MIGRATE_EXAMPLES: &str = "\
 Examples:
-  aftercommit migrate --database postgres://aftercommit@127.0.0.1:25432/aftercommit --schema inventory
+  aftercommit migrate --database postgres://app@localhost/shop --schema inventory
   aftercommit migrate --database sqlite:inventory.db";
 
-#[derive(clap::Args)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = MIGRATE_EXAMPLES)]
 pub(crate) struct MigrateArgs {
-    /// The database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// Database URL: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// The schema of the tables, made if it is missing (PostgreSQL; default: from the `search_path`)
+    database: Option<url::SecretUrl>,
+    /// PostgreSQL schema for the tables, created if missing (default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
 }
 
 impl MigrateArgs {
-    /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
-    }
-}
-
-impl std::fmt::Debug for MigrateArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URL: it may have a password in it.
-        f.debug_struct("MigrateArgs").field("schema", &self.schema).finish_non_exhaustive()
+        url::DATABASE.required(self.database.as_deref(), check_database_url)
     }
 }
 

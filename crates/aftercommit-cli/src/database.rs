@@ -1,4 +1,4 @@
-//! Databases that are there already: none is made here.
+//! Opens existing databases for the operator commands. Nothing is created here.
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
 use std::path::Path;
@@ -14,11 +14,11 @@ use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 
 use crate::error::CliError;
 
-/// Whoever looks at millions of rows waits for the answer, and can end it.
+/// Generous, because a query may scan millions of rows and the operator can interrupt it.
 #[cfg(feature = "postgres")]
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What a COMMIT is worth there is the affair of the service that it belongs to.
+/// Opened with `allow_unsafe_commit`: commit durability is checked by the service that owns the database.
 pub(crate) enum Database {
     #[cfg(feature = "postgres")]
     Postgres(PgInbox),
@@ -26,7 +26,7 @@ pub(crate) enum Database {
     Sqlite(SqliteInbox),
 }
 
-/// Whose database it is, and what to see to where it is another one.
+/// How errors name a database, and their fallback advice.
 #[derive(Clone, Copy)]
 pub(crate) struct DatabaseLabel {
     pub(crate) name: &'static str,
@@ -68,7 +68,7 @@ impl Database {
         match self {
             #[cfg(feature = "postgres")]
             Self::Postgres(inbox) => inbox.pool().close().await,
-            // The last one to leave takes the write-ahead log along.
+            // Closing the last connection removes the write-ahead log.
             #[cfg(feature = "sqlite")]
             Self::Sqlite(inbox) => inbox.pool().close().await,
         }
@@ -80,19 +80,17 @@ pub(crate) fn require_file(path: &Path) -> Result<(), CliError> {
     if path.exists() {
         return Ok(());
     }
-    let what = format!("there is no file {}", path.display());
-    Err(CliError::failed(what, "see to the path behind the URL's colon"))
+    Err(CliError::failed(format!("file {} does not exist", path.display()), "check the path in the URL"))
 }
 
 #[cfg(feature = "sqlite")]
 pub(crate) fn reject_schema(schema: Option<&str>) -> Result<(), CliError> {
     match schema {
-        Some(_) => Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned())),
+        Some(_) => Err(CliError::Usage("SQLite has no schemas; omit --schema".to_owned())),
         None => Ok(()),
     }
 }
 
-/// The default options, with the schema of `--schema` if that is given.
 #[cfg(feature = "postgres")]
 pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, CliError> {
     Ok(match schema {
@@ -107,7 +105,7 @@ async fn postgres(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Resu
     let inbox = PgInbox::connect_with(url, options).await;
     inbox
         .map(Database::Postgres)
-        .map_err(CliError::context_or(format!("connecting to {}", label.name), label.advice))
+        .map_err(CliError::context_or(format!("failed to connect to {}", label.name), label.advice))
 }
 
 #[cfg(feature = "sqlite")]
@@ -116,7 +114,9 @@ async fn sqlite(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Result
     let path = sqlite_file(url)?;
     require_file(&path)?;
     let inbox = SqliteInbox::open(path, SqliteInboxOptions::default().allow_unsafe_commit(true)).await;
-    inbox.map(Database::Sqlite).map_err(CliError::context_or(format!("opening {}", label.name), label.advice))
+    inbox
+        .map(Database::Sqlite)
+        .map_err(CliError::context_or(format!("failed to open {}", label.name), label.advice))
 }
 
 #[cfg(not(feature = "postgres"))]

@@ -1,3 +1,5 @@
+//! The `demo` command.
+
 use aftercommit_lab::{Demo, Figures, Program};
 
 use crate::args::{DemoArgs, Order};
@@ -35,11 +37,11 @@ fn json(figures: &Figures) -> serde_json::Value {
 fn print(figures: &Figures) {
     let rows = [
         ("published", figures.published_total, "messages, each confirmed by the broker"),
-        ("ids", figures.unique_message_ids, "different orders among them"),
-        ("crashes", figures.crashes, "consumer processes that ended with 137"),
+        ("ids", figures.unique_message_ids, "distinct orders"),
+        ("crashes", figures.crashes, "consumer processes that exited with code 137"),
         ("received", figures.received_total, "deliveries"),
-        ("redelivered", figures.redelivered_count, "of them not the first of their message"),
-        ("duplicates", figures.duplicates_observed, "of them known to the inbox, and skipped"),
+        ("redelivered", figures.redelivered_count, "deliveries of a message delivered before"),
+        ("duplicates", figures.duplicates_observed, "deliveries skipped by the inbox"),
         ("business rows", figures.business_rows, "in the database"),
         ("applied twice", figures.duplicates_applied, ""),
         ("lost", figures.lost, ""),

@@ -1,4 +1,4 @@
-//! Dead letters in an operator's hands.
+//! The `dlq` commands.
 
 mod action;
 mod end;
@@ -16,11 +16,11 @@ use crate::args::{DlqCommand, LettersArgs};
 use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 
-const ON_INTERRUPT: &str = "finishing the letter in hand";
-const NOT_FOUND: &str = "there is no such dead letter";
+const ON_INTERRUPT: &str = "finishing the current dead letter";
+const NOT_FOUND: &str = "dead letter not found";
 
 pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
-    // Ended at any point, it leaves letters where they are, at worst one whose message was sent.
+    // Safe to abort at any point: at worst, a dead letter that was already replayed remains queued.
     let operation = async |stop: &CancellationToken| match &command {
         DlqCommand::List(args) => inspect::list(args, stop).await,
         DlqCommand::Show(args) => inspect::show(args, stop).await,
@@ -40,13 +40,14 @@ async fn unless_stopped<T>(
 async fn open(args: &LettersArgs) -> Result<DeadLetters, CliError> {
     let url = args.broker()?;
     require_queue_file(&url)?;
-    // No tier is asked for: letters do not go there.
+    // An empty policy, because dead letters need no retry tiers.
     let subscription = Subscription::new(&args.consumer, &args.source)?.with_retry(RetryPolicy::new([])?);
-    let broker = aftercommit::connect(&url).await.map_err(CliError::context("connecting to the broker"))?;
+    let broker =
+        aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))?;
     Ok(DeadLetters::new(broker, subscription).silence(args.wait).look_at(args.look_at))
 }
 
-/// A queue in a file would be made by whoever connects to it, also where its name is written wrong.
+/// Connecting would create the queue file, even if its name is mistyped.
 #[cfg(feature = "sqlqueue")]
 fn require_queue_file(url: &str) -> Result<(), CliError> {
     if !url.starts_with("sqlqueue:") {
@@ -61,14 +62,13 @@ fn require_queue_file(_: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-const NAMES_ADVICE: &str = "are --source and --consumer written as the consumer has them? it makes the place of its dead letters when its \
-    subscription is declared";
-const TABLES_ADVICE: &str = "is that the consumer's database, with the schema that it uses (--schema NAME)?";
-const STALLED_ADVICE: &str = "nothing is lost: check for a quota on this client, another reader of these dead letters or an open \
-    transaction, and run it again (a --wait above 60s waits longer)";
-const RETRY_ADVICE: &str = "nothing is lost: mend that, and run it again";
+const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; its dead-letter queue is \
+    created when the subscription is declared";
+const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME)";
+const STALLED_ADVICE: &str = "nothing is lost; check for a quota on this client, another reader of these dead letters or an \
+    open transaction, then run the command again (a --wait above 60s waits longer)";
+const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command again";
 
-/// For `map_err`.
 fn failed(error: LettersError) -> CliError {
     let advice = match &error {
         LettersError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,

@@ -1,19 +1,19 @@
-//! Exit codes, as the help lists them.
+//! Exit codes, as listed in `--help`, and error reports.
 
 use crate::error::CliError;
 use crate::output;
 
 pub(crate) const OK: u8 = 0;
-/// The promise was broken, or an assertion failed.
+/// The command ran, but found a violation or did not process everything.
 pub(crate) const FAILED: u8 = 1;
 pub(crate) const USAGE: u8 = 2;
 pub(crate) const NOT_RUN: u8 = 3;
 /// A counter-experiment passed.
 pub(crate) const INCONCLUSIVE: u8 = 4;
-/// As shells have it for SIGINT.
+/// The shell convention for SIGINT.
 pub(crate) const INTERRUPTED: u8 = 130;
 
-/// Says why something was not done, and what to do about it; the exit code. A reader of JSON gets one object in any case.
+/// Prints the error to stderr and, with `json`, as an object to stdout. Returns the exit code.
 pub(crate) fn report(error: &CliError, json: bool, notes: &[String]) -> u8 {
     let code = print_error(error, notes);
     if json {
@@ -22,10 +22,10 @@ pub(crate) fn report(error: &CliError, json: bool, notes: &[String]) -> u8 {
     code
 }
 
-/// The same on the standard error alone.
+/// Prints the error, notes and advice to stderr. Returns the exit code.
 pub(crate) fn print_error(error: &CliError, notes: &[String]) -> u8 {
     output::err(format!("error: {error}"));
-    // What is wrong with a URL itself is said with where the URL is from.
+    // A usage error already names the option or variable that supplied the URL.
     if !matches!(error, CliError::Interrupted | CliError::Usage(_)) {
         notes.iter().for_each(output::err);
     }
@@ -43,12 +43,11 @@ pub(crate) const fn code(error: &CliError) -> u8 {
     }
 }
 
-/// What a reader of JSON gets where there is nothing else to tell.
 pub(crate) fn error_object(error: &str, advice: Option<&str>, code: u8) -> serde_json::Value {
     serde_json::json!({ "error": error, "remedy": advice, "exitCode": code })
 }
 
-/// A text that quotes what somebody typed, without what stands between user and host of a URL.
+/// Masks the password of every URL in `text`.
 pub(crate) fn without_passwords(text: &str) -> String {
     let mut parts = text.split("://");
     let mut hidden = parts.next().unwrap_or_default().to_owned();

@@ -1,3 +1,5 @@
+//! Signal handling: the first signal stops a command gracefully, and the second aborts it.
+
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -6,28 +8,27 @@ use tokio_util::sync::CancellationToken;
 use crate::error::CliError;
 use crate::output;
 
-/// Signals so close to the first are the same wish: `timeout` signals the process and then its group.
+/// Signals this close to the first count as one, because `timeout` signals the process and then its group.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 
-/// Who waits so long is told for whom.
+/// How long an operation may block before the user is told what it waits for.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
-/// What a run of processes does at the first of them.
-pub(crate) const CLEANING_UP: &str = "ending its processes and removing what it made";
+pub(crate) const CLEANING_UP: &str = "stopping child processes and cleaning up";
 
-/// Ready at each Ctrl-C, Ctrl-\, SIGTERM or end of the terminal after this call. From then on those signals no longer end
-/// the process by themselves: it is cleaning up, which is said.
+/// Takes over SIGINT, SIGQUIT, SIGTERM and SIGHUP, and returns a closure that waits for the next of them. On the first,
+/// it prints `operation`, which describes the cleanup.
 pub(crate) fn interrupted(operation: &'static str) -> Result<impl AsyncFnMut(), CliError> {
-    let wait = |kind| signal(kind).map_err(CliError::context("waiting for signals"));
+    let wait = |kind| signal(kind).map_err(CliError::context("failed to install signal handlers"));
     let mut int = wait(SignalKind::interrupt())?;
     let mut quit = wait(SignalKind::quit())?;
     let mut term = wait(SignalKind::terminate())?;
-    // `nohup` ignores it, and a run that was to outlive its terminal does.
+    // Under `nohup`, SIGHUP stays ignored so that the command outlives its terminal.
     let mut hangup = if ignores(SignalKind::hangup()) { None } else { Some(wait(SignalKind::hangup())?) };
     let mut received_first = false;
     let mut listening: Option<Instant> = None;
     Ok(async move || {
-        // Since when a second one is waited for. What is there by then came with the first, however late that was heard.
+        // The debounce starts when the wait for a second signal starts: signals queued by then arrived with the first.
         let since = received_first.then(|| *listening.get_or_insert_with(Instant::now));
         loop {
             tokio::select! {
@@ -39,19 +40,20 @@ pub(crate) fn interrupted(operation: &'static str) -> Result<impl AsyncFnMut(), 
             let Some(since) = since else {
                 received_first = true;
                 output::err(format!(
-                    "interrupted: {operation}; another Ctrl-C, a second or more after this one, ends it at once"
+                    "interrupted: {operation}; to exit immediately, wait a second and press Ctrl-C once more"
                 ));
                 return;
             };
             if since.elapsed() >= DEBOUNCE {
-                output::err("interrupted again: ending at once");
+                output::err("interrupted again: exiting immediately");
                 return;
             }
         }
     })
 }
 
-/// Does what can be ended at any point: the first signal asks it to stop, which `action` describes, and the second one ends it.
+/// Runs an operation that is safe to abort. The first signal prints `action` and cancels the token; the second drops
+/// the operation.
 pub(crate) async fn stoppable(
     action: &'static str,
     operation: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CliError>,
@@ -69,7 +71,7 @@ pub(crate) async fn stoppable(
     }
 }
 
-/// What is done unless somebody interrupts it, which must lose nothing. Who waits for long is told for whom.
+/// Runs a cancel-safe operation until `stop` is cancelled. If it is slow, prints that it is waiting for `target`.
 pub(crate) async fn unless_stopped<T>(
     stop: &CancellationToken,
     target: &str,
@@ -93,7 +95,7 @@ async fn next(signal: &mut Option<Signal>) {
     }
 }
 
-/// Whether whoever started this program made it ignore a signal. Known on Linux alone.
+/// Whether the signal was inherited as ignored. Always `false` outside Linux.
 fn ignores(kind: SignalKind) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,3 +1,5 @@
+//! The `lab` command, and the adapters to the lab crate that `demo` shares.
+
 use std::path::PathBuf;
 
 use aftercommit_diagnostics::describe;
@@ -12,7 +14,7 @@ use crate::output;
 
 pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     let interrupted = interrupted(CLEANING_UP)?;
-    let (broker, database) = args.run.urls(Some(args.product))?;
+    let (broker, database) = args.run.urls(Some(args.kind))?;
     let counter = args.counter.map(Into::into);
     let parent = args.out.map_or_else(data_folder, Ok)?;
     let name = match args.experiment {
@@ -26,7 +28,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
         args::Experiment::ConsumerCrash => experiment.consumer_crash(&progress, interrupted).await?,
         args::Experiment::LeaseTakeover => experiment.lease_takeover(&progress, interrupted).await?,
     };
-    // Before it is told, since there is one answer; but the answer is given even if no copy can be stored any more.
+    // Store first, so that the single JSON object can include a storage error. The result is printed either way.
     let stored = archive.store(&report).map_err(CliError::from);
     if args.run.json {
         output::out(json(&report, stored.as_ref().err()))
@@ -59,11 +61,11 @@ fn print(report: &Report) {
     output::out(format!("\n{}", report.card).trim_end());
 }
 
-/// As the XDG base directories have it: a relative path there does not count.
+/// Follows the XDG base directory specification, which ignores relative paths.
 fn data_folder() -> Result<PathBuf, CliError> {
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let data = absolute("XDG_DATA_HOME").or_else(|| Some(absolute("HOME")?.join(".local/share")));
-    let data = data.ok_or_else(|| CliError::Usage("there is no home folder: say --out DIR".to_owned()))?;
+    let data = data.ok_or_else(|| CliError::Usage("no home folder found; pass --out DIR".to_owned()))?;
     Ok(data.join("aftercommit/lab"))
 }
 

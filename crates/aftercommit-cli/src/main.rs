@@ -1,5 +1,5 @@
-//! The program `aftercommit`: a demonstration that survives crashes, crash experiments, migrations, a relay, and what
-//! operators need for inboxes, outboxes and dead letters.
+//! The `aftercommit` program: migrations, a relay, operator commands for inboxes, outboxes and dead letters, a demo and
+//! crash experiments.
 
 mod args;
 mod database;
@@ -11,6 +11,7 @@ mod inbox;
 mod interrupt;
 mod lab;
 mod message;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migrate;
 mod outbox;
 mod output;
@@ -36,12 +37,12 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            let error = CliError::context("starting threads")(error);
+            let error = CliError::context("failed to start the async runtime")(error);
             return ExitCode::from(exit::report(&error, command.json(), &[]));
         }
     };
     let code = runtime.block_on(run(command));
-    // Whoever interrupted it twice waits for no thread of it.
+    // After a second interrupt, the process must not wait for blocked threads.
     runtime.shutdown_background();
     code
 }
@@ -51,7 +52,10 @@ async fn run(command: Command) -> ExitCode {
     let done = match command {
         Command::Demo(args) => demo::run(args).await,
         Command::Lab(args) => lab::run(args).await,
+        #[cfg(any(feature = "postgres", feature = "sqlite"))]
         Command::Migrate(args) => migrate::run(&args).await,
+        #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
+        Command::Migrate(args) => args.database().and(Err(CliError::NotCompiled(vec!["postgres", "sqlite"]))),
         Command::Relay(args) => relay::run(&args).await,
         Command::Dlq(args) => dlq::run(args.command).await,
         Command::Outbox(args) => outbox::run(&args.command).await,
@@ -74,34 +78,34 @@ async fn run(command: Command) -> ExitCode {
     finish(code)
 }
 
-/// The exit code, unless what was asked for could not be written.
+/// Turns success into a failure if the output could not be written.
 fn finish(code: u8) -> ExitCode {
     match output::write_error() {
         Some(error) if code == exit::OK => {
-            output::err(format!("error: the standard output cannot be written: {error}"));
-            output::err("make room there, or send it somewhere else");
+            output::err(format!("error: failed to write to stdout: {error}"));
+            output::err("free space there, or redirect the output elsewhere");
             ExitCode::from(exit::NOT_RUN)
         }
         _ => ExitCode::from(code),
     }
 }
 
-/// Help and version, or what is wrong with the command line.
+/// Prints the help, the version or a usage error.
 fn report_parse_error(error: &clap::Error) -> ExitCode {
     let code = u8::try_from(error.exit_code()).unwrap_or(exit::USAGE);
     let text = error.render().to_string();
     let redacted = exit::without_passwords(&text);
-    // As it is, with its colours, unless it is an error that quotes what nobody shall see.
+    // Let clap print, with colours, unless the error quotes a password.
     if !error.use_stderr() || redacted == text {
         output::record_write(error.print());
     } else {
         output::err(redacted.trim_end());
     }
     if error.use_stderr() && std::env::args_os().any(|word| word == "--json") {
-        // Its first paragraph; how it is used is for people.
-        let value = redacted.split("\n\n").next().unwrap_or_default().split_whitespace();
-        let value = value.collect::<Vec<_>>().join(" ");
-        output::out(exit::error_object(value.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
+        // Only the first paragraph; the rest is the usage text.
+        let words = redacted.split("\n\n").next().unwrap_or_default().split_whitespace();
+        let message = words.collect::<Vec<_>>().join(" ");
+        output::out(exit::error_object(message.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
     }
     finish(code)
 }
@@ -109,11 +113,11 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
 const DEFAULT_FILTER: &str =
     "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info";
 
-/// What a relay warns of has no other way to who runs it.
+/// The log is the only way that a relay's warnings reach the operator.
 const RELAY_FILTER: &str = "aftercommit=warn";
 
-/// Errors and destinations that are silent, or what `RUST_LOG` says. The AMQP client is left out: it calls its own farewells
-/// errors. So are events that failed, of which `relay` says more.
+/// Logs errors and stalled destinations, unless `RUST_LOG` is set. By default lapin is off because it logs intentional
+/// disconnects as errors, and so are failed events, which `relay` prints in more detail.
 fn log_to_stderr(command: &Command) {
     use tracing_subscriber::EnvFilter;
     let more = if matches!(command, Command::Relay(_)) { RELAY_FILTER } else { "" };
@@ -122,12 +126,10 @@ fn log_to_stderr(command: &Command) {
     let filter = match value.map(|value| value.to_str().and_then(|value| EnvFilter::try_new(value).ok())) {
         None => default(),
         Some(Some(filter)) => filter,
-        // Its processes would say it again.
+        // The parent process has already warned.
         Some(None) if matches!(command, Command::Role) => default(),
         Some(None) => {
-            output::err(
-                "the variable RUST_LOG is not understood, and passed over: write RUST_LOG=info, or leave it out",
-            );
+            output::err("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
             default()
         }
     };

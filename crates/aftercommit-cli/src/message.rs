@@ -1,4 +1,4 @@
-//! Messages for readers: whatever is in them, it moves no cursor and has an end.
+//! Prints messages safely: control characters are escaped and bodies are truncated.
 
 use std::fmt::Write as _;
 
@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use crate::output;
 
-/// The most bytes of a body that are shown as text, and as numbers.
+/// Limits on the part of a body that is shown.
 const MAX_TEXT_BYTES: usize = 16 * 1024;
 const MAX_HEX_BYTES: usize = 256;
 
-/// Headers by their names, where some are not the producer's.
+/// Selects, by name, the headers to show.
 pub(crate) type HeaderFilter = fn(&str) -> bool;
 
-/// What is known of a message beside it, and then the message.
+/// Prints `fields`, then the message's metadata, headers and body.
 pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_shown: HeaderFilter) {
     let print = |name: &str, value: &str| output::out(format!("{name:16} {value}"));
     for (name, value) in fields {
@@ -38,7 +38,7 @@ pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_s
     }
     let Some(bytes) = &message.body else { return output::out("no body") };
     let preview = preview(bytes);
-    let more = if preview.is_truncated { ", the beginning (--raw writes all)" } else { "" };
+    let more = if preview.is_truncated { ", truncated (--raw writes all of it)" } else { "" };
     output::out(format!(
         "body, {} bytes, as {}{more}:\n{}",
         bytes.len(),
@@ -47,15 +47,15 @@ pub(crate) fn print(fields: Vec<(&'static str, String)>, message: &Message, is_s
     ));
 }
 
-/// The bytes of the body, and nothing else.
+/// Writes only the body, unmodified.
 pub(crate) fn raw(message: &Message) {
     match &message.body {
         Some(body) => output::raw(body),
-        None => output::err("this message has no body, which is not the same as an empty one"),
+        None => output::err("the message has no body (null, not empty)"),
     }
 }
 
-/// Adds the message to what is known beside it.
+/// Adds the message's metadata, headers and body to a JSON object.
 pub(crate) fn add(message: &Message, is_shown: HeaderFilter, object: &mut Value) {
     for (name, value) in
         ["key", "schemaVersion", "traceId", "correlationId"].into_iter().zip(extra_fields(message))
@@ -72,7 +72,7 @@ pub(crate) fn add(message: &Message, is_shown: HeaderFilter, object: &mut Value)
     }
 }
 
-/// What a list has no room for.
+/// The metadata that `list` omits.
 fn extra_fields(message: &Message) -> [(&'static str, Option<String>); 4] {
     let key = message.key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned());
     [
@@ -83,12 +83,10 @@ fn extra_fields(message: &Message) -> [(&'static str, Option<String>); 4] {
     ]
 }
 
-/// What is shown of a body.
 struct Preview {
     text: String,
-    /// `text`, or `hex` where it is none.
+    /// `text`, or `hex` if the body is not UTF-8.
     form: &'static str,
-    /// Whether there is more.
     is_truncated: bool,
 }
 
@@ -105,7 +103,7 @@ fn preview(body: &[u8]) -> Preview {
     Preview { text: part.to_owned(), form: "text", is_truncated: part.len() < all.len() }
 }
 
-/// Control characters as escapes, but for the ends of lines and tabs.
+/// Escapes control characters other than newline and tab.
 fn escape_controls(text: &str) -> String {
     let needs_escape = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
     text.chars().fold(String::with_capacity(text.len()), |mut out, c| {
@@ -126,7 +124,7 @@ fn text(value: &HeaderValue) -> String {
     readable(&text, MAX_FIELD)
 }
 
-/// As JSON has it. A table has each name once there, the last one.
+/// If a table repeats a name, the last value wins.
 fn json_of(value: &HeaderValue) -> Value {
     if let Some(text) = value.as_str() {
         return text.into();
@@ -147,7 +145,7 @@ fn json_of(value: &HeaderValue) -> Value {
     }
 }
 
-/// In the order of the wire: a name may be there twice.
+/// A list in wire order, because a name may occur more than once.
 fn list(headers: &Headers, is_shown: HeaderFilter) -> Value {
     let one = |(name, value): (&str, &HeaderValue)| json!({ "name": name, "value": json_of(value) });
     headers.iter().filter(|(name, _)| is_shown(name)).map(one).collect()

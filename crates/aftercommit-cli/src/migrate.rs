@@ -1,29 +1,26 @@
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+//! The `migrate` command.
+
 mod wait;
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 use std::error::Error;
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 use aftercommit::inbox::{Fault, InboxStore as _, StoreError};
 #[cfg(feature = "postgres")]
 use aftercommit::outbox::OutboxStore as _;
+use aftercommit_diagnostics::describe;
 
 use crate::args::MigrateArgs;
 use crate::error::CliError;
-use crate::exit;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-use crate::output;
+use crate::{exit, output};
 
-/// What to do about tables that are not ours, or not as this program knows them.
+/// Advice for tables that belong to another application, or to a newer version.
 #[cfg(feature = "postgres")]
-const SCHEMA_ADVICE: &str = "run the program that made these tables, or a newer one; tables of somebody else: name another schema \
-    with --schema NAME";
+const SCHEMA_ADVICE: &str = "use the version that created these tables, or a newer one; if they belong to another application, \
+    choose another schema with --schema NAME";
 #[cfg(feature = "sqlite")]
-const FILE_ADVICE: &str = "run the program that made these tables, or a newer one; tables of somebody else: name another file with \
-    --database sqlite:FILE";
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-const RETRY_ADVICE: &str = "mend that, and run it again: a migration is done as a whole or not at all";
+const FILE_ADVICE: &str = "use the version that created these tables, or a newer one; if they belong to another application, \
+    choose another file with --database sqlite:FILE";
+const RETRY_ADVICE: &str = "fix the cause, then run the command again; a migration is atomic";
 
 pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
     let url = args.database()?;
@@ -66,7 +63,7 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
         if !pending.is_empty() {
             let tables = pending.join(", ");
             output::err(format!(
-                "this role may not create {tables}; for lease mode and retention, run it as the schema's owner"
+                "this role is not allowed to create {tables}; to use lease mode or retention, migrate as the schema's owner"
             ));
             before.1.clear();
         }
@@ -86,15 +83,13 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
 async fn sqlite(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
     use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 
-    if args.schema.is_some() {
-        return Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned()));
-    }
+    crate::database::reject_schema(args.schema.as_deref())?;
     let path = sqlite_file(url)?;
     let location = path.display().to_string();
     let opened = SqliteInbox::open(&path, SqliteInboxOptions::default()).await;
     let store = opened.map_err(|error| failed(error, &location, FILE_ADVICE))?;
     let done = migrate_file(&store, &location).await;
-    // The last one to leave takes the write-ahead log along.
+    // Closing the last connection removes the write-ahead log.
     store.pool().close().await;
     done
 }
@@ -118,82 +113,73 @@ async fn migrate_file(store: &aftercommit::sql::SqliteInbox, location: &str) -> 
         store.migrate().await.map_err(failed)?;
         Ok::<_, CliError>((before, version().await.map_err(version_error)?))
     };
-    let holder = async || format!("another program has a transaction open in {location}: end it there");
+    let holder =
+        async || format!("another program has a transaction open in {location}; end that transaction");
     let (before, after) = wait::with_notice(migrated, holder).await?;
     report_check(store.check().await, location)?;
     report(location, before, after);
     Ok(())
 }
 
-/// The versions are written down, so what somebody has dropped is not made again.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+/// Applied versions are recorded, so a migration does not recreate what was dropped later. The check finds that.
 fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), CliError> {
-    const RESTORE: &str = "do what the error says. What was dropped or changed comes from a backup; or, if nothing in them is needed, drop all \
-        tables that `migrate` makes, inbox_schema_versions among them, and run it again";
+    const RESTORE: &str = "restore what was dropped or altered from a backup; or, if the data is not needed, drop all tables that \
+        `migrate` creates, including inbox_schema_versions, and run it again";
     match checked {
         Ok(()) => Ok(()),
-        Err(error) if error.fault() == Fault::Schema => Err(CliError::context_or(
-            format!("the tables in {location} cannot be used as they are"),
-            RESTORE,
-        )(error)),
+        Err(error) if error.fault() == Fault::Schema => {
+            Err(CliError::context_or(format!("the tables in {location} are unusable"), RESTORE)(error))
+        }
         Err(error) => {
             output::err(format!(
-                "consumers and relays will not start there: {}",
-                aftercommit_diagnostics::describe(&error)
+                "consumers and relays will not start on this database: {}",
+                describe(&error)
             ));
             Ok(())
         }
     }
 }
 
-/// Says what a migration did.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+/// Prints what the migration changed.
 fn report(location: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
     let (before, after, added) = (before.unwrap_or_default(), after.unwrap_or_default(), added.join(", "));
     if before == 0 {
         output::out(format!(
-            "made inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in {location}, version {after}"
+            "created inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in {location}, version {after}"
         ));
     } else if before != after {
-        output::out(format!("brought the tables in {location} from version {before} to {after}"));
+        output::out(format!("upgraded the tables in {location} from version {before} to {after}"));
     } else if added.is_empty() {
-        output::out(format!("nothing to do: the tables in {location} are of version {after}"));
+        output::out(format!("nothing to do: the tables in {location} are at version {after}"));
     }
     if !added.is_empty() {
         output::out(format!("added {added} in {location}, version {after}"));
     }
 }
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 fn failed(error: StoreError, location: &str, tables: &'static str) -> CliError {
-    let what = format!("making the tables in {location}");
+    let what = format!("failed to migrate {location}");
     let advice = if error.fault() == Fault::Schema { tables } else { RETRY_ADVICE };
     match error {
-        // Its own text names settings that this command line does not have.
+        // The store's own message names settings that the CLI does not have.
         error if error.fault() == Fault::Schema && error.source().is_some() => CliError::failed(
-            format!("{what}: some of these names are taken, or the tables were changed by somebody else"),
+            format!("{what}: a table name is already in use, or the tables were altered"),
             advice,
         ),
         error => CliError::context_or(what, advice)(error),
     }
 }
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 fn version_error(error: aftercommit::sql::sqlx::Error, tables: &'static str) -> CliError {
-    CliError::context_or("asking for the version of the tables", tables)(error)
-}
-
-#[cfg(not(all(feature = "postgres", feature = "sqlite")))]
-fn missing(feature: &'static str) -> Result<(), CliError> {
-    Err(CliError::NotCompiled(vec![feature]))
+    CliError::context_or("failed to read the schema version", tables)(error)
 }
 
 #[cfg(not(feature = "postgres"))]
 async fn postgres(_: &MigrateArgs, _: &str) -> Result<(), CliError> {
-    missing("postgres")
+    Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
 async fn sqlite(_: &MigrateArgs, _: &str) -> Result<(), CliError> {
-    missing("sqlite")
+    Err(CliError::NotCompiled(vec!["sqlite"]))
 }

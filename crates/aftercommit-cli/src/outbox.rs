@@ -1,4 +1,4 @@
-//! The outbox in an operator's hands.
+//! The `outbox` commands.
 
 mod action;
 mod format;
@@ -13,13 +13,14 @@ use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 use crate::relay::TABLES_ADVICE;
+use action::Action;
 
-const ON_INTERRUPT: &str = "finishing the events in hand";
-const NOT_FOUND: &str = "there is no such event";
+const ON_INTERRUPT: &str = "finishing the current batch";
+const NOT_FOUND: &str = "event not found";
 const LABEL: DatabaseLabel = DatabaseLabel { name: "the outbox's database", advice: TABLES_ADVICE };
 
 pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
-    // Ended at any point, it leaves each event as it was or as it was to be.
+    // Safe to abort at any point, because each event changes atomically.
     stoppable(ON_INTERRUPT, async |stop| {
         let (filter, events) = (command.filter()?, command.events());
         let url = events.database()?;
@@ -31,11 +32,9 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
             OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
             OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
             OutboxCommand::Retry(args) => {
-                action::run(action::Action::Retry, &args.action, filter, outbox, stop).await
+                action::run(Action::Retry, &args.action, filter, outbox, stop).await
             }
-            OutboxCommand::Discard(args) => {
-                action::run(action::Action::Discard, args, filter, outbox, stop).await
-            }
+            OutboxCommand::Discard(args) => action::run(Action::Discard, args, filter, outbox, stop).await,
         };
         database.close().await;
         done
@@ -45,14 +44,13 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
 
 async fn unless_stopped<T>(
     stop: &CancellationToken,
-    doing: impl Future<Output = Result<T, CliError>>,
+    operation: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    interrupt::unless_stopped(stop, "the database", doing).await
+    interrupt::unless_stopped(stop, "the database", operation).await
 }
 
-/// For `map_err`.
 fn failed(error: StoreError) -> CliError {
-    const RETRY_ADVICE: &str = "nothing is lost: run it again";
+    const RETRY_ADVICE: &str = "nothing is lost; run the command again";
     let advice = if error.is_retryable() { RETRY_ADVICE } else { TABLES_ADVICE };
     CliError::new(error, Some(advice))
 }

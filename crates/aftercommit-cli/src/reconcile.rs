@@ -1,4 +1,5 @@
-//! Two services' databases, compared by a business key. They share no transaction, so nothing else says what got lost.
+//! `inbox reconcile`: compares two services' databases by a business key. They share no transaction, so only such a
+//! comparison reveals a lost message.
 
 mod compare;
 mod keys;
@@ -16,12 +17,11 @@ use crate::output;
 use compare::{Findings, compare};
 use keys::KeyQuery;
 
-/// How often somebody who waits is told that it goes on.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CliError> {
-    // It only reads.
-    stoppable("ending", async |stop: &CancellationToken| {
+    // Safe to abort at any point, because it only reads.
+    stoppable("stopping", async |stop: &CancellationToken| {
         let done = stop.run_until_cancelled(reconcile(args)).await;
         done.unwrap_or(Err(CliError::Interrupted))
     })
@@ -40,7 +40,9 @@ async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
             loop {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
                 let [first, second] = read.each_ref().map(|count| count.get());
-                output::err(format!("read {first} keys here and {second} there, and it goes on"));
+                output::err(format!(
+                    "read {first} keys from the first database and {second} from the second so far"
+                ));
             }
         };
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Sending the events of an outbox until somebody ends it.
+//! The `relay` command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,37 +12,28 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::RelayArgs;
 use crate::error::CliError;
-use crate::interrupt::interrupted;
+use crate::interrupt::stoppable;
 use crate::{exit, output, shell};
 
-const ON_INTERRUPT: &str = "claiming no more and finishing what is on its way";
-/// What is wrong is in the error's text, with what to do; but that speaks to programs.
-pub(crate) const TABLES_ADVICE: &str = "do what the error says. Where tables are missing: is that the producing service's database, with the schema \
-    that it uses (--schema NAME)? `aftercommit migrate` makes them";
+const ON_INTERRUPT: &str = "finishing the events in flight";
+/// The store's error names the fix in terms of the library's API; this adds the CLI's equivalent.
+pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are missing, check that this is the producer's \
+    database and schema (--schema NAME), or create them with `aftercommit migrate`";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
     let (broker, database) = (args.broker()?, args.database()?);
-    let mut interrupted = interrupted(ON_INTERRUPT)?;
-    let stop = CancellationToken::new();
-    let twice = async {
-        interrupted().await;
-        stop.cancel();
-        interrupted().await;
-    };
-    let relaying = async {
+    // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
+    stoppable(ON_INTERRUPT, async |stop| {
         let broker = aftercommit::connect(&broker).await;
-        let broker = broker.map_err(CliError::context("connecting to the broker"))?;
+        let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
         if database.starts_with("sqlite:") {
-            sqlite(args, &database, broker, &stop).await
+            sqlite(args, &database, broker, stop).await?;
         } else {
-            postgres(args, &database, broker, &stop).await
+            postgres(args, &database, broker, stop).await?;
         }
-    };
-    // Ended at any point, it leaves events that another relay sends, or this one later.
-    tokio::select! {
-        done = relaying => done.map(|()| exit::OK),
-        () = twice => Err(CliError::Interrupted),
-    }
+        Ok(exit::OK)
+    })
+    .await
 }
 
 async fn relay<S: OutboxStore>(
@@ -54,7 +45,7 @@ async fn relay<S: OutboxStore>(
     let schema = args.schema.clone();
     let mut relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
         output::err(format!(
-            "the event {} failed and stays in the outbox: {}; {}",
+            "event {} failed and remains in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
             readable(&event.error, MAX_ERROR),
             retry_advice(&event.event_id, schema.as_deref())
@@ -64,7 +55,7 @@ async fn relay<S: OutboxStore>(
         relay = relay.reaching(consumer);
     }
     let running = relay.start(broker).await.map_err(failed)?;
-    output::err("sending events; Ctrl-C ends it");
+    output::err("publishing events; press Ctrl-C to stop");
     let signals = running.signals().to_vec();
     let until = async {
         tokio::select! {
@@ -75,29 +66,27 @@ async fn relay<S: OutboxStore>(
     running.until(until).await.map_err(failed)
 }
 
-/// What to do about an event that failed. Whoever writes events chooses their ids, and an operator pastes this into a shell.
+/// Suggests a command for a failed event. The id is untrusted and the operator pastes the command into a shell.
 fn retry_advice(id: &str, schema: Option<&str>) -> String {
     if id.chars().any(char::is_control) {
-        return format!("{} has it", shell::outbox(schema, "list --status failed"));
+        return format!("see {}", shell::outbox(schema, "list --status failed"));
     }
     let option = if id.starts_with('-') { "--id=" } else { "--id " };
     let retry = shell::outbox(schema, &format!("retry {option}{}", shell_quote(id)));
-    format!("{retry} sends it again once that is mended")
+    format!("{retry} retries it once the cause is fixed")
 }
 
-/// Says when something does not work any more, and when it does again. Never ends.
+/// Prints when a component becomes unhealthy and when it recovers. Never returns.
 async fn report_health_changes(signals: &[Signal]) {
     let mut known = vec![None; signals.len()];
     loop {
         for (signal, known) in signals.iter().zip(&mut known) {
             let reason = signal.reason();
             match &reason {
-                // Its words may change with each try.
+                // Report an outage once, although its reason may change with each attempt.
                 Some(_) if known.is_some() => continue,
-                Some(reason) => output::err(format!("no events leave now: {}: {reason}", signal.part())),
-                None if known.is_some() => {
-                    output::err(format!("events leave again: {} works", signal.part()))
-                }
+                Some(reason) => output::err(format!("publishing paused: {}: {reason}", signal.part())),
+                None if known.is_some() => output::err(format!("publishing resumed: {}", signal.part())),
                 None => {}
             }
             *known = reason;
@@ -124,7 +113,7 @@ async fn postgres(
     use aftercommit::sql::PgInbox;
     let options = crate::database::postgres_options(args.schema.as_deref())?;
     let inbox = PgInbox::connect_with(url, options).await;
-    let inbox = inbox.map_err(CliError::context("connecting to the database"))?;
+    let inbox = inbox.map_err(CliError::context("failed to connect to the database"))?;
     relay(args, inbox.outbox(), broker, stop).await
 }
 
@@ -136,18 +125,15 @@ async fn sqlite(
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
     use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
-    if args.schema.is_some() {
-        return Err(CliError::Usage("SQLite has no schemas: leave --schema out".to_owned()));
-    }
+    crate::database::reject_schema(args.schema.as_deref())?;
     let path = sqlite_file(url)?;
     if !path.exists() {
-        let what = format!("there is no file {}", path.display());
-        return Err(CliError::failed(what, TABLES_ADVICE));
+        return Err(CliError::failed(format!("file {} does not exist", path.display()), TABLES_ADVICE));
     }
     let inbox = SqliteInbox::open(path, SqliteInboxOptions::default()).await;
-    let inbox = inbox.map_err(CliError::context("opening the database"))?;
+    let inbox = inbox.map_err(CliError::context("failed to open the database"))?;
     let done = relay(args, inbox.outbox(), broker, stop).await;
-    // The last one to leave takes the write-ahead log along.
+    // Closing the last connection removes the write-ahead log.
     inbox.pool().close().await;
     done
 }
@@ -173,6 +159,6 @@ mod tests {
             retry_advice("-x", Some("shop")).starts_with("`aftercommit outbox retry --schema shop --id=-x` ")
         );
         assert!(retry_advice("it's $(rm x)", None).contains(r"--id 'it'\''s $(rm x)'`"));
-        assert_eq!(retry_advice("a\nb", None), "`aftercommit outbox list --status failed` has it");
+        assert_eq!(retry_advice("a\nb", None), "see `aftercommit outbox list --status failed`");
     }
 }

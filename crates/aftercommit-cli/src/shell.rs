@@ -1,8 +1,8 @@
-//! Commands that somebody pastes into a shell.
+//! Builds commands for the operator to paste into a shell.
 
 use aftercommit_diagnostics::shell_quote;
 
-/// `aftercommit outbox` with these words, for the outbox of this schema: without it the command would mean another service's events.
+/// An `aftercommit outbox` command. It repeats `--schema`, because otherwise it could affect another service's events.
 pub(crate) fn outbox(schema: Option<&str>, words: &str) -> String {
     let (verb, rest) = words.split_once(' ').unwrap_or((words, ""));
     let schema = schema.map(|name| format!(" --schema {}", shell_quote(name))).unwrap_or_default();

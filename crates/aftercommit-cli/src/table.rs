@@ -1,12 +1,12 @@
-//! Lists for people, and what stands in them.
+//! Formats text tables and their cells.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The most bytes of an error in a line.
+/// Maximum length of free text in a cell, in bytes.
 pub(crate) const MAX_CELL: usize = 100;
 
-/// Aligned, under a line that says what is what.
+/// Returns the header and the rows as aligned lines.
 pub(crate) fn aligned<const N: usize>(
     head: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
@@ -29,7 +29,7 @@ pub(crate) fn at(time: Option<OffsetDateTime>) -> Option<String> {
     time.and_then(|time| time.format(&Rfc3339).ok())
 }
 
-/// Short enough for a line.
+/// Formats a time without fractional seconds.
 pub(crate) fn to_the_second(time: Option<OffsetDateTime>) -> Option<String> {
     at(time.and_then(|time| time.replace_nanosecond(0).ok()))
 }

@@ -30,6 +30,7 @@ pub fn check_broker_url(url: &str) -> Result<&'static str, UrlError> {
             unsupported("broker", &scheme, &schemes)
         }
         ConnectError::NotCompiled { feature, .. } => UrlError::NotCompiled(feature),
+        #[cfg(feature = "rabbitmq")]
         ConnectError::Unencoded { .. } => UrlError::Invalid(error.to_string()),
         #[cfg(feature = "rabbitmq")]
         _ if url.starts_with("amqp") && url::Url::parse(url).is_err() => UrlError::Invalid(format!(

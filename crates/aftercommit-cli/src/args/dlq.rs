@@ -1,4 +1,4 @@
-//! `dlq` and what can be said to it.
+//! The arguments of `dlq`.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::duration::parse_duration;
 use super::url;
 use crate::error::CliError;
 
-pub(crate) const DLQ_EXAMPLES: &str = "\
+const DLQ_EXAMPLES: &str = "\
 Examples:
-  aftercommit dlq list --broker amqp://guest:guest@127.0.0.1:25472 --source orders --consumer billing --class poison
-  aftercommit dlq show --broker kafka://127.0.0.1:25492 --source orders --consumer billing --id evt-17
+  aftercommit dlq list --broker amqp://guest:guest@localhost:5672 --source orders --consumer billing --class poison
+  aftercommit dlq show --broker kafka://localhost:9092 --source orders --consumer billing --id evt-17
   aftercommit dlq replay --broker sqlqueue:orders.db --source orders --consumer billing --all --database sqlite:billing.db
   aftercommit dlq discard --broker sqlqueue:orders.db --source orders --consumer billing --older-than 30d --dry-run";
 
@@ -27,16 +27,16 @@ pub(crate) struct DlqArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlqCommand {
-    /// List letters; they stay where they are
+    /// List dead letters without removing them
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
-    /// Show all that is known of one letter, with its headers and its body; it stays
+    /// Show one dead letter with its headers and body, without removing it
     #[command(after_help = SHOW_EXAMPLES)]
     Show(ShowArgs),
-    /// Send messages to the consumer that gave them up, and to nobody else; a letter goes once the broker has confirmed that
+    /// Resend dead letters to this consumer only, removing each once the broker confirms the resend
     #[command(after_help = REPLAY_EXAMPLES)]
     Replay(ReplayArgs),
-    /// Throw letters away, and their messages with them
+    /// Delete dead letters permanently
     #[command(after_help = DISCARD_EXAMPLES)]
     Discard(ActionArgs),
 }
@@ -79,57 +79,57 @@ impl DlqCommand {
     }
 }
 
-/// Whose letters, and which of them.
-#[derive(clap::Args)]
+/// Selects a consumer's dead letters.
+#[derive(Debug, clap::Args)]
 pub(crate) struct LettersArgs {
-    /// The broker; `sqlqueue:FILE` is a queue in a file [env: AFTERCOMMIT_BROKER_URL]
+    /// Broker URL, such as `amqp://host:5672` or `sqlqueue:FILE` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
-    broker: Option<String>,
+    broker: Option<url::SecretUrl>,
     /// The queue or topic that the consumer reads
     #[arg(long, value_name = "NAME")]
     pub(crate) source: String,
-    /// The consumer that gave them up
+    /// The consumer's name
     #[arg(long, value_name = "NAME")]
     pub(crate) consumer: String,
-    /// Only those that failed in this way
+    /// Only dead letters of this failure class
     #[arg(long, value_enum)]
     class: Option<Class>,
-    /// Only those of this event type
+    /// Only dead letters of this event type
     #[arg(long = "type", value_name = "TYPE")]
     event_type: Option<String>,
-    /// Only those of the message with this id, by which the consumer knows it
+    /// Only dead letters with this message id, as the consumer resolved it
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Only the one at this place, which `list --json` and `show` say (not on RabbitMQ): for messages without an id
+    /// Only the dead letter at this position, from `show` or `list --json`; for messages without an id (not on
+    /// RabbitMQ)
     #[arg(long, value_name = "POSITION")]
     position: Option<String>,
-    /// Only those that failed for the last time before this much time, such as 2h or 7d
+    /// Only dead letters whose last failure is older than this, such as 2h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     older_than: Option<Duration>,
-    /// Only those that failed for the last time within this much time
+    /// Only dead letters whose last failure is newer than this
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     newer_than: Option<Duration>,
-    /// When nothing came for so long and the broker reports no more, all letters count as read. For the first, three times as
-    /// long
+    /// Idle time after which the scan ends, unless the broker reports more dead letters (tripled before the first one)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub(crate) wait: Duration,
-    /// How many letters that stay may be in hand before it gives up looking for more
+    /// Maximum number of skipped dead letters to hold before the scan stops
     #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) look_at: u16,
-    /// Print one JSON object, also when it fails
+    /// Print one JSON object, also on failure
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Class {
-    /// The attempts were used up
+    /// All retries failed
     Transient,
-    /// The message cannot be read
+    /// The message cannot be decoded or has no handler
     Poison,
-    /// Something that must be there is not
+    /// Data that the handler requires is missing
     Invariant,
-    /// The process died while it was handled, again and again
+    /// The process crashed repeatedly while handling the message
     Crash,
 }
 
@@ -145,12 +145,11 @@ impl From<Class> for FailureClass {
 }
 
 impl LettersArgs {
-    /// The broker's URL, every part of which was looked at.
     pub(crate) fn broker(&self) -> Result<String, CliError> {
-        url::BROKER.required(self.broker.as_deref(), "which broker?", check_broker_url)
+        url::BROKER.required(self.broker.as_deref(), check_broker_url)
     }
 
-    /// Whether one letter is meant, which must be there.
+    /// Whether the filter names one dead letter, whose absence is then a failure.
     pub(crate) const fn selects_one(&self) -> bool {
         self.id.is_some() || self.position.is_some()
     }
@@ -179,21 +178,11 @@ impl LettersArgs {
     }
 }
 
-impl std::fmt::Debug for LettersArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URL: it may have a password in it.
-        f.debug_struct("LettersArgs")
-            .field("source", &self.source)
-            .field("consumer", &self.consumer)
-            .finish_non_exhaustive()
-    }
-}
-
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) letters: LettersArgs,
-    /// The most letters to list
+    /// Maximum number of dead letters to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) limit: usize,
 }
@@ -202,33 +191,33 @@ pub(crate) struct ListArgs {
 pub(crate) struct ShowArgs {
     #[command(flatten)]
     pub(crate) letters: LettersArgs,
-    /// Write the bytes of the body to the standard output, and nothing else
+    /// Write only the raw body to stdout
     #[arg(long, conflicts_with = "json")]
     pub(crate) raw: bool,
 }
 
-/// What `replay` and `discard` share.
+/// The arguments that `replay` and `discard` share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ActionArgs {
     #[command(flatten)]
     pub(crate) letters: LettersArgs,
-    /// Needed where nothing says which letters are meant
+    /// Select all dead letters; required if no filter is given
     #[arg(long)]
     all: bool,
-    /// The most letters to do it with
+    /// Maximum number of dead letters to process
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
-    /// Say what would be done, and do nothing
+    /// Print what would be done, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
 impl ActionArgs {
-    /// Which letters. All of them only if that was said.
+    /// The filter. Selecting everything requires `--all`.
     pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         let filter = self.letters.filter();
         if filter.is_all() && !self.all {
-            let which = "which letters? say --id, --class, --type, --position, --older-than or --newer-than, or --all for all of them";
+            let which = "no dead letters selected; pass --id, --class, --type, --position, --older-than, --newer-than or --all";
             return Err(CliError::Usage(which.to_owned()));
         }
         Ok(match self.limit {
@@ -238,44 +227,33 @@ impl ActionArgs {
     }
 }
 
-#[derive(clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct ReplayArgs {
     #[command(flatten)]
     pub(crate) action: ActionArgs,
-    /// The consumer's database: its inbox says which messages were handled meanwhile. `postgres://…` or `sqlite:FILE`
-    /// [env: AFTERCOMMIT_DATABASE_URL]
+    /// The consumer's database (`postgres://…` or `sqlite:FILE`), used to skip messages that were already handled [env:
+    /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// The schema of the inbox's tables (PostgreSQL; default: from the `search_path`)
+    database: Option<url::SecretUrl>,
+    /// PostgreSQL schema of the inbox (default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
-    /// For how long the inbox remembers what was handled
+    /// How long the inbox keeps its records; older dead letters are replayed only with --force
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "7d")]
     pub(crate) retention: Duration,
-    /// Throw away the letters of messages that were handled meanwhile, such as copies: the inbox of --database says which
+    /// Discard dead letters whose message was already handled, according to the inbox in --database
     #[arg(long, conflicts_with = "force")]
     pub(crate) discard_handled: bool,
-    /// Replay also what the inbox speaks against. What it has forgotten may be handled twice
+    /// Replay without checking the inbox. A message whose inbox record was pruned may be handled twice
     #[arg(long)]
     pub(crate) force: bool,
 }
 
 impl ReplayArgs {
-    /// The URL of the consumer's database, if somebody says it and a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<Option<String>, CliError> {
         url::DATABASE
             .given(self.database.as_deref())?
             .map(|given| given.checked(check_database_url))
             .transpose()
-    }
-}
-
-impl std::fmt::Debug for ReplayArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URL: it may have a password in it.
-        f.debug_struct("ReplayArgs")
-            .field("act", &self.action)
-            .field("force", &self.force)
-            .finish_non_exhaustive()
     }
 }

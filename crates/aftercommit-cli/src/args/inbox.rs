@@ -13,7 +13,7 @@ use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
-  aftercommit inbox stats --database postgres://aftercommit@127.0.0.1:25432/aftercommit
+  aftercommit inbox stats --database postgres://app@localhost/shop
   aftercommit inbox show evt-17 --database sqlite:stock.db
   aftercommit inbox prune --database sqlite:stock.db --older-than 7d --dry-run";
 const LIST_EXAMPLES: &str = "\
@@ -36,11 +36,11 @@ A pruned message is handled again if it is redelivered. Downtime does not count 
 consumer last caught up with its broker or, without a configured retention, from its newest record.";
 const RECONCILE_EXAMPLES: &str = "\
 Examples:
-  aftercommit inbox reconcile --database postgres://shop@127.0.0.1:25432/shop --keys \"SELECT id FROM orders WHERE created_at < now() - interval '1 hour'\" --with postgres://stock@127.0.0.1:25432/stock --with-keys \"SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections\"
+  aftercommit inbox reconcile --database postgres://shop@localhost/shop --keys \"SELECT id FROM orders WHERE created_at < now() - interval '1 hour'\" --with postgres://stock@localhost/stock --with-keys \"SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections\"
   aftercommit inbox reconcile --database sqlite:shop.db --keys \"SELECT id FROM orders\" --with sqlite:stock.db --with-keys \"SELECT order_id FROM reservations\" --json
 
-Keys are compared as text, byte by byte: cast them where the two sides write them differently. The databases sort them, so there may be
-any number. UNION ALL keeps what is there twice, UNION hides it. What is on its way is a difference too, and is gone a moment later.";
+Keys are compared as text, byte by byte; cast them if the two sides format them differently. The databases sort them, so their
+number is unlimited. UNION ALL preserves duplicates and UNION hides them. Messages in flight appear as temporary differences.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -53,7 +53,7 @@ pub(crate) struct InboxArgs {
 pub(crate) enum InboxCommand {
     #[command(flatten)]
     Records(RecordsCommand),
-    /// Compare two services' databases by a business key: what has one of them and not the other, and what is there twice
+    /// Compare two services' databases by a business key, and report missing and duplicate keys
     #[command(after_help = RECONCILE_EXAMPLES)]
     Reconcile(ReconcileArgs),
 }
@@ -86,12 +86,12 @@ impl RecordsCommand {
     }
 }
 
-#[derive(clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct RecordsArgs {
     /// The consumer's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// The schema of the inbox (PostgreSQL; default: from the `search_path`)
+    database: Option<url::SecretUrl>,
+    /// PostgreSQL schema of the inbox (default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
     /// Only this consumer (default: all)
@@ -104,7 +104,7 @@ pub(crate) struct RecordsArgs {
 
 impl RecordsArgs {
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), check_database_url)
     }
 
     pub(crate) fn consumer(&self) -> Option<&str> {
@@ -113,13 +113,6 @@ impl RecordsArgs {
 
     pub(super) fn notes(&self) -> Vec<String> {
         url::DATABASE.note(self.database.as_deref()).into_iter().collect()
-    }
-}
-
-impl std::fmt::Debug for RecordsArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The URL may contain a password.
-        f.debug_struct("RecordsArgs").field("consumer", &self.consumer).finish_non_exhaustive()
     }
 }
 
@@ -153,7 +146,7 @@ pub(crate) struct ListArgs {
     /// Only messages in this state
     #[arg(long, value_enum)]
     pub(crate) state: Option<StateName>,
-    /// Only messages handled or last attempted before this time ago, such as 2h or 7d
+    /// Only messages handled or last attempted longer ago than this, such as 2h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) older_than: Option<Duration>,
     /// Only messages handled or last attempted within this time
@@ -190,50 +183,42 @@ pub(crate) struct PruneArgs {
     pub(crate) force: bool,
 }
 
-#[derive(clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct ReconcileArgs {
     /// The first database, usually the producing service's: `postgres://user:password@host:port/database` or `sqlite:FILE`
     /// [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// A query for its keys: one column, one row for each time that something happened. It can only read
+    database: Option<url::SecretUrl>,
+    /// Read-only query for the first database's keys: one column, and one row for each occurrence
     #[arg(long, value_name = "SQL")]
     pub(crate) keys: String,
     /// The second database, usually the consuming service's [env: AFTERCOMMIT_WITH_URL]
     #[arg(long, value_name = "URL")]
-    with: Option<String>,
-    /// A query for its keys
+    with: Option<url::SecretUrl>,
+    /// Read-only query for the second database's keys
     #[arg(long, value_name = "SQL")]
     pub(crate) with_keys: String,
-    /// The schema of the first one's outbox, which is asked for what has not left (PostgreSQL; default: from the `search_path`)
+    /// PostgreSQL schema of the first database's outbox, which is checked for unpublished events (default: from the
+    /// `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
-    /// The most keys of each kind to name
+    /// Maximum number of keys to list for each kind of difference
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) limit: usize,
-    /// Print one JSON object, also when it fails
+    /// Print one JSON object, also on failure
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 impl ReconcileArgs {
-    /// The URLs of both, if a look at them finds nothing.
     pub(crate) fn databases(&self) -> Result<[String; 2], CliError> {
-        let first =
-            url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)?;
-        let second = url::WITH.required(self.with.as_deref(), "with which database?", check_database_url)?;
+        let first = url::DATABASE.required(self.database.as_deref(), check_database_url)?;
+        let second = url::WITH.required(self.with.as_deref(), check_database_url)?;
         Ok([first, second])
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
         let first = url::DATABASE.note(self.database.as_deref());
         first.into_iter().chain(url::WITH.note(self.with.as_deref())).collect()
-    }
-}
-
-impl std::fmt::Debug for ReconcileArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URLs: they may have passwords in them.
-        f.debug_struct("ReconcileArgs").field("keys", &self.keys).finish_non_exhaustive()
     }
 }

@@ -8,36 +8,35 @@ use clap::ValueEnum;
 use super::url;
 use crate::error::CliError;
 
-pub(crate) const DEMO_EXAMPLES: &str = "\
+const DEMO_EXAMPLES: &str = "\
 Examples:
   aftercommit demo
   aftercommit demo --seed 7 --json
   aftercommit demo --order confirm-first
-  aftercommit demo --broker amqp://guest:guest@127.0.0.1:25472 --database postgres://aftercommit@127.0.0.1:25432/aftercommit
-  aftercommit demo --broker kafka://127.0.0.1:25492 --database postgres://aftercommit@127.0.0.1:25432/aftercommit
-  aftercommit demo --broker pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495";
+  aftercommit demo --broker amqp://guest:guest@localhost:5672 --database postgres://app@localhost/shop
+  aftercommit demo --broker kafka://localhost:9092 --database postgres://app@localhost/shop
+  aftercommit demo --broker pulsar://localhost:6650?admin=http://localhost:8080";
 
-/// Where a run takes place, and how it is told.
-#[derive(clap::Args)]
+/// The arguments that `demo` and `lab` share.
+#[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
-    /// The broker; `sqlqueue:` is a file in a temporary folder. If nothing is said, `lab rabbitmq` has
-    /// `amqp://guest:guest@127.0.0.1:25472`, `lab kafka` `kafka://127.0.0.1:25492` and `lab pulsar`
-    /// `pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495`, where `cargo xtask services up` starts them, all else has
-    /// `sqlqueue:` [env: AFTERCOMMIT_BROKER_URL]
+    /// Broker URL. Default: `sqlqueue:`, a temporary file; for `lab rabbitmq`, `amqp://guest:guest@127.0.0.1:25472`;
+    /// for `lab kafka`, `kafka://127.0.0.1:25492`; for `lab pulsar`,
+    /// `pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
-    broker: Option<String>,
-    /// The database; `sqlite:`, a file in a temporary folder, if nothing is said [env: AFTERCOMMIT_DATABASE_URL]
+    broker: Option<url::SecretUrl>,
+    /// Database URL. Default: `sqlite:`, a temporary file [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// Print one JSON object, also when it fails, and no log lines
+    database: Option<url::SecretUrl>,
+    /// Print one JSON object instead of log lines, also on failure
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 impl RunArgs {
-    /// The URLs of broker and database. All that this build lacks of them is one error.
-    pub(crate) fn urls(&self, product: Option<Broker>) -> Result<(String, String), CliError> {
-        match (self.broker(product), self.database()) {
+    /// The broker and database URLs. Missing features for both are reported in one error.
+    pub(crate) fn urls(&self, kind: Option<Broker>) -> Result<(String, String), CliError> {
+        match (self.broker(kind), self.database()) {
             (Err(CliError::NotCompiled(broker)), Err(CliError::NotCompiled(database))) => {
                 Err(CliError::NotCompiled([broker, database].concat()))
             }
@@ -45,12 +44,11 @@ impl RunArgs {
         }
     }
 
-    /// The broker's URL, which must be of a product.
-    fn broker(&self, product: Option<Broker>) -> Result<String, CliError> {
-        let default = product.unwrap_or(Broker::Sqlqueue).url();
+    fn broker(&self, kind: Option<Broker>) -> Result<String, CliError> {
+        let default = kind.unwrap_or(Broker::Sqlqueue).url();
         url::BROKER.or(self.broker.as_deref(), default)?.checked(|url| {
-            if let Some(product) = product {
-                product.check_scheme(url)?;
+            if let Some(kind) = kind {
+                kind.check_scheme(url)?;
             }
             broker_of(url).map_err(CliError::from)
         })
@@ -71,61 +69,53 @@ impl RunArgs {
 pub(crate) struct DemoArgs {
     #[command(flatten)]
     pub(crate) run: RunArgs,
-    /// Decides which orders are sent twice, in which order all are sent, and where the consumer dies
+    /// Random seed for the duplicated orders, the publish order and the crash points
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = seed, allow_negative_numbers = true)]
     pub(crate) seed: u64,
-    /// What comes first; `confirm-first` breaks the promise on purpose
+    /// Order of commit and acknowledgement; `confirm-first` breaks the guarantee on purpose
     #[arg(long, value_enum, default_value_t = Order::CommitFirst)]
     pub(crate) order: Order,
 }
 
 fn seed(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("a seed is a whole number from 0 to {}", u64::MAX))
+    text.parse().map_err(|_| format!("expected a whole number from 0 to {}", u64::MAX))
 }
 
-impl std::fmt::Debug for RunArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URLs: they may have passwords in them.
-        f.debug_struct("RunArgs").field("json", &self.json).finish_non_exhaustive()
-    }
-}
-
-/// What a consumer does first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Order {
-    /// Commit, then tell the broker
+    /// Commit, then acknowledge
     CommitFirst,
-    /// Tell the broker, then commit: a crash between the two loses the message
+    /// Acknowledge, then commit; a crash in between loses the message
     ConfirmFirst,
 }
 
-pub(crate) const LAB_EXAMPLES: &str = "\
+const LAB_EXAMPLES: &str = "\
 Examples:
   aftercommit lab sqlqueue consumer-crash
-  aftercommit lab rabbitmq consumer-crash
-  aftercommit lab kafka consumer-crash
-  aftercommit lab pulsar consumer-crash
-  aftercommit lab rabbitmq consumer-crash --database postgres://aftercommit@127.0.0.1:25432/aftercommit --json
-  aftercommit lab rabbitmq consumer-crash --counter no-inbox --out runs
+  aftercommit lab rabbitmq consumer-crash --broker amqp://guest:guest@localhost:5672
+  aftercommit lab kafka consumer-crash --broker kafka://localhost:9092
+  aftercommit lab pulsar consumer-crash --broker pulsar://localhost:6650
+  aftercommit lab sqlqueue consumer-crash --database postgres://app@localhost/shop --json
+  aftercommit lab sqlqueue consumer-crash --counter no-inbox --out runs
   aftercommit lab sqlqueue lease-takeover
   aftercommit lab sqlqueue lease-takeover --counter no-fencing";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LAB_EXAMPLES)]
 pub(crate) struct LabArgs {
-    /// The broker's product
-    #[arg(value_enum)]
-    pub(crate) product: Broker,
-    /// The experiment
+    /// The broker to run on
+    #[arg(value_enum, value_name = "BROKER")]
+    pub(crate) kind: Broker,
+    /// The experiment to run
     #[arg(value_enum)]
     pub(crate) experiment: Experiment,
     #[command(flatten)]
     pub(crate) run: RunArgs,
-    /// Put a consumer in the real one's place with which the experiment must fail
+    /// Run a counter-experiment: replace the consumer with a faulty one that must fail the experiment
     #[arg(long, value_enum)]
     pub(crate) counter: Option<CounterName>,
-    /// Where a copy of the run is stored: `$XDG_DATA_HOME/aftercommit/lab`, or `~/.local/share/aftercommit/lab`, if
-    /// nothing is said
+    /// Folder for the run's log and card (default: `$XDG_DATA_HOME/aftercommit/lab` or
+    /// `~/.local/share/aftercommit/lab`)
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
 }
@@ -139,7 +129,7 @@ pub(crate) enum Broker {
 }
 
 impl Broker {
-    /// Where it is if nobody says.
+    /// The default URL, which is that of the project's test server.
     const fn url(self) -> &'static str {
         match self {
             Self::Sqlqueue => "sqlqueue:",
@@ -149,7 +139,6 @@ impl Broker {
         }
     }
 
-    /// Whether a URL is one of it.
     fn check_scheme(self, url: &str) -> Result<(), CliError> {
         let schemes: &[&str] = match self {
             Self::Sqlqueue => &["sqlqueue"],
@@ -162,27 +151,27 @@ impl Broker {
             return Ok(());
         }
         let wanted = schemes.join(": or ");
-        Err(CliError::Usage(format!("the broker's URL must begin with {wanted}: for this product")))
+        Err(CliError::Usage(format!("the URL must begin with {wanted}: for this broker")))
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Experiment {
-    /// The consumer dies after its commit and before its confirm
+    /// The consumer crashes between its commit and its acknowledgement
     ConsumerCrash,
-    /// A lease holder is frozen past its lease, another takes over, and the first wakes up
+    /// A lease holder is suspended until its lease expires, another takes over, and the first resumes
     LeaseTakeover,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum CounterName {
-    /// The broker is told before the commit
+    /// Acknowledge before the commit
     ConfirmFirst,
-    /// Effect and inbox row are committed one after the other
+    /// Commit the effect and the inbox record separately
     TwoTransactions,
-    /// There is no inbox
+    /// Use no inbox
     NoInbox,
-    /// For lease-takeover: the handler writes its result without checking the lease's token
+    /// For lease-takeover: write the handler's result without checking the lease token
     NoFencing,
 }
 

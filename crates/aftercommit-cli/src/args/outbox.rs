@@ -1,4 +1,4 @@
-//! `outbox` and what can be said to it.
+//! The arguments of `outbox`.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
-  aftercommit outbox stats --database postgres://aftercommit@127.0.0.1:25432/aftercommit
+  aftercommit outbox stats --database postgres://app@localhost/shop
   aftercommit outbox list --database sqlite:shop.db --status failed
   aftercommit outbox retry --database sqlite:shop.db --destination orders.events";
 const LIST_EXAMPLES: &str = "\
@@ -46,16 +46,16 @@ pub(crate) struct OutboxArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OutboxCommand {
-    /// List events that have not left, those that failed first
+    /// List unpublished events, failed ones first
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
-    /// Show all that is known of one event, with its headers and its body
+    /// Show one event with its headers and body
     #[command(after_help = SHOW_EXAMPLES)]
     Show(ShowArgs),
-    /// Have failed events sent again, at once and with all their attempts
+    /// Make failed events due now, with their attempts reset
     #[command(after_help = RETRY_EXAMPLES)]
     Retry(RetryArgs),
-    /// Throw failed events away: nobody will ever get them, and what waits behind them goes ahead
+    /// Delete failed events permanently, which unblocks later events of their aggregates
     #[command(after_help = DISCARD_EXAMPLES)]
     Discard(ActionArgs),
     /// Count events by destination and status
@@ -74,7 +74,7 @@ impl OutboxCommand {
         }
     }
 
-    /// Which events; an error where nobody says which are to be changed.
+    /// The filter. Fails if `retry` or `discard` has neither a filter nor `--all`.
     pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         match self {
             Self::List(args) => Ok(args.filter.filter(args.status.map(Into::into))),
@@ -90,53 +90,45 @@ impl OutboxCommand {
     }
 }
 
-/// Where the outbox is.
-#[derive(clap::Args)]
+/// The arguments that all `outbox` commands share.
+#[derive(Debug, clap::Args)]
 pub(crate) struct EventsArgs {
-    /// Where the outbox is: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// The outbox's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env:
+    /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// The schema of the outbox's table (PostgreSQL; default: from the `search_path`)
+    database: Option<url::SecretUrl>,
+    /// PostgreSQL schema of the outbox (default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
-    /// Print one JSON object, also when it fails
+    /// Print one JSON object, also on failure
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 impl EventsArgs {
-    /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), check_database_url)
     }
 }
 
-impl std::fmt::Debug for EventsArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URL: it may have a password in it.
-        f.debug_struct("EventsArgs").field("schema", &self.schema).finish_non_exhaustive()
-    }
-}
-
-/// Which events.
 #[derive(Debug, clap::Args)]
 pub(crate) struct FilterArgs {
-    /// Only the one with this id, whatever became of it
+    /// Only the event with this id, in any status
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<String>,
-    /// Only those for this exchange or topic
+    /// Only events for this exchange or topic
     #[arg(long, value_name = "NAME")]
     destination: Option<String>,
-    /// Only those of this event type
+    /// Only events of this type
     #[arg(long = "type", value_name = "TYPE")]
     event_type: Option<String>,
-    /// Only those of this aggregate
+    /// Only events of this aggregate
     #[arg(long, value_name = "ID")]
     aggregate: Option<String>,
-    /// Only those that happened before this much time, such as 2h or 7d
+    /// Only events that occurred longer ago than this, such as 2h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     older_than: Option<Duration>,
-    /// Only those that happened within this much time
+    /// Only events that occurred within this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     newer_than: Option<Duration>,
 }
@@ -157,13 +149,13 @@ impl FilterArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum StatusName {
-    /// It leaves by itself
+    /// Waiting to be published
     Pending,
-    /// A relay holds it
+    /// Claimed by a relay
     Processing,
-    /// The broker has it. These may be very many
+    /// Confirmed by the broker; there may be very many
     Published,
-    /// It was given up, and waits for somebody
+    /// No longer retried; waiting for `retry` or `discard`
     Failed,
 }
 
@@ -184,10 +176,10 @@ pub(crate) struct ListArgs {
     pub(crate) events: EventsArgs,
     #[command(flatten)]
     filter: FilterArgs,
-    /// Only those that this became of; all but the published ones if nothing is said
+    /// Only events in this status (default: all but published)
     #[arg(long, value_enum)]
     status: Option<StatusName>,
-    /// The most events to list
+    /// Maximum number of events to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) limit: usize,
 }
@@ -196,10 +188,10 @@ pub(crate) struct ListArgs {
 pub(crate) struct ShowArgs {
     #[command(flatten)]
     pub(crate) events: EventsArgs,
-    /// Which event
+    /// The event id
     #[arg(long, value_name = "ID")]
     pub(crate) id: String,
-    /// Write the bytes of the body to the standard output, and nothing else
+    /// Write only the raw body to stdout
     #[arg(long, conflicts_with = "json")]
     pub(crate) raw: bool,
 }
@@ -210,35 +202,34 @@ pub(crate) struct StatsArgs {
     pub(crate) events: EventsArgs,
     #[command(flatten)]
     filter: FilterArgs,
-    /// Only those that this became of; all but the published ones if nothing is said
+    /// Only events in this status (default: all but published)
     #[arg(long, value_enum)]
     status: Option<StatusName>,
 }
 
-/// What `retry` and `discard` share.
+/// The arguments that `retry` and `discard` share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ActionArgs {
     #[command(flatten)]
     pub(crate) events: EventsArgs,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
-    /// Needed where nothing says which events are meant
+    /// Select all events; required if no filter is given
     #[arg(long)]
     all: bool,
-    /// The most events to do it with
+    /// Maximum number of events to process
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<usize>,
-    /// Say what would be done, and do nothing
+    /// Print what would be done, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
 impl ActionArgs {
-    /// Which events. All that failed only if that was said.
     fn filter(&self, status: Option<Status>) -> Result<Filter, CliError> {
         let filter = self.filter.filter(status);
         if self.filter.filter(None) == Filter::default() && !self.all {
-            let which = "which events? say --id, --destination, --type, --aggregate, --older-than or --newer-than, or --all for all of them";
+            let which = "no events selected; pass --id, --destination, --type, --aggregate, --older-than, --newer-than or --all";
             return Err(CliError::Usage(which.to_owned()));
         }
         Ok(filter)
@@ -249,7 +240,7 @@ impl ActionArgs {
 pub(crate) struct RetryArgs {
     #[command(flatten)]
     pub(crate) action: ActionArgs,
-    /// In place of failed events those that are pending: they need not wait for their next attempt then
+    /// Select pending events instead of failed ones, and skip their backoff
     #[arg(long)]
     pending: bool,
 }

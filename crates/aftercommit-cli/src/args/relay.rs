@@ -1,4 +1,4 @@
-//! The command line of `relay`.
+//! The arguments of `relay`.
 
 use std::time::Duration;
 
@@ -12,49 +12,50 @@ use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
-  aftercommit relay --database postgres://aftercommit@127.0.0.1:25432/aftercommit --broker amqp://guest:guest@127.0.0.1:25472
-  aftercommit relay --database sqlite:shop.db --broker kafka://127.0.0.1:25492 --order partition --order metrics=none
-  aftercommit relay --database sqlite:shop.db --broker amqp://guest:guest@127.0.0.1:25472 \
+  aftercommit relay --database postgres://app@localhost/shop --broker amqp://guest:guest@localhost:5672
+  aftercommit relay --database sqlite:shop.db --broker kafka://localhost:9092 --order partition --order metrics=none
+  aftercommit relay --database sqlite:shop.db --broker amqp://guest:guest@localhost:5672 \
     --consumer inventory-service --source inventory.orders --binding orders.events/order.created
 
-Any number of them may run on one outbox. SIGTERM and Ctrl-C end it in order.";
+Any number of relays may run on one outbox. SIGTERM and Ctrl-C shut the relay down gracefully.";
 
-#[derive(clap::Args)]
+#[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RelayArgs {
-    /// Where the events go [env: AFTERCOMMIT_BROKER_URL]
+    /// URL of the broker to publish to [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
-    broker: Option<String>,
-    /// Where the outbox is: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    broker: Option<url::SecretUrl>,
+    /// The outbox's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env:
+    /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
-    database: Option<String>,
-    /// The schema of the outbox's table (PostgreSQL; default: from the `search_path`)
+    database: Option<url::SecretUrl>,
+    /// PostgreSQL schema of the outbox (default: from the `search_path`)
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
-    /// A consumer that must get the events: while its queue or a binding is missing nothing is sent, since the broker's yes
-    /// proves only that somebody has an event
+    /// A consumer that must receive the events. Publishing pauses while its queue or a binding is missing, because a
+    /// publisher confirm proves only that some queue took the event
     #[arg(long, value_name = "NAME", requires = "source")]
     consumer: Option<String>,
     /// The queue or topic that this consumer reads
     #[arg(long, value_name = "NAME", requires = "consumer")]
     source: Option<String>,
-    /// What must be bound to it: exchange and routing key (can be said more than once)
+    /// A binding that the queue must have, as exchange and routing key (repeatable)
     #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer")]
     binding: Vec<String>,
-    /// In which order the events of an aggregate leave: `strict`, `partition` or `none`; with a name for one exchange or topic
-    /// (can be said more than once; `strict` if nothing is said)
+    /// Publish order within an aggregate: `strict` (default), `partition` or `none`. `strict` and `partition` need the
+    /// events to have a `sequence`; events without one are unordered. NAME limits the setting to one exchange or topic
+    /// (repeatable)
     #[arg(long, value_name = "[NAME=]ORDER")]
     order: Vec<String>,
-    /// How often an event may be refused before it has failed
+    /// Number of refused attempts after which an event is marked as failed
     #[arg(long, value_name = "N", default_value_t = 20)]
     attempts: u32,
-    /// How long published events are kept, such as 12h or 30d
+    /// How long to keep published events, such as 12h or 30d
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
     keep_published: Duration,
 }
 
 impl RelayArgs {
-    /// The relay with what was said of it.
     pub(crate) fn configure<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CliError> {
         let orders = self.order.iter().map(|text| match text.rsplit_once('=') {
             Some((name, order)) => Ok((Some(name), parse_order(order)?)),
@@ -68,31 +69,26 @@ impl RelayArgs {
         Ok(relay.order(orders).attempts(self.attempts).keep_published(Some(self.keep_published)))
     }
 
-    /// The consumer that must get the events, if somebody named one.
+    /// The subscription that must receive the events, if `--consumer` is given.
     pub(crate) fn subscription(&self) -> Result<Option<Subscription>, CliError> {
         let (Some(consumer), Some(source)) = (&self.consumer, &self.source) else { return Ok(None) };
-        let usage = |error: String| CliError::Usage(error);
-        // Its delays are its own affair, and so are the places where messages wait for them.
-        let retry = RetryPolicy::new([]).map_err(|error| usage(error.to_string()))?;
-        let mut subscription =
-            Subscription::new(consumer, source).map_err(|error| usage(error.to_string()))?.with_retry(retry);
+        // An empty policy, because the consumer's retry tiers do not concern the relay.
+        let mut subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
         for binding in &self.binding {
             let (from, key) = binding.split_once('/').ok_or_else(|| {
-                usage(format!("--binding {binding} has no routing key: write EXCHANGE/KEY, such as orders.events/order.created"))
+                CliError::Usage(format!("--binding {binding} has no routing key; expected EXCHANGE/KEY, such as orders.events/order.created"))
             })?;
             subscription = subscription.with_binding(from, key);
         }
         Ok(Some(subscription))
     }
 
-    /// The broker's URL, if a look at it finds nothing.
     pub(crate) fn broker(&self) -> Result<String, CliError> {
-        url::BROKER.required(self.broker.as_deref(), "which broker?", check_broker_url)
+        url::BROKER.required(self.broker.as_deref(), check_broker_url)
     }
 
-    /// The database's URL, if a look at it finds nothing.
     pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), "which database?", check_database_url)
+        url::DATABASE.required(self.database.as_deref(), check_database_url)
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
@@ -106,13 +102,6 @@ fn parse_order(text: &str) -> Result<Order, CliError> {
         "strict" => Ok(Order::Strict),
         "partition" => Ok(Order::Partition),
         "none" => Ok(Order::None),
-        _ => Err(CliError::Usage(format!("--order {text:?} is none: write strict, partition or none"))),
-    }
-}
-
-impl std::fmt::Debug for RelayArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URLs: they may have passwords in them.
-        f.debug_struct("RelayArgs").field("schema", &self.schema).finish_non_exhaustive()
+        _ => Err(CliError::Usage(format!("invalid --order {text:?}; expected strict, partition or none"))),
     }
 }

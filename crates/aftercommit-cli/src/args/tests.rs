@@ -7,7 +7,7 @@ fn the_command_line_contradicts_itself_nowhere() {
     Args::command().debug_assert();
 }
 
-/// As a shell has them: what stands in double quotes is one.
+/// Splits a line like a shell: text in double quotes is one word.
 fn words(line: &str) -> Vec<String> {
     let parts = line.split('"').enumerate().flat_map(|(index, part)| {
         let is_quoted = index % 2 == 1;
@@ -16,7 +16,7 @@ fn words(line: &str) -> Vec<String> {
     parts.map(str::to_owned).collect()
 }
 
-/// Every command but the hidden one has examples, and they can be typed.
+/// Every visible command has examples, and they parse.
 #[test]
 fn the_examples_of_the_help_are_understood() {
     let mut seen = 0;
@@ -45,24 +45,47 @@ fn urls_do_not_show() {
     assert!(!shown.contains("secret"), "{shown}");
 }
 
-/// What the book tells a reader to type is understood.
+#[test]
+fn the_help_of_relay_says_that_order_needs_a_sequence() {
+    let help = Args::try_parse_from(["aftercommit", "relay", "--help"]).unwrap_err().to_string();
+    assert!(help.contains("`strict` and `partition` need the events to have a `sequence`"), "{help}");
+}
+
+#[test]
+fn no_help_text_refers_to_the_repository() {
+    let mut commands = vec![Args::command()];
+    while let Some(mut command) = commands.pop() {
+        let help = command.render_long_help().to_string();
+        assert!(!help.contains("xtask"), "{help}");
+        commands.extend(command.get_subcommands().cloned());
+    }
+}
+
+/// Every command line in a code block of the README or docs/ parses.
 #[test]
 fn the_commands_of_the_book_are_understood() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let pages = ["README.md", "docs/lab.md", "docs/operating.md", "docs/outbox.md", "docs/retention.md"];
-    let pages = pages.map(|page| std::fs::read_to_string(root.join(page)).unwrap());
-    // Built by the reader, or already there. The dependency line of a manifest is no command.
+    let folders = ["docs", "docs/internals"].map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
+    let files =
+        folders.into_iter().flatten().map(|entry| entry.unwrap().path()).chain([root.join("README.md")]);
+    let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
+    let pages: Vec<_> =
+        pages.map(|path| std::fs::read_to_string(path).unwrap().replace("\\\n", " ")).collect();
+    let blocks = pages.iter().flat_map(|page| page.split("```").skip(1).step_by(2));
+    // `aftercommit = ` starts a dependency in a manifest.
     let ours = |line: &&str| {
         ["cargo run -p aftercommit-cli ", "aftercommit "].iter().any(|start| line.starts_with(start))
             && !line.starts_with("aftercommit = ")
     };
-    let commands: Vec<_> = pages.iter().flat_map(|page| page.lines()).filter(ours).collect();
+    let commands: Vec<_> = blocks.flat_map(str::lines).filter(ours).collect();
     assert!(commands.len() >= 9, "only {commands:?}: are they still written like this?");
     for command in commands {
-        let said = command
+        let arguments = command
             .split_once(" -- ")
             .map_or_else(|| command.trim_start_matches("aftercommit "), |(_, words)| words);
-        let parsed = Args::try_parse_from(std::iter::once("aftercommit".to_owned()).chain(words(said)));
+        let arguments =
+            words(arguments).into_iter().take_while(|word| !["#", ">", "|", "&"].contains(&&**word));
+        let parsed = Args::try_parse_from(std::iter::once("aftercommit".to_owned()).chain(arguments));
         assert!(parsed.is_ok(), "{command}: {}", parsed.unwrap_err());
     }
 }

@@ -1,35 +1,59 @@
-//! URLs, and whether the command line or a variable has them.
+//! URLs that come from an option or an environment variable.
 
 use crate::error::CliError;
 
 pub(crate) const BROKER: UrlSetting = UrlSetting { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
 pub(crate) const DATABASE: UrlSetting =
     UrlSetting { option: "--database", variable: "AFTERCOMMIT_DATABASE_URL" };
-/// The other one of two.
+/// The second database of `inbox reconcile`.
 pub(crate) const WITH: UrlSetting = UrlSetting { option: "--with", variable: "AFTERCOMMIT_WITH_URL" };
 
-/// The two names of one setting.
+/// The value of a URL option. `Debug` omits it, because it may contain a password.
+#[derive(Clone)]
+pub(super) struct SecretUrl(String);
+
+impl From<String> for SecretUrl {
+    fn from(url: String) -> Self {
+        Self(url)
+    }
+}
+
+impl std::ops::Deref for SecretUrl {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl std::fmt::Debug for SecretUrl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("<redacted>")
+    }
+}
+
+/// An option and the environment variable that it falls back to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UrlSetting {
     option: &'static str,
     variable: &'static str,
 }
 
-/// A URL. It may have a password in it: no `Debug`.
+/// A URL and its origin. No `Debug`, because the URL may contain a password.
 pub(crate) struct UrlArg {
     pub(crate) url: String,
-    /// What the URL is the value of.
+    /// The option or variable that supplied the URL.
     name: &'static str,
 }
 
 impl UrlSetting {
-    /// The URL that was given; an empty variable counts as none.
+    /// The URL, if one was given. An empty variable counts as unset.
     pub(crate) fn given(self, option: Option<&str>) -> Result<Option<UrlArg>, CliError> {
         let Some(url) = option else {
             return self.read_variable();
         };
         if url.is_empty() {
-            return Err(CliError::Usage(format!("{} is empty: write a URL, or leave it out", self.option)));
+            return Err(CliError::Usage(format!("{} is empty; pass a URL or omit the option", self.option)));
         }
         Ok(Some(UrlArg { url: url.to_owned(), name: self.option }))
     }
@@ -39,13 +63,8 @@ impl UrlSetting {
             return Ok(None);
         };
         let url = url.into_string();
-        let url = url.map_err(|_| CliError::Usage(format!("the variable {} is not UTF-8", self.variable)))?;
+        let url = url.map_err(|_| CliError::Usage(format!("{} is not valid UTF-8", self.variable)))?;
         Ok(Some(UrlArg { url, name: self.variable }))
-    }
-
-    /// For an error: that nobody has said it.
-    fn missing(self, which: &str) -> CliError {
-        CliError::Usage(format!("{which} say {} URL, or set the variable {}", self.option, self.variable))
     }
 
     pub(crate) fn or(self, option: Option<&str>, default: &str) -> Result<UrlArg, CliError> {
@@ -53,27 +72,27 @@ impl UrlSetting {
         Ok(given.unwrap_or_else(|| UrlArg { url: default.to_owned(), name: self.option }))
     }
 
-    /// For an error: that the value is not on the command line.
+    /// A note for error reports if the URL comes from the variable.
     pub(crate) fn note(self, option: Option<&str>) -> Option<String> {
         let set = std::env::var_os(self.variable).is_some_and(|url| !url.is_empty());
         let Self { option: name, variable } = self;
-        (option.is_none() && set).then(|| format!("the value of {name} is that of the variable {variable}"))
+        (option.is_none() && set).then(|| format!("note: {name} was taken from {variable}"))
     }
 
-    /// The URL, which must be given, if a look at it alone finds nothing; `which` asks for it.
+    /// The validated URL, which must be given.
     pub(crate) fn required<T, E: Into<CliError>>(
         self,
         option: Option<&str>,
-        which: &str,
         check: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<String, CliError> {
-        self.given(option)?.ok_or_else(|| self.missing(which))?.checked(check)
+        let missing =
+            || CliError::Usage(format!("missing URL; pass {} URL or set {}", self.option, self.variable));
+        self.given(option)?.ok_or_else(missing)?.checked(check)
     }
 }
 
 impl UrlArg {
-    /// The URL, if a look at it alone finds nothing; what is wrong with it is said with the name of what it is the value
-    /// of.
+    /// Validates the URL. A usage error is prefixed with the option or variable that supplied it.
     pub(crate) fn checked<T, E: Into<CliError>>(
         self,
         check: impl FnOnce(&str) -> Result<T, E>,

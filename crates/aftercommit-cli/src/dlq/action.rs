@@ -15,7 +15,7 @@ pub(super) enum Action {
     Discard,
 }
 
-/// What becomes of letters whose messages were handled meanwhile.
+/// What a replay does with a dead letter whose message was already handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum IfHandled {
     Keep,
@@ -26,14 +26,14 @@ pub(super) enum IfHandled {
 pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     args.action.filter()?;
     let opened = async {
-        // Both are looked at before the first is connected to.
+        // Validate both URLs before connecting to either.
         args.database()?;
         inbox::with(open(&args.action.letters).await?, args).await
     };
     let (letters, database) = unless_stopped(stop, opened).await?;
     if database.is_none() {
         output::err(
-            "nobody is asked what was handled meanwhile: --database says where the consumer's inbox is",
+            "not checking for messages that were already handled; pass --database to check the consumer's inbox",
         );
     }
     let handled = match (args.force, args.discard_handled) {
@@ -65,7 +65,7 @@ async fn run(
     let mut report = Report::new(args, action);
     let done = process(&mut taking, args.dry_run, action, &mut report, stop).await;
     let end = taking.end();
-    // What was staged is told to the broker now.
+    // Closing flushes the staged acknowledgements.
     let closed = taking.close().await.map_err(failed);
     Ok(report.finish(end, done.and(closed).err().as_ref()))
 }
@@ -85,7 +85,7 @@ async fn process(
             Ok(Outcome::Discarded) => report.discarded(&letter),
             Ok(Outcome::Kept(objection)) => report.kept(&letter, objection),
             Err(error) if error.is_of_one_letter() => report.failed(&letter, &failed(error)),
-            // The next one would fare no better.
+            // The error is not specific to this dead letter, so the next one would fail too.
             Err(error) => {
                 report.stopped(&letter);
                 return Err(failed(error));
@@ -95,10 +95,10 @@ async fn process(
     Ok(())
 }
 
-/// What became of a letter, or would.
+/// What happened to a dead letter, or would happen in a dry run.
 enum Outcome {
     Acted,
-    /// By a replay: its message was handled already.
+    /// Discarded by a replay, because its message was already handled.
     Discarded,
     Kept(Objection),
 }
@@ -109,7 +109,7 @@ async fn apply(mut taken: Taken<'_>, action: Action) -> Result<Outcome, LettersE
         Action::Replay(IfHandled::Discard) => match taken.objection().await? {
             Some(Objection::Applied) => return taken.discard().await.map(|()| Outcome::Discarded),
             Some(objection) => return Ok(Outcome::Kept(objection)),
-            // Nobody needs to be asked a second time.
+            // The inbox was just checked.
             None => taken.replay_anyway().await?,
         },
         Action::Replay(IfHandled::Replay) => taken.replay_anyway().await?,
@@ -134,7 +134,7 @@ async fn simulate(mut taken: Taken<'_>, action: Action) -> Result<Outcome, Lette
 }
 
 impl Action {
-    /// What was done, what would be done.
+    /// The verbs for a real run and for a dry run.
     pub(super) const fn verbs(self) -> (&'static str, &'static str) {
         match self {
             Self::Replay(_) => ("replayed", "would replay"),
@@ -143,21 +143,17 @@ impl Action {
     }
 }
 
-/// What to do about it.
+/// Why a dead letter was kept, and what to do about it.
 pub(super) const fn advice(objection: Objection) -> &'static str {
     match objection {
-        Objection::Applied => "its message was handled meanwhile: --discard-handled throws such letters away",
+        Objection::Applied => "already handled (--discard-handled discards it)",
         Objection::Forgotten => {
-            "the inbox does not remember so far back, or the letter does not say when it failed: if the message was handled \
-             meanwhile, --force has it handled twice"
+            "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
         }
-        _ => {
-            "one like it was replayed a moment ago: it has failed again or is a copy; look at it, and run this again"
-        }
+        _ => "already replayed in this run, so it failed again or is a copy (inspect it, then replay again)",
     }
 }
 
-/// What a letter is called in a line.
 pub(super) fn label(letter: &Letter) -> String {
     let event_type = letter.event_type.as_deref().unwrap_or("-");
     format!("{} ({event_type})", super::format::id(letter))

@@ -1,4 +1,4 @@
-//! What is known of a letter, as a line, as a list of fields, and as JSON.
+//! Formats dead letters as a table, a list of fields or JSON.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::inbox::letters::Letter;
@@ -12,7 +12,6 @@ pub(super) fn id(letter: &Letter) -> String {
     letter.message_id.as_ref().map_or_else(|| "-".to_owned(), |id| readable(id.as_str(), MAX_FIELD))
 }
 
-/// Aligned, under a line that says what is what.
 pub(super) fn table(letters: &[Letter]) -> Vec<String> {
     let row = |letter: &Letter| {
         [
@@ -27,7 +26,7 @@ pub(super) fn table(letters: &[Letter]) -> Vec<String> {
     aligned(HEAD, letters.iter().map(row))
 }
 
-/// All that is known, each with its name. What is not known is left out.
+/// The labelled fields that have a value.
 pub(super) fn fields(letter: &Letter) -> Vec<(&'static str, String)> {
     let origin = letter.origin.as_ref();
     let found = [
@@ -43,9 +42,9 @@ pub(super) fn fields(letter: &Letter) -> Vec<(&'static str, String)> {
         ("consumer", letter.consumer.clone()),
         ("published to", origin.map(|origin| origin.destination.clone())),
         ("routing key", origin.and_then(|origin| origin.routing_key.clone())),
-        ("position there", origin.and_then(|origin| origin.position.clone())),
+        ("first position", origin.and_then(|origin| origin.position.clone())),
         ("broker commands", letter.commands.clone()),
-        ("position here", letter.position.clone()),
+        ("position", letter.position.clone()),
     ];
     found.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }

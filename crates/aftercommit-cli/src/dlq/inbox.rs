@@ -1,4 +1,4 @@
-//! The consumer's database, which says what was handled.
+//! Attaches the consumer's inbox, which a replay checks for messages that were already handled.
 
 use aftercommit::inbox::letters::DeadLetters;
 
@@ -8,7 +8,7 @@ use crate::error::CliError;
 
 const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
 
-/// With the inbox, if there is one to ask.
+/// Returns `letters` unchanged if no database is given.
 pub(super) async fn with(
     letters: DeadLetters,
     args: &ReplayArgs,

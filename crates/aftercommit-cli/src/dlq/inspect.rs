@@ -28,7 +28,7 @@ pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8
 
 fn summary(letters: &[Letter]) -> String {
     match letters.len() {
-        0 => "no dead letter".to_owned(),
+        0 => "no dead letters".to_owned(),
         1 => "1 dead letter".to_owned(),
         more => format!("{more} dead letters"),
     }
@@ -55,7 +55,7 @@ pub(super) async fn show(args: &ShowArgs, stop: &CancellationToken) -> Result<u8
     Ok(exit::OK)
 }
 
-/// Hands over each letter that is meant, and says why there were no more.
+/// Calls `visit` for each matching dead letter, and returns why the scan ended.
 async fn browse(
     args: &LettersArgs,
     filter: &Filter,
@@ -67,7 +67,7 @@ async fn browse(
     let mut browsing = opened?;
     let read = unless_stopped(stop, read(&mut browsing, &mut visit)).await;
     let end = browsing.end();
-    // Said goodbye to, the broker gives the letters to the next reader at once.
+    // After an explicit close, the broker releases the dead letters to the next reader immediately.
     let closed = browsing.close().await.map_err(failed);
     read.and(closed).map(|()| end)
 }
@@ -79,7 +79,7 @@ async fn read(browsing: &mut Browsing, visit: &mut impl FnMut(Seen)) -> Result<(
     Ok(())
 }
 
-/// The headers that the letter has beside the message's.
+/// Excludes the diagnostic headers, which are shown as fields.
 fn is_producer_header(name: &str) -> bool {
     !name.starts_with(HEADER_PREFIX)
 }

@@ -1,4 +1,4 @@
-//! What became of the letters, told while it goes on and in the end.
+//! Reports the progress and result of `dlq replay` and `dlq discard`.
 
 use std::time::{Duration, Instant};
 
@@ -11,16 +11,16 @@ use crate::dlq::{NOT_FOUND, end, format};
 use crate::error::CliError;
 use crate::{exit, output};
 
-/// How often somebody who waits is told that it goes on.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Report<'a> {
     args: &'a ActionArgs,
     action: Action,
     done: u64,
-    /// Thrown away by a replay.
+    /// Discarded by a replay.
     discarded: u64,
-    /// For programs: those that stay, and in a dry run those that would go. No more of them than may be in hand.
+    /// For `--json`: the dead letters that remain and, in a dry run, those that would be removed. Bounded by
+    /// `--look-at`.
     letters: Vec<Value>,
     left: u64,
     last_progress: Instant,
@@ -55,7 +55,7 @@ impl<'a> Report<'a> {
         }
         if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
             self.last_progress = Instant::now();
-            output::err(format!("{}, and it goes on", self.summary()));
+            output::err(format!("{} so far", self.summary()));
         }
     }
 
@@ -71,10 +71,12 @@ impl<'a> Report<'a> {
         self.line(letter, json!({ "error": &text }), || format!("failed, {text}:"));
     }
 
-    /// The run ends with this one.
+    /// Records the dead letter whose error ends the run.
     pub(super) fn stopped(&mut self, letter: &Letter) {
         self.left += 1;
-        self.line(letter, json!({ "error": "the run ended with it" }), || "ended with".to_owned());
+        self.line(letter, json!({ "error": "the run stopped at this dead letter" }), || {
+            "stopped at".to_owned()
+        });
     }
 
     fn line(&mut self, letter: &Letter, why: Value, text: impl FnOnce() -> String) {
@@ -93,12 +95,12 @@ impl<'a> Report<'a> {
         let word = if self.args.dry_run { would } else { done };
         let discarded = match self.discarded {
             0 => String::new(),
-            discarded => format!(", discarded {discarded} that were handled meanwhile"),
+            discarded => format!(", discarded {discarded} already handled"),
         };
         format!("{word} {}, left {}{discarded}", self.done, self.left)
     }
 
-    /// The end of it; the exit code.
+    /// Prints the result and returns the exit code.
     pub(super) fn finish(self, end: Option<End>, error: Option<&CliError>) -> u8 {
         let letters = &self.args.letters;
         let is_missing =
@@ -111,7 +113,7 @@ impl<'a> Report<'a> {
         let missing = is_missing.then_some(NOT_FOUND);
         if letters.json {
             output::out(json!({
-                // Told last where it is what was asked for.
+                // For `dlq discard`, the next entry has the same key and overwrites this one.
                 "discarded": self.discarded,
                 (self.action.verbs().0): self.done,
                 "left": self.left,

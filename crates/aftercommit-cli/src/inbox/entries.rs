@@ -60,7 +60,7 @@ pub(super) async fn show(
     (filter.consumer, filter.id) = (args.records.consumer().map(str::to_owned), Some(args.id.clone()));
     let entries = read(stop, inbox.list(&filter, usize::MAX)).await?;
     if entries.is_empty() {
-        const NOT_FOUND: &str = "the inbox has no trace of this message";
+        const NOT_FOUND: &str = "message not found in the inbox";
         const CAUSES: &str = "it was not handled yet, was dead-lettered (`aftercommit dlq show`), or was pruned (`aftercommit inbox stats`)";
         output::err(format!("{NOT_FOUND}: {CAUSES}"));
         if args.records.json {

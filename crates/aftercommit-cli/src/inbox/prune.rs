@@ -51,7 +51,7 @@ pub(super) async fn run(
     Ok(code)
 }
 
-/// The prune of one consumer.
+/// Prunes the records of one consumer.
 struct Job<'a> {
     args: &'a PruneArgs,
     summary: &'a Summary,

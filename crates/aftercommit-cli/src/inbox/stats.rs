@@ -42,12 +42,8 @@ pub(super) async fn run(
 }
 
 fn row(summary: &Summary) -> [String; HEAD.len()] {
-    let ago =
-        |time: Option<OffsetDateTime>| {
-            or_dash(time.map(|time| {
-                format!("{} ago", format_age((summary.now - time).try_into().unwrap_or_default()))
-            }))
-        };
+    let age = |time: OffsetDateTime| format_age((summary.now - time).try_into().unwrap_or_default());
+    let ago = |time: Option<OffsetDateTime>| or_dash(time.map(|time| format!("{} ago", age(time))));
     [
         printable(&summary.consumer),
         summary.done.to_string(),

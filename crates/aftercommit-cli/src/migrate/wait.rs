@@ -1,13 +1,13 @@
-//! Who waits for a lock is told for what.
+//! Reports the lock that a slow migration is waiting for.
 
 use std::time::Duration;
 
 use crate::output;
 
-/// A migration that takes so long is waiting.
+/// A migration that takes this long is probably blocked.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
-/// Does it to its end; if that takes long, says once what is in the way.
+/// Runs `operation` to completion. If it is slow, prints the result of `blocker` once.
 pub(super) async fn with_notice<T>(
     operation: impl Future<Output = T>,
     blocker: impl AsyncFnOnce() -> String,
@@ -18,7 +18,7 @@ pub(super) async fn with_notice<T>(
         () = tokio::time::sleep(NOTICE_AFTER) => {}
     }
     let notice = async { output::err(format!("waiting for a lock: {}", blocker().await)) };
-    // What is done meanwhile goes on, and whoever cannot be asked keeps nobody.
+    // Keep polling the operation, so that a slow `blocker` does not delay it.
     tokio::select! {
         done = &mut operation => return done,
         () = notice => {}
@@ -26,7 +26,7 @@ pub(super) async fn with_notice<T>(
     operation.await
 }
 
-/// The sessions of PostgreSQL that keep others of this role waiting.
+/// Describes the PostgreSQL sessions that block this role's sessions.
 #[cfg(feature = "postgres")]
 pub(super) async fn holders(url: &str) -> String {
     use aftercommit::sql::postgres_server;
@@ -41,11 +41,11 @@ pub(super) async fn holders(url: &str) -> String {
     };
     let found = query.await.unwrap_or_default();
     let found = found.iter().map(|(pid, name, state)| {
-        format!("session {pid} ({name:?}, {state}) holds it; end its transaction, or SELECT pg_terminate_backend({pid})")
+        format!("session {pid} ({name:?}, {state}) holds it; end its transaction, or run SELECT pg_terminate_backend({pid})")
     });
     let found = found.collect::<Vec<_>>();
     if found.is_empty() {
-        return "another session holds one on the inbox's tables; `SELECT * FROM pg_locks` shows which"
+        return "another session has locked the inbox tables; `SELECT * FROM pg_locks` shows which"
             .to_owned();
     }
     found.join("; ")

@@ -2,6 +2,7 @@
 
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Batch, Entry, Filter, Status};
+use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use super::report::Report;
@@ -9,9 +10,8 @@ use super::{NOT_FOUND, failed};
 use crate::args::outbox::ActionArgs;
 use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
-use time::OffsetDateTime;
 
-/// Few enough that nobody notices their locks.
+/// Small enough to keep row locks short.
 const BATCH: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// What was done, what would be done.
+    /// The verbs for a real run and for a dry run.
     pub(super) const fn verbs(self) -> (&'static str, &'static str) {
         match self {
             Self::Retry => ("retried", "would retry"),
@@ -75,23 +75,26 @@ async fn process(
     }
 }
 
-/// Why nothing was done with an event that was named.
+/// Why the event named by `--id` was not changed.
 fn reason<T>(found: Option<(Entry, T)>) -> String {
     let Some((entry, _)) = found else { return NOT_FOUND.to_owned() };
     match entry.status {
         Status::Published => {
-            format!("the broker has it since {}", or_dash(to_the_second(entry.published_at)))
+            format!("the event was already published at {}", or_dash(to_the_second(entry.published_at)))
         }
-        Status::Processing if entry.held_until.is_some_and(|until| until < OffsetDateTime::now_utc()) => format!(
-            "the relay that had it is gone since {}: start one, which sends it",
-            or_dash(to_the_second(entry.held_until))
-        ),
+        Status::Processing if entry.held_until.is_some_and(|until| until < OffsetDateTime::now_utc()) => {
+            format!(
+                "the event's claim expired at {}; start a relay to publish it",
+                or_dash(to_the_second(entry.held_until))
+            )
+        }
         Status::Processing => format!(
-            "a relay has it in hand, until {} at the latest: look at it again then",
+            "a relay has claimed the event until {}; check it again after that",
             or_dash(to_the_second(entry.held_until))
         ),
         Status::Pending | Status::Failed => {
-            "it is not among those that the other options mean, or somebody else had it in hand: look at it again".to_owned()
+            "the event does not match the other options, or another process had locked it; check it again"
+                .to_owned()
         }
     }
 }

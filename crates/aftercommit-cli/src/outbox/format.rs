@@ -1,4 +1,4 @@
-//! What is known of an event beside its message, as a line, as a list of fields, and as JSON.
+//! Formats outbox events as a table, a list of fields or JSON.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::{Entry, Status};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 
-const HEAD: [&str; 7] = ["ID", "TYPE", "DESTINATION", "STATUS", "ATTEMPTS", "OCCURRED", "WHY"];
+const HEAD: [&str; 7] = ["ID", "TYPE", "DESTINATION", "STATUS", "ATTEMPTS", "OCCURRED", "DETAIL"];
 
 fn field(text: &str) -> String {
     readable(text, MAX_FIELD)
@@ -16,12 +16,10 @@ fn optional(text: Option<&String>) -> Option<String> {
     text.map(|text| field(text))
 }
 
-/// What an event is called in a line.
 pub(super) fn label(entry: &Entry) -> String {
     format!("{} ({})", field(&entry.id), or_dash(optional(entry.event_type.as_ref())))
 }
 
-/// Aligned, under a line that says what is what.
 pub(super) fn table(entries: &[Entry]) -> Vec<String> {
     let row = |entry: &Entry| {
         [
@@ -31,13 +29,13 @@ pub(super) fn table(entries: &[Entry]) -> Vec<String> {
             entry.status.as_str().to_owned(),
             entry.attempts.to_string(),
             or_dash(to_the_second(entry.occurred_at)),
-            why(entry),
+            detail(entry),
         ]
     };
     aligned(HEAD, entries.iter().map(row))
 }
 
-/// For a line; `show` has all of it.
+/// Truncates for a table cell; `show` prints the full text.
 fn short(text: &str) -> String {
     readable(text, MAX_CELL)
 }
@@ -50,32 +48,30 @@ fn destination(entry: &Entry) -> String {
     }
 }
 
-/// An exchange or topic; a dash for the exchange without a name.
+/// An exchange or topic, or a dash for the default exchange.
 pub(super) fn destination_name(name: &str) -> String {
     if name.is_empty() { "-".to_owned() } else { short(name) }
 }
 
-/// Why it is where it is.
-fn why(entry: &Entry) -> String {
+/// Explains the event's status.
+fn detail(entry: &Entry) -> String {
     let error = entry.last_error.as_deref().map(|error| readable(error, MAX_CELL));
     let time = |time| or_dash(to_the_second(time));
     let state = match (entry.status, &entry.waits_for) {
         (Status::Published, _) => Some(format!("published {}", time(entry.published_at))),
         (Status::Processing, _) => Some(format!("held until {}", time(entry.held_until))),
-        // Where no order is kept it leaves all the same.
+        // "Behind", not "blocked by": if the relay keeps no order, the event is published anyway.
         (Status::Pending, Some(earlier)) => {
             Some(format!("behind {}, due {}", field(earlier), time(entry.next_attempt_at)))
         }
         (Status::Failed, Some(earlier)) => Some(format!("behind {}", field(earlier))),
         (Status::Pending, None) => Some(format!("due {}", time(entry.next_attempt_at))),
-        (Status::Failed, None) => {
-            entry.holds_up.as_deref().map(|next| format!("{} is behind it", field(next)))
-        }
+        (Status::Failed, None) => entry.holds_up.as_deref().map(|next| format!("ahead of {}", field(next))),
     };
     or_dash(state.into_iter().chain(error).reduce(|state, error| format!("{state}; {error}")))
 }
 
-/// All that is known, each with its name. What is not known is left out.
+/// The labelled fields that have a value.
 pub(super) fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
     let found = [
         ("event id", Some(field(&entry.id))),
@@ -92,8 +88,8 @@ pub(super) fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
         ("routing key", Some(field(&entry.destination.routing_key)).filter(|key| !key.is_empty())),
         ("aggregate id", optional(entry.aggregate_id.as_ref())),
         ("sequence", entry.sequence.map(|sequence| sequence.to_string())),
-        ("it is behind", optional(entry.waits_for.as_ref())),
-        ("behind it is", optional(entry.holds_up.as_ref())),
+        ("behind", optional(entry.waits_for.as_ref())),
+        ("ahead of", optional(entry.holds_up.as_ref())),
         ("occurred at", at(entry.occurred_at)),
     ];
     found.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()

@@ -18,7 +18,7 @@ pub(super) async fn list(
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    // One more tells whether there are more.
+    // One more shows whether the list is complete.
     let query = async { outbox.list(filter, args.limit.saturating_add(1)).await.map_err(failed) };
     let mut entries = unless_stopped(stop, query).await?;
     let is_truncated = entries.len() > args.limit;
@@ -31,13 +31,13 @@ pub(super) async fn list(
     if !entries.is_empty() {
         format::table(&entries).iter().for_each(output::out);
     }
-    let end = if is_truncated { "; stopped at the limit: there are more (--limit)" } else { "" };
+    let end = if is_truncated { "; stopped at the limit (--limit)" } else { "" };
     output::err(format!("{}{end}", summary(entries.len(), is_truncated, filter)));
     if entries.iter().any(|entry| entry.status == Status::Failed) {
         let schema = args.events.schema.as_deref();
         let (retry, discard) = (shell::outbox(schema, "retry"), shell::outbox(schema, "discard"));
         output::err(format!(
-            "mend what the error names, then {retry} sends them again, by --id or with --all; {discard} throws them away"
+            "fix the cause, then run {retry} with --id or --all to publish the failed events; {discard} deletes them"
         ));
     }
     Ok(exit::OK)
@@ -46,8 +46,8 @@ pub(super) async fn list(
 fn summary(events: usize, is_truncated: bool, filter: &Filter) -> String {
     match events {
         0 if is_truncated => "0 events".to_owned(),
-        0 if *filter == Filter::default() => "no event: all that was written has left".to_owned(),
-        0 => "no such event".to_owned(),
+        0 if *filter == Filter::default() => "no unpublished events".to_owned(),
+        0 => "no matching events".to_owned(),
         1 => "1 event".to_owned(),
         more => format!("{more} events"),
     }
@@ -61,7 +61,7 @@ pub(super) async fn show(
     let query = async { outbox.show(&args.id).await.map_err(failed) };
     let Some((entry, message)) = unless_stopped(stop, query).await? else {
         const CAUSES: &str =
-            "published events are deleted after some days; a transaction that was rolled back left none";
+            "it may have been published and deleted after its retention, or its transaction was rolled back";
         output::err(format!("{NOT_FOUND}: {CAUSES}"));
         if args.events.json {
             output::out(exit::error_object(NOT_FOUND, Some(CAUSES), exit::FAILED));
@@ -95,7 +95,7 @@ pub(super) async fn stats(
         output::err(summary(0, false, filter));
         return Ok(exit::OK);
     }
-    let head = ["DESTINATION", "STATUS", "EVENTS", "OLDEST", "MOST ATTEMPTS", "AGGREGATES BEHIND"];
+    let head = ["DESTINATION", "STATUS", "EVENTS", "OLDEST", "MAX ATTEMPTS", "AGGREGATES BEHIND"];
     let row = |group: &Group| {
         [
             format::destination_name(&group.destination),
@@ -109,7 +109,7 @@ pub(super) async fn stats(
     aligned(head, groups.iter().map(row)).iter().for_each(output::out);
     if groups.iter().any(|group| group.status == Status::Failed) {
         let list = shell::outbox(args.events.schema.as_deref(), "list --status failed");
-        output::err(format!("{list} says why they failed"));
+        output::err(format!("{list} shows the errors"));
     }
     Ok(exit::OK)
 }

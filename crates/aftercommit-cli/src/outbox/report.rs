@@ -1,4 +1,4 @@
-//! What became of the events, told while it goes on and in the end.
+//! Reports the progress and result of `outbox retry` and `outbox discard`.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -13,20 +13,19 @@ use crate::error::CliError;
 use crate::outbox::format;
 use crate::{exit, output, shell};
 
-/// How often somebody who waits is told that it goes on.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-const PENDING_ADVICE: &str = "--pending is for those that wait for their next attempt";
+const PENDING_ADVICE: &str = "to retry events that are waiting for their next attempt, pass --pending";
 
 pub(super) struct Report<'a> {
     args: &'a ActionArgs,
     action: Action,
     done: usize,
-    /// For programs: those that a dry run means, and those that nobody finds any more.
+    /// For `--json`: the events that were discarded, or that a dry run selected.
     events: Vec<Value>,
-    /// The next of their aggregates, where nothing else is in their way.
+    /// The ids of the events that a discard moved to the front of their aggregates.
     unblocked: HashSet<String>,
-    /// What the last one that was retried waits for.
+    /// The earlier event that the last retried event waits for.
     waits_for: Option<String>,
     last_progress: Instant,
 }
@@ -41,7 +40,7 @@ impl<'a> Report<'a> {
         self.done == 0
     }
 
-    /// How many more may be done.
+    /// How many more events `--limit` allows.
     pub(super) fn remaining(&self) -> usize {
         self.args.limit.map_or(usize::MAX, |limit| limit.saturating_sub(self.done))
     }
@@ -49,7 +48,7 @@ impl<'a> Report<'a> {
     pub(super) fn done(&mut self, entry: &Entry) {
         self.done += 1;
         self.waits_for.clone_from(&entry.waits_for);
-        // In the order of writing: whichever was first went before this one.
+        // Events arrive in insertion order, so an earlier event of the aggregate was already processed.
         let is_first = self.unblocked.remove(&entry.id) || entry.waits_for.is_none();
         if let (Action::Discard, true, Some(next)) = (self.action, is_first, &entry.holds_up) {
             self.unblocked.insert(next.clone());
@@ -59,7 +58,7 @@ impl<'a> Report<'a> {
         }
         if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
             self.last_progress = Instant::now();
-            output::err(format!("{}, and it goes on", self.summary()));
+            output::err(format!("{} so far", self.summary()));
         }
     }
 
@@ -80,12 +79,12 @@ impl<'a> Report<'a> {
         format!("{} {}", self.verb(), self.done)
     }
 
-    /// The command that shows what is left.
+    /// The command that lists the remaining events.
     fn list(&self) -> String {
         shell::outbox(self.args.events.schema.as_deref(), "list")
     }
 
-    /// The end of it; the exit code. `skip_reason` says why the one that was named was left.
+    /// Prints the result and returns the exit code. `skip_reason` is why the event named by `--id` was not changed.
     pub(super) fn finish(self, error: Option<&CliError>, skip_reason: Option<String>) -> u8 {
         let code = match (error, &skip_reason) {
             (Some(error), _) => exit::code(error),
@@ -108,16 +107,13 @@ impl<'a> Report<'a> {
             output::out(self.summary());
             skip_reason.into_iter().chain(self.next_steps()).for_each(output::err);
             if code == exit::OK && self.is_empty() {
-                output::err(format!(
-                    "none of those that are meant waits for that: {} says what became of them",
-                    self.list()
-                ));
+                output::err(format!("no eligible events match; {} shows their status", self.list()));
                 if self.action == Action::Retry {
                     output::err(PENDING_ADVICE);
                 }
             }
             if is_at_limit {
-                output::err("stopped at the limit: there may be more (--limit)");
+                output::err("stopped at the limit; there may be more (--limit)");
             }
         }
         if let Some(error) = error {
@@ -126,7 +122,7 @@ impl<'a> Report<'a> {
         code
     }
 
-    /// What happens now, by itself or not.
+    /// Describes what happens next to the affected events.
     fn next_steps(&self) -> Option<String> {
         if self.args.dry_run || self.is_empty() {
             return None;
@@ -134,18 +130,19 @@ impl<'a> Report<'a> {
         let field = |id: &String| readable(id, MAX_FIELD);
         match (self.action, self.unblocked.iter().next(), &self.waits_for) {
             (Action::Retry, _, Some(earlier)) if self.done == 1 => Some(format!(
-                "it is behind {}, an earlier event of its aggregate: where order is kept it waits until that one has left or is \
-                 discarded",
+                "the event is behind {}, an earlier event of its aggregate; if the relay keeps order, it waits until that one is \
+                 published or discarded",
                 field(earlier)
             )),
-            (Action::Retry, ..) => {
-                Some(format!("a relay sends them now, if one runs; what fails again is in {}", self.list()))
-            }
+            (Action::Retry, ..) => Some(format!(
+                "a running relay will publish them now; {} shows any that fail again",
+                self.list()
+            )),
             (Action::Discard, Some(next), _) if self.unblocked.len() == 1 => {
-                Some(format!("the next event of its aggregate goes ahead now: {}", field(next)))
+                Some(format!("unblocked the next event of the aggregate: {}", field(next)))
             }
             (Action::Discard, Some(_), _) => {
-                Some(format!("the next events of {} aggregates go ahead now", self.unblocked.len()))
+                Some(format!("unblocked the next events of {} aggregates", self.unblocked.len()))
             }
             (Action::Discard, None, _) => None,
         }

@@ -1,28 +1,27 @@
-//! Two sorted lists of keys, side by side: no more than one key of each is in memory.
+//! Merges two sorted key streams, holding only one key of each in memory.
 
 use std::cmp::Ordering;
 
 use super::keys::{Key, Keys};
 use crate::error::CliError;
 
-/// Keys that are as they should not be.
+/// The keys with one kind of difference.
 #[derive(Default)]
 pub(super) struct Anomalies {
     pub(super) count: u64,
-    /// The first of them, with how many rows each has.
+    /// The first keys, up to `--limit`, with their row counts.
     pub(super) first: Vec<(String, u64)>,
 }
 
-/// What one side has.
 #[derive(Default)]
 pub(super) struct SideFindings {
-    /// Different ones.
+    /// The number of distinct keys.
     pub(super) keys: u64,
-    /// Rows without a key, of which nothing can be said.
+    /// Rows whose key is NULL, which cannot be compared.
     pub(super) null_keys: u64,
-    /// Not on the other side.
+    /// Keys that the other side lacks.
     pub(super) unmatched: Anomalies,
-    /// More than once on this side.
+    /// Keys that occur more than once on this side.
     pub(super) repeated: Anomalies,
 }
 

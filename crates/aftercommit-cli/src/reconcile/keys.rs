@@ -1,4 +1,4 @@
-//! The keys of one database, in the order of their bytes.
+//! Streams the keys of one database in byte order.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -10,12 +10,11 @@ use futures_util::stream::BoxStream;
 use crate::error::CliError;
 
 const QUERY_ADVICE: &str =
-    "write a query of one column that this database understands, such as \"SELECT id FROM orders\"";
+    "pass a valid one-column query for this database, such as \"SELECT id FROM orders\"";
 
-/// After so many rows others have their turn.
 const YIELD_EVERY: u64 = 1000;
 
-/// A connection that can only read, and what it is asked.
+/// A key query and the read-only connection that runs it.
 pub(super) struct KeyQuery {
     connection: Reader,
     sql: String,
@@ -42,23 +41,21 @@ pub(super) struct Keys<'c> {
     /// The first row of the next key.
     next: Option<Vec<u8>>,
     read: Rc<Cell<u64>>,
-    /// Rows without a key.
+    /// Rows whose key is NULL.
     pub(super) null_keys: u64,
     option: &'static str,
 }
 
 impl KeyQuery {
-    /// `option` says where the query is from.
+    /// `option` names the option that supplied the query, for errors.
     pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, CliError> {
         let query = query.trim().trim_end_matches(';');
         let opened = if url.starts_with("sqlite:") { sqlite(url).await } else { postgres(url).await };
         let mut connection =
-            opened?.map_err(CliError::context(format!("opening the database of {option}")))?;
+            opened?.map_err(CliError::context(format!("failed to open the database for {option}")))?;
         let columns = connection.columns(query).await.map_err(query_error(option))?;
         if columns != 1 {
-            return Err(CliError::Usage(format!(
-                "{option}: the query has {columns} columns, and must have one"
-            )));
+            return Err(CliError::Usage(format!("{option}: the query has {columns} columns; expected one")));
         }
         let sql = connection.sorted(query);
         Ok(Self { connection, sql, option })
@@ -71,7 +68,7 @@ impl KeyQuery {
 }
 
 impl Keys<'_> {
-    /// How many rows were read, at any time.
+    /// A live count of the rows read.
     pub(super) fn count(&self) -> Rc<Cell<u64>> {
         Rc::clone(&self.read)
     }
@@ -96,7 +93,8 @@ impl Keys<'_> {
     async fn row(&mut self) -> Result<Option<Vec<u8>>, CliError> {
         while let Some(row) = self.rows.try_next().await.map_err(query_error(self.option))? {
             self.read.set(self.read.get() + 1);
-            // The driver does not, as long as there is something to read, and others want to say or hear something.
+            // The driver does not yield while rows are available, which would starve progress output and signal
+            // handling.
             if self.read.get().is_multiple_of(YIELD_EVERY) {
                 tokio::task::yield_now().await;
             }
@@ -120,8 +118,8 @@ impl Reader {
         }
     }
 
-    /// The same query in the order of the keys' bytes, which every database has. It cannot end before its bracket: what comes
-    /// behind a comment is on another line.
+    /// Wraps the query to sort by the keys' bytes, an order that all databases share. The newline keeps a trailing `--`
+    /// comment from swallowing the closing bracket.
     fn sorted(&self, query: &str) -> String {
         let key = match *self {
             #[cfg(feature = "postgres")]
@@ -143,9 +141,8 @@ impl Reader {
     }
 }
 
-/// For `map_err`.
 fn query_error(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
-    CliError::context_or(format!("running the query of {option}"), QUERY_ADVICE)
+    CliError::context_or(format!("failed to run the query in {option}"), QUERY_ADVICE)
 }
 
 #[cfg(feature = "postgres")]
@@ -168,11 +165,11 @@ async fn sqlite(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn server(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn postgres(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
     Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn file(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn sqlite(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
     Err(CliError::NotCompiled(vec!["sqlite"]))
 }

@@ -1,4 +1,4 @@
-//! The first side's outbox, where it has one: what has not left cannot have arrived.
+//! Looks in the first database's outbox for unpublished events that explain missing keys.
 
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::outbox::OutboxAdmin;
@@ -8,16 +8,15 @@ use super::compare::Findings;
 use crate::error::CliError;
 use crate::output;
 
-/// What the outbox says of it.
 #[derive(Default)]
 pub(super) struct Reasons {
-    /// The event of each key that only the first side has, in their order.
+    /// The event for each listed key that only the first side has, in the same order.
     pub(super) events: Vec<Option<Entry>>,
-    /// How many events of all have not left, and how many of those have failed.
+    /// The total number of unpublished events, and how many of them have failed.
     pub(super) unsent: Option<(u64, u64)>,
 }
 
-/// Nothing where there is no outbox.
+/// Returns no reasons if the database has no outbox.
 pub(super) async fn inspect(url: &str, schema: Option<&str>, findings: &Findings) -> Reasons {
     if findings.first.unmatched.count == 0 {
         return Reasons::default();
@@ -25,14 +24,14 @@ pub(super) async fn inspect(url: &str, schema: Option<&str>, findings: &Findings
     let result = async {
         let outbox = open(url, schema).await?;
         query_outbox(&*outbox, findings).await.map_err(|error| match error.fault() {
-            // Whoever names a schema means that there is one.
+            // A missing outbox is an error only if `--schema` named one.
             Fault::Schema if schema.is_none() => None,
-            _ => Some(CliError::context("asking the first one's outbox")(error)),
+            _ => Some(CliError::context("failed to query the first database's outbox")(error)),
         })
     };
     result.await.unwrap_or_else(|error: Option<CliError>| {
         if let Some(error) = error {
-            output::err(error.to_string());
+            output::err(error);
         }
         Reasons::default()
     })
@@ -51,7 +50,7 @@ async fn query_outbox(outbox: &dyn OutboxAdmin, findings: &Findings) -> Result<R
     Ok(Reasons { events, unsent })
 }
 
-/// The event whose aggregate, or whose own id, is the key.
+/// Finds an event by aggregate id, or else by event id.
 async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<Entry>, StoreError> {
     let mut filter = Filter::default();
     filter.aggregate_id = Some(key.to_owned());
@@ -71,11 +70,11 @@ async fn open(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, O
 async fn postgres(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use crate::database::{Database, DatabaseLabel};
     const LABEL: DatabaseLabel =
-        DatabaseLabel { name: "the first one's outbox", advice: crate::relay::TABLES_ADVICE };
+        DatabaseLabel { name: "the first database's outbox", advice: crate::relay::TABLES_ADVICE };
     Ok(Database::open(url, schema, LABEL).await?.outbox())
 }
 
-/// On connections that can only read.
+/// Opens the file read-only.
 #[cfg(feature = "sqlite")]
 fn sqlite(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use aftercommit::sql::SqliteInbox;
@@ -87,11 +86,11 @@ fn sqlite(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn server(_: &str, _: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+async fn postgres(_: &str, _: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     Err(None)
 }
 
 #[cfg(not(feature = "sqlite"))]
-fn file(_: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+fn sqlite(_: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     Err(None)
 }

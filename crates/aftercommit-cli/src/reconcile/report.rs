@@ -1,4 +1,4 @@
-//! What was found, for people and for programs.
+//! Prints the findings as text or JSON.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::{Entry, Status};
@@ -10,7 +10,7 @@ use crate::args::ReconcileArgs;
 use crate::table::MAX_CELL;
 use crate::{exit, output, shell};
 
-/// The exit code.
+/// Returns the exit code.
 pub(super) fn print(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs) -> u8 {
     let code = if findings.agree() { exit::OK } else { exit::FAILED };
     if args.json {
@@ -39,10 +39,10 @@ pub(super) fn print(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs
     }
     let (first, second) = (findings.first.keys, findings.second.keys);
     if findings.agree() {
-        output::out(format!("both agree: {first} keys"));
+        output::out(format!("the databases agree: {first} keys"));
         return code;
     }
-    output::out(format!("they differ: {first} keys in the first, {second} in the second"));
+    output::out(format!("the databases differ: {first} keys in the first, {second} in the second"));
     for line in advice(findings, reasons, args.schema.as_deref()) {
         output::err(line);
     }
@@ -64,13 +64,13 @@ fn print_anomalies(title: &str, anomalies: &Anomalies, more: impl Fn(usize, u64)
     }
 }
 
-/// What the outbox says of a key that did not arrive.
+/// Describes the outbox event of a missing key.
 fn reason(event: &Entry) -> String {
     let id = readable(&event.id, MAX_FIELD);
     match (event.status, &event.last_error) {
-        (Status::Published, _) => format!("its event {id} was published"),
-        (Status::Failed, Some(error)) => format!("its event {id} has failed: {}", readable(error, MAX_CELL)),
-        (status, _) => format!("its event {id} has not left: {}", status.as_str()),
+        (Status::Published, _) => format!("event {id} was published"),
+        (Status::Failed, Some(error)) => format!("event {id} failed: {}", readable(error, MAX_CELL)),
+        (status, _) => format!("event {id} is unpublished: {}", status.as_str()),
     }
 }
 
@@ -78,13 +78,13 @@ fn advice(findings: &Findings, reasons: &Reasons, schema: Option<&str>) -> Vec<S
     let mut lines = Vec::new();
     if let Some((unsent @ 1.., failed)) = reasons.unsent {
         lines.push(format!(
-            "still in the first one's outbox: {unsent}, of which failed: {failed}; {} says why",
+            "unpublished events in the first database's outbox: {unsent} ({failed} failed); {} shows why",
             shell::outbox(schema, "list")
         ));
     }
     if findings.first.unmatched.count > 0 {
         lines.push(
-            "what was published and is not in the second is on its way, or among its consumer's dead letters: `aftercommit dlq list --source NAME --consumer NAME`"
+            "a published event that the second database lacks is in flight or was dead-lettered: `aftercommit dlq list --source NAME --consumer NAME`"
                 .to_owned(),
         );
     }

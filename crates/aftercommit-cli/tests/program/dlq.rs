@@ -43,7 +43,7 @@ fn people_see_what_is_stuck_and_why() {
         "{}",
         listed.all()
     );
-    says(&listed, &["missing field \"amount\"", "2 dead letters; nothing more came for 1s"]);
+    says(&listed, &["missing field \"amount\"", "2 dead letters; no more arrived within 1s"]);
     says(&letters.dlq(&home, "list", &["--limit", "1"]).expect(0), &["1 dead letter; stopped at the limit"]);
     let shown = letters.dlq(&home, "show", &["--id", "evt-2"]).expect(0);
     says(
@@ -63,39 +63,36 @@ fn people_see_what_is_stuck_and_why() {
     let place = last.at("/letters/2/position").as_str().unwrap();
     assert_eq!(letters.dlq(&home, "show", &["--position", place, "--raw"]).expect(0).out, "nameless");
     let none = letters.dlq(&home, "show", &["--id", "evt-3", "--json"]).expect(1).json();
-    assert_eq!(none.text("error"), "there is no such dead letter");
+    assert_eq!(none.text("error"), "dead letter not found");
 }
 
 #[test]
 fn what_could_not_be_done_is_said() {
     let (home, letters) = shop();
     letters.park(&event("evt-1"), FailureClass::Invariant);
-    says(&letters.dlq(&home, "replay", &[]).expect(2), &["which letters?", "--all"]);
-    says(&letters.dlq(&home, "discard", &["--limit", "1"]).expect(2), &["which letters?"]);
+    says(&letters.dlq(&home, "replay", &[]).expect(2), &["no dead letters selected", "--all"]);
+    says(&letters.dlq(&home, "discard", &["--limit", "1"]).expect(2), &["no dead letters selected"]);
     says(
         &letters.dlq(&home, "discard", &["--id", "evt-2"]).expect(1),
-        &["discarded 0, left 0", "no such dead letter"],
+        &["discarded 0, left 0", "dead letter not found"],
     );
     says(&letters.dlq(&home, "list", &["--older-than", "2"]).expect(2), &["such as 90s, 2h or 7d"]);
     says(&letters.dlq(&home, "list", &["--look-at", "0"]).expect(2), &["--look-at"]);
     // No file is made where a name is written wrong.
     let queue = ["--source", "orders", "--consumer", "billing"];
     let list = |broker: &str| home.run(&[&["dlq", "list", "--broker", broker], &queue[..]].concat());
-    says(&list("sqlqueue:typo.db").expect(3), &["there is no file typo.db"]);
+    says(&list("sqlqueue:typo.db").expect(3), &["file typo.db does not exist"]);
     says(
         &letters.dlq(&home, "replay", &["--all", "--database", "sqlite:typo.db"]).expect(3),
-        &["there is no file typo.db"],
+        &["file typo.db does not exist"],
     );
     assert!(!home.path("typo.db").exists());
     let place = format!("sqlqueue:{}", home.path("orders.db").display());
-    says(
-        &list(&place).expect(3),
-        &["orders.billing.dead", "are --source and --consumer written as the consumer has them?"],
-    );
-    says(&list("memory:").expect(2), &["ends with its process"]);
+    says(&list(&place).expect(3), &["orders.billing.dead", "check that --source and --consumer match"]);
+    says(&list("memory:").expect(2), &["cannot be shared between processes"]);
     says(
         &home.run(&[&["dlq", "list"], &queue[..]].concat()).expect(2),
-        &["which broker?", "AFTERCOMMIT_BROKER_URL"],
+        &["missing URL; pass --broker", "AFTERCOMMIT_BROKER_URL"],
     );
     let refused = list("nats://u:secret@h").expect(2);
     assert!(!refused.all().contains("secret"), "{}", refused.all());
@@ -131,14 +128,11 @@ fn the_inbox_is_asked() {
         (0, 2, "applied", "forgotten")
     );
     let ended = letters.dlq(&home, "replay", &ask).expect(1);
-    says(&ended, &["--discard-handled throws such letters away: done (order.created)", "replayed 1, left 1"]);
+    says(&ended, &["(--discard-handled discards it): done (order.created)", "replayed 1, left 1"]);
     assert_eq!(letters.listed(&home, &[]), ["done".to_owned()].into());
     says(
         &letters.dlq(&home, "replay", &[&ask[..], &["--discard-handled", "--dry-run"]].concat()).expect(0),
-        &[
-            "would discard done (order.created)",
-            "would replay 0, left 0, discarded 1 that were handled meanwhile",
-        ],
+        &["would discard done (order.created)", "would replay 0, left 0, discarded 1 already handled"],
     );
     says(
         &letters.dlq(&home, "replay", &[&ask[..], &["--force"]].concat()).expect(0),
@@ -149,7 +143,7 @@ fn the_inbox_is_asked() {
         letters.dlq(&home, "replay", &[&ask[..], &["--discard-handled", "--json"]].concat()).expect(0);
     assert_eq!((discarded.json().number("replayed"), discarded.json().number("discarded")), (0, 1));
     let unasked = letters.dlq(&home, "replay", &["--all"]).expect(0);
-    says(&unasked, &["nobody is asked what was handled meanwhile", "replayed 0, left 0"]);
+    says(&unasked, &["not checking for messages that were already handled", "replayed 0, left 0"]);
 }
 
 /// It finishes the letter in hand and gives back the rest at once.

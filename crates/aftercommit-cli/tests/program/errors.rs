@@ -8,7 +8,7 @@ fn fails(arguments: &[&str], code: i32, says: &[&str]) -> Ended {
     for text in says {
         assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
     }
-    assert!(!ended.all().contains("secret"), "{}", ended.all());
+    assert!(!ended.all().contains("secret") && !ended.all().contains("xtask"), "{}", ended.all());
     home.is_clean();
     ended
 }
@@ -22,8 +22,8 @@ fn a_wrong_command_line_is_2() {
         2,
         &["\"nats\"", "amqp, amqps, kafka, kafkas, pulsar, pulsar+ssl, sqlqueue"],
     );
-    fails(&["demo", "--broker", "u:secret"], 2, &["no broker has URLs with the scheme \"u\""]);
-    fails(&["demo", "--broker", "memory:"], 2, &["ends with its process"]);
+    fails(&["demo", "--broker", "u:secret"], 2, &["unsupported broker URL scheme \"u\""]);
+    fails(&["demo", "--broker", "memory:"], 2, &["cannot be shared between processes"]);
     fails(
         &["lab", "rabbitmq", "consumer-crash", "--broker", "sqlqueue:"],
         2,
@@ -41,7 +41,11 @@ fn a_wrong_command_line_is_2() {
 fn files_of_ones_own_are_refused() {
     fails(&["demo", "--broker", "sqlqueue:mine.db"], 2, &["write sqlqueue: without a path"]);
     fails(&["demo", "--database", "sqlite:mine.db"], 2, &["write sqlite: without a path"]);
-    fails(&["demo", "--database", "mysql://u:secret@h/d"], 2, &["known are postgres, postgresql, sqlite"]);
+    fails(
+        &["demo", "--database", "mysql://u:secret@h/d"],
+        2,
+        &["expected one of postgres, postgresql, sqlite"],
+    );
 }
 
 #[cfg(all(feature = "rabbitmq", feature = "sqlite"))]
@@ -51,9 +55,12 @@ fn a_missing_broker_is_named() {
     let port = unused.get();
     let broker = format!("amqp://user:secret@127.0.0.1:{port}");
     let place = format!("127.0.0.1:{port}");
-    let says = ["cannot be reached", place.as_str(), "cargo xtask services up"];
+    let says = ["cannot be reached", place.as_str(), "check that the server is running"];
     fails(&["lab", "rabbitmq", "consumer-crash", "--broker", &broker], 3, &says);
     fails(&["demo", "--broker", &broker], 3, &says);
+    let ended =
+        fails(&["dlq", "list", "--broker", &broker, "--source", "s", "--consumer", "c"], 3, &says[1..]);
+    assert_eq!(ended.err.matches("Connection refused").count(), 1, "{}", ended.all());
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "postgres"))]
@@ -63,7 +70,7 @@ fn a_missing_database_is_named() {
     let port = unused.get();
     let database = format!("postgres://user:secret@127.0.0.1:{port}/shop");
     let place = format!("PostgreSQL at 127.0.0.1:{port} cannot be reached");
-    let says = [place.as_str(), "cargo xtask services up"];
+    let says = [place.as_str(), "check that the server is running"];
     fails(&["demo", "--database", &database], 3, &says);
     fails(&["migrate", "--database", &database], 3, &says);
 }
@@ -161,7 +168,7 @@ fn an_output_that_cannot_be_written_is_said() {
     let ended = home.command(&["completions", "bash"]).stdout(full).output().unwrap();
     let said = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(3), "{said}");
-    assert!(said.contains("the standard output cannot be written"), "{said}");
+    assert!(said.contains("failed to write to stdout"), "{said}");
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let ended = home.command(&["completions", "bash"]).stdout(writer).output().unwrap();

@@ -5,17 +5,19 @@ use std::net::{TcpListener, TcpStream};
 
 use crate::run::{Ended, Home};
 
-pub(crate) const START: &str = "is it running there?";
-const OTHER: &str = "does not talk as this server does";
+pub(crate) const START: &str = "check that the server is running";
+const NOT_AMQP: &str = "did not respond with AMQP";
+const NOT_POSTGRES: &str = "did not respond like PostgreSQL";
 
-pub(crate) fn hints(arguments: &[&str], says: &[&str]) {
-    let ended: Ended = Home::new().run(arguments).expect(3);
+pub(crate) fn hints(arguments: &[&str], says: &[&str]) -> Ended {
+    let ended = Home::new().run(arguments).expect(3);
     for text in says {
         assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
     }
     let starts = says.contains(&START);
     assert_eq!(ended.err.contains(START), starts, "{}", ended.all());
-    assert!(!ended.all().contains("secret"), "{}", ended.all());
+    assert!(!ended.all().contains("secret") && !ended.all().contains("xtask"), "{}", ended.all());
+    ended
 }
 
 /// A server that reads a little and answers this, until it is dropped with the test's process.
@@ -40,7 +42,7 @@ fn with_path(url: &str, path: &str) -> String {
 fn a_broker_that_says_no() {
     let url = xtask::services::rabbitmq::url().unwrap();
     let wrong = url.replacen("guest:guest", "guest:secret", 1);
-    hints(&["demo", "--broker", &wrong], &["refused access", "see to the user, the password"]);
+    hints(&["demo", "--broker", &wrong], &["refused access", "check the user, password"]);
     let missing = with_path(&url, "no-such-host");
     hints(&["demo", "--broker", &missing], &["refused access", "rabbitmqctl add_vhost"]);
 }
@@ -48,13 +50,13 @@ fn a_broker_that_says_no() {
 #[test]
 fn something_else_in_a_brokers_place() {
     let http = answering(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
-    hints(&["demo", "--broker", &format!("amqp://u:secret@{http}")], &[OTHER]);
-    hints(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[OTHER]);
+    hints(&["demo", "--broker", &format!("amqp://u:secret@{http}")], &[NOT_AMQP]);
+    hints(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[NOT_AMQP]);
     let closing = answering(b"");
-    hints(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[OTHER]);
+    hints(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
     // TLS where there is none.
     let url = xtask::services::rabbitmq::url().unwrap();
-    hints(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[OTHER]);
+    hints(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[NOT_AMQP]);
     hints(&["demo", "--broker", "amqp://u:secret@127.0.0.1:1"], &[START]);
 }
 
@@ -82,14 +84,45 @@ fn a_database_that_says_no() {
     hints(&["migrate", "--database", &url.replacen("aftercommit@", "no_such_role@", 1)], &["createuser"]);
 }
 
+/// The driver appends the line in the server's source code (field `L`), and repeats the message as its error's source.
+#[test]
+fn a_database_error_is_printed_once_without_a_line_number() {
+    let server = answering(b"E\0\0\0\x2bSFATAL\0VFATAL\0C28000\0Mnein danke\0L412\0\0");
+    let url = format!("postgres://u:secret@{server}/d?sslmode=disable");
+    for command in [&["demo"][..], &["migrate"], &["outbox", "list"], &["inbox", "stats"]] {
+        let ended = hints(&[command, &["--database", &url]].concat(), &[": nein danke\n"]);
+        assert_eq!(ended.err.matches("nein danke").count(), 1, "{}", ended.all());
+        assert!(!ended.err.contains("at line"), "{}", ended.all());
+    }
+}
+
+/// The server accepts the request for TLS and then fails the handshake, which the driver reports like a bad certificate.
+#[cfg(feature = "postgres-tls")]
+#[test]
+fn a_failed_tls_handshake_with_postgres_advises_its_own_settings() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://u:secret@{}/d?sslmode=require", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let mut client = listener.accept().unwrap().0;
+        client.read_exact(&mut [0; 8]).unwrap();
+        client.write_all(b"S").unwrap();
+        client.read_exact(&mut [0; 5]).unwrap();
+        // A fatal alert: handshake_failure.
+        client.write_all(b"\x15\x03\x03\0\x02\x02\x28").unwrap();
+        let _ = client.read_to_end(&mut Vec::new());
+    });
+    let ended = hints(&["migrate", "--database", &url], &["`sslmode`", "`sslrootcert`"]);
+    assert!(!ended.err.contains("amqp"), "{}", ended.all());
+}
+
 #[test]
 fn something_else_in_a_databases_place() {
     let http = answering(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     let closing = answering(b"");
     for place in [http, closing] {
         let url = format!("postgres://u:secret@{place}/d?sslmode=disable");
-        hints(&["demo", "--database", &url], &[OTHER]);
-        hints(&["migrate", "--database", &url], &[OTHER]);
+        hints(&["demo", "--database", &url], &[NOT_POSTGRES]);
+        hints(&["migrate", "--database", &url], &[NOT_POSTGRES]);
     }
     hints(&["demo", "--database", "postgres://u:secret@127.0.0.1:1/d"], &[START]);
     let url = format!("{}?sslmode=require", xtask::services::postgres::url().unwrap());
@@ -105,7 +138,7 @@ fn a_file() {
     let home = Home::new();
     std::fs::write(home.path("text.db"), "no database, however long one reads in it").unwrap();
     for (file, says) in
-        [("missing/x.db", "the folder must be there"), ("text.db", "no SQLite file"), ("tmp", "path")]
+        [("missing/x.db", "the folder must exist"), ("text.db", "not an SQLite database"), ("tmp", "path")]
     {
         let url = format!("sqlite:{}", home.path(file).display());
         hints(&["migrate", "--database", &url], &[file, says]);

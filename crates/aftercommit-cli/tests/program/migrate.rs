@@ -8,13 +8,13 @@ fn in_a_file() {
     let home = Home::new();
     let migrate = || home.run(&["migrate", "--database", "sqlite:inventory.db"]).expect(0).out;
     assert!(migrate().starts_with(
-        "made inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in inventory.db"
+        "created inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in inventory.db"
     ));
     assert!(migrate().starts_with("nothing to do"));
     let ended = home.run(&["migrate", "--database", "sqlite:missing/inventory.db"]).expect(3);
     assert!(ended.err.contains("missing/inventory.db"), "{}", ended.all());
     let ended = home.run(&["migrate"]).expect(2);
-    assert!(ended.err.contains("say --database URL"), "{}", ended.all());
+    assert!(ended.err.contains("pass --database URL"), "{}", ended.all());
     home.run(&["migrate", "--database", "sqlite:inventory.db", "--schema", "shop"]).expect(2);
 }
 
@@ -85,7 +85,7 @@ const NEWER: &str = "UPDATE inbox_schema_versions SET version = 99 WHERE version
 #[test]
 fn tables_in_a_file_that_are_not_as_they_must_be_have_a_way_out() {
     for (before, text, says) in
-        [(true, NEWER, "run a newer program"), (false, FOREIGN, "some of these names are taken")]
+        [(true, NEWER, "run a newer program"), (false, FOREIGN, "a table name is already in use")]
     {
         let home = Home::new();
         let migrate = || home.run(&["migrate", "--database", "sqlite:inventory.db"]);
@@ -116,7 +116,7 @@ fn tables_in_a_schema_that_are_not_as_they_must_be_have_a_way_out() {
         assert!(ended.err.contains(says) && ended.err.contains("--schema NAME"), "{}", ended.all());
         assert!(!ended.err.contains("prefix") && !ended.err.contains("processes"), "{}", ended.all());
         let ended = home.run(&["migrate", "--database", &database.url(), "--schema", "pg_foo"]).expect(3);
-        assert!(ended.err.contains("begin with pg_ belong to PostgreSQL"), "{}", ended.all());
+        assert!(ended.err.contains("PostgreSQL reserves names that start with pg_"), "{}", ended.all());
     }
 }
 

@@ -52,7 +52,7 @@ fn story(home: &Home, place: &[&str]) {
         "{}",
         listed.all()
     );
-    says(&listed, &["evt-2 is behind it; no queue", "behind evt-1", "held until 2100", "4 events"]);
+    says(&listed, &["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
     says(&listed, &["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
     says(&outbox(&["list", "--limit", "1"]).expect(0), &["1 event; stopped at the limit"]);
     assert_eq!(
@@ -64,33 +64,36 @@ fn story(home: &Home, place: &[&str]) {
         &[
             "status           failed",
             "last error       no queue",
-            "behind it is     evt-2",
+            "ahead of         evt-2",
             "body, 2 bytes, as text:\n{}",
         ],
     );
     assert_eq!(outbox(&["show", "--id", "evt-1", "--raw"]).expect(0).out, "{}");
 
-    says(&outbox(&["retry", "--pending"]).expect(2), &["which events?", "--all"]);
+    says(&outbox(&["retry", "--pending"]).expect(2), &["no events selected", "--all"]);
     says(
         &outbox(&["retry", "--all", "--dry-run"]).expect(0),
         &["would retry evt-1 (order.created)", "would retry 2"],
     );
     for (id, why) in [
-        ("gone", "the broker has it since 2026-01-02T03:04:05Z"),
-        ("held", "a relay has it in hand"),
-        ("none", "there is no such event"),
+        ("gone", "already published at 2026-01-02T03:04:05Z"),
+        ("held", "a relay has claimed the event"),
+        ("none", "event not found"),
     ] {
         says(&outbox(&["discard", "--id", id]).expect(1), &["discarded 0", why]);
         assert_eq!(outbox(&["retry", "--id", id, "--json"]).expect(1).json().number("retried"), 0);
     }
-    says(&outbox(&["retry", "--id", "evt-2"]).expect(0), &["retried 1", "it is behind evt-1"]);
-    says(&outbox(&["retry", "--destination", "audit"]).expect(0), &["retried 1", "a relay sends them now"]);
+    says(&outbox(&["retry", "--id", "evt-2"]).expect(0), &["retried 1", "the event is behind evt-1"]);
+    says(
+        &outbox(&["retry", "--destination", "audit"]).expect(0),
+        &["retried 1", "a running relay will publish them now"],
+    );
     says(
         &outbox(&["discard", "--all"]).expect(0),
         &[
             "discarded evt-1 (order.created)",
             "discarded 1",
-            "the next event of its aggregate goes ahead now: evt-2",
+            "unblocked the next event of the aggregate: evt-2",
         ],
     );
     let left = outbox(&["list", "--json"]).expect(0).json();
@@ -102,16 +105,13 @@ fn story(home: &Home, place: &[&str]) {
 fn in_a_file() {
     let home = Home::new();
     let place = ["--database", "sqlite:shop.db"];
-    says(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["there is no file shop.db"]);
+    says(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["file shop.db does not exist"]);
     assert!(!home.path("shop.db").exists());
     home.run(&[&["migrate"], &place[..]].concat()).expect(0);
-    says(
-        &home.run(&[&["outbox", "list"], &place[..]].concat()).expect(0),
-        &["all that was written has left"],
-    );
+    says(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(0), &["no unpublished events"]);
     sqlite(&home, "shop.db", &EVENTS.replace("{bytes}", "BLOB"));
     story(&home, &place);
-    says(&home.run(&["outbox", "list"]).expect(2), &["which database?"]);
+    says(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
 }
 
 #[cfg(feature = "postgres")]

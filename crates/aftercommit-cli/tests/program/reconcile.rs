@@ -29,11 +29,11 @@ fn differences_are_found_and_explained() {
     says(
         &found,
         &[
-            "only in the first: 1\n  c  its event evt-c has failed: no queue",
+            "only in the first: 1\n  c  event evt-c failed: no queue",
             "only in the second: 1\n  z",
             "more than once in the second: 1\n  b  2 times",
-            "they differ: 5 keys in the first, 5 in the second",
-            "still in the first one's outbox: 1, of which failed: 1",
+            "the databases differ: 5 keys in the first, 5 in the second",
+            "unpublished events in the first database's outbox: 1 (1 failed)",
         ],
     );
     let found = reconcile(&home, orders, handled, &["--json"]).expect(1).json();
@@ -48,7 +48,7 @@ fn differences_are_found_and_explained() {
         reservations UNION SELECT order_id FROM rejections) WHERE id <> 'z'",
         &[],
     );
-    says(&agreed.expect(0), &["both agree: 4 keys"]);
+    says(&agreed.expect(0), &["the databases agree: 4 keys"]);
     says(
         &reconcile(&home, "SELECT id, 1 FROM orders", handled, &[]).expect(2),
         &["--keys: the query has 2 columns"],

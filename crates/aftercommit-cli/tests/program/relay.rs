@@ -65,6 +65,11 @@ fn a_setting_that_cannot_work_is_2() {
 fn a_relay_makes_no_outbox() {
     let home = Home::new();
     let ended = home.run(&["relay", "--database", "sqlite:missing.db", "--broker", "sqlqueue:queue.db"]);
-    assert!(ended.expect(3).err.contains("there is no file missing.db"));
-    assert!(home.run(&["relay", "--database", "sqlite:a.db"]).expect(2).err.contains("which broker?"));
+    assert!(ended.expect(3).err.contains("file missing.db does not exist"));
+    assert!(
+        home.run(&["relay", "--database", "sqlite:a.db"])
+            .expect(2)
+            .err
+            .contains("missing URL; pass --broker")
+    );
 }
