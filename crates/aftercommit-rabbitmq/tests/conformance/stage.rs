@@ -1,6 +1,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage};
 use aftercommit_conformance::proxy::Proxy;
@@ -12,11 +12,10 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 use time::format_description::well_known::Rfc3339;
 use tokio::task::spawn_blocking;
+use xtask::services::rabbitmq::Operator;
 
 use super::server::{Server, through};
 
-/// `guest:guest`
-const LOGIN: &str = "Basic Z3Vlc3Q6Z3Vlc3Q=";
 const KEY: &str = "key";
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -82,16 +81,12 @@ impl RabbitStage {
     }
 
     async fn set_policy(&self, queue: String, key: &'static str, value: u32) -> Result<(), BoxError> {
-        let api = format!("{}/api", self.server.management_url().replace("guest:guest@", ""));
-        spawn_blocking(move || {
-            let pattern = format!("^{}$", queue.replace('.', "\\."));
-            let policy =
-                serde_json::json!({ "pattern": pattern, "apply-to": "queues", "definition": { key: value } });
-            let request = ureq::put(format!("{api}/policies/%2f/{queue}")).header("authorization", LOGIN);
-            request.content_type("application/json").send(policy.to_string())?;
-            shown(&format!("{api}/queues/%2f/{queue}"), key)
-        })
-        .await?
+        let operator = Operator::at(&self.server.management_url());
+        let applying = spawn_blocking(move || {
+            operator.set_policy(&queue, &serde_json::json!({ key: value }))?;
+            operator.await_policy(&queue, key)
+        });
+        Ok(applying.await??)
     }
 
     fn exchange(&self, topic: &str) -> String {
@@ -282,18 +277,4 @@ fn travelled(value: HeaderValue) -> HeaderValue {
         }
         value => value,
     }
-}
-
-/// Waits until the broker shows the policy, which it does with its statistics.
-fn shown(url: &str, key: &str) -> Result<(), BoxError> {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while Instant::now() < deadline {
-        let mut answer = ureq::get(url).header("authorization", LOGIN).call()?;
-        let json: serde_json::Value = serde_json::from_str(&answer.body_mut().read_to_string()?)?;
-        if !json["effective_policy_definition"][key].is_null() {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Err("the broker does not show the policy".into())
 }
