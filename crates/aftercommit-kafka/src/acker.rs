@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
+use aftercommit_core::{Acker, Delivery, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
 use crate::error::PRODUCT;
-use crate::source::buffer::DeliveryBuffer;
+use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::partition::Item;
 use crate::source::partition::assignment::Assignment;
 
 /// The right to settle one delivery.
-pub(crate) struct KafkaAcker {
+struct KafkaAcker {
     item: Item,
     in_flight: InFlight,
 }
@@ -28,10 +28,15 @@ impl Drop for InFlight {
     }
 }
 
-impl KafkaAcker {
-    pub(crate) fn new(item: Item, buffer: Arc<DeliveryBuffer>) -> Self {
-        let in_flight = InFlight { assignment: Arc::clone(item.assignment()), buffer };
-        Self { item, in_flight }
+impl DeliveryBuffer {
+    /// Waits for up to `max` deliveries, each with an acker that settles it in this buffer. Cancel safe.
+    pub(crate) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, End> {
+        let deliver = |mut item: Item| {
+            let (redelivered, message) = (item.deliver(), Arc::clone(item.message()));
+            let in_flight = InFlight { assignment: Arc::clone(item.assignment()), buffer: Arc::clone(self) };
+            Delivery::new(message, redelivered, Box::new(KafkaAcker { item, in_flight }))
+        };
+        self.take_with(max, deliver).await
     }
 }
 

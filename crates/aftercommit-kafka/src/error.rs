@@ -66,6 +66,13 @@ pub(crate) fn code(error: &KafkaError) -> Option<Code> {
     }
 }
 
+/// Whether a partition is not there (any more).
+pub(crate) fn is_missing(error: &KafkaError) -> bool {
+    let codes =
+        [Code::UnknownTopicOrPartition, Code::UnknownTopic, Code::UnknownPartition, Code::UnknownTopicId];
+    error.rdkafka_error_code().is_some_and(|code| codes.contains(&code))
+}
+
 /// What happened, for a person: the broker's own words where there are some. Never the value of a setting.
 pub(crate) fn reason(error: &KafkaError) -> String {
     match (error, code(error)) {

@@ -3,7 +3,6 @@
 mod envelope;
 mod incoming;
 mod outgoing;
-mod value;
 
 pub(crate) use incoming::incoming;
 pub(crate) use outgoing::{Prepared, prepare};

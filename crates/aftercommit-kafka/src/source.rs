@@ -5,6 +5,7 @@ mod fetch;
 mod group;
 mod health;
 pub(crate) mod partition;
+mod settings;
 pub(crate) mod topics;
 mod unparker;
 
@@ -17,8 +18,9 @@ use tokio::task::JoinHandle;
 use crate::config::Config;
 use crate::error::PRODUCT;
 use buffer::End;
-use group::membership::{Membership, SourceSettings};
+use group::membership::Membership;
 use group::rejoin;
+use settings::SourceSettings;
 use topics::Topics;
 
 /// How many deliveries are out unsettled if nobody says.

@@ -10,7 +10,8 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use crate::client::{ClientEvents, base, check};
+use crate::client::context::ClientEvents;
+use crate::client::{base, check};
 use crate::config::Config;
 use crate::error::{Kind, PRODUCT, broker_error, config_error, kind};
 

@@ -8,7 +8,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
-use crate::client::{ClientEvents, base};
+use crate::client::base;
+use crate::client::context::ClientEvents;
 use crate::config::Config;
 use crate::error::{Kind, broker_error, code, config_error, kind};
 

@@ -1,9 +1,8 @@
 use aftercommit_core::headers::TooDeep;
-use aftercommit_core::{Headers, Outgoing, dead_letter, origin};
+use aftercommit_core::{HeaderValue, Headers, Outgoing, dead_letter, origin};
 use bytes::Bytes;
 use rdkafka::message::{Header, OwnedHeaders};
 
-use super::value::to_wire;
 use super::{FIRST_TIMESTAMP, envelope, native};
 use crate::topology::is_retry_or_dead_letter;
 
@@ -90,4 +89,17 @@ impl Prepared {
             self.headers.iter().map(|(name, value)| name.len() + optional(value.as_bytes().as_ref()));
         optional(self.key.as_ref()) + optional(self.body.as_ref()) + headers.sum::<usize>()
     }
+}
+
+/// Headers as they travel: each value a text or null. Order and repeated names are kept.
+fn to_wire(headers: &Headers) -> Result<Headers, Unsendable> {
+    headers.iter().map(|(name, value)| Ok((name.to_owned(), value_out(value)?))).collect()
+}
+
+fn value_out(value: &HeaderValue) -> Result<HeaderValue, Unsendable> {
+    Ok(match value {
+        HeaderValue::Null => HeaderValue::Null,
+        HeaderValue::Text(bytes) | HeaderValue::Bytes(bytes) => HeaderValue::Text(bytes.clone()),
+        value => HeaderValue::text(value.to_text()?),
+    })
 }

@@ -8,7 +8,7 @@ use rdkafka::producer::future_producer::DeliveryFuture;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use tracing::debug;
 
-use crate::client::ClientEvents;
+use crate::client::context::ClientEvents;
 use crate::message::Prepared;
 
 pub(super) struct Producer {

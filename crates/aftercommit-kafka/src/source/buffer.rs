@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Message, Redelivery, SettleError, Settled};
+use aftercommit_core::{Message, Redelivery, SettleError, Settled};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -235,11 +235,12 @@ impl DeliveryBuffer {
         self.lock().partitions.get(&partition).is_some_and(PartitionState::has_position)
     }
 
-    /// Waits for deliveries. Cancel safe: nothing is taken before the answer.
-    pub(crate) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, End> {
+    /// Waits for up to `max` items. `deliver` runs under the lock, so a revocation finds each item either buffered or in
+    /// flight. Cancel safe.
+    pub(crate) async fn take_with<T>(&self, max: usize, deliver: impl Fn(Item) -> T) -> Result<Vec<T>, End> {
         loop {
             let due = match self.lock().take(max, Instant::now()) {
-                Ok(items) => return Ok(items.into_iter().map(|item| item.deliver(self)).collect()),
+                Ok(items) => return Ok(items.into_iter().map(&deliver).collect()),
                 Err(Empty::Until(due)) => due,
                 Err(Empty::For(end)) => return Err(end),
             };

@@ -3,5 +3,6 @@
 pub(super) mod corrupt;
 mod gaps;
 pub(super) mod monitor;
+mod observed;
 pub(super) mod queues;
 mod state;

@@ -49,7 +49,7 @@ impl SourceHealth {
         self.set(aspect, None);
     }
 
-    fn set(&self, aspect: Aspect, reason: Option<String>) {
+    pub(crate) fn set(&self, aspect: Aspect, reason: Option<String>) {
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         let known = &mut reasons[aspect as usize];
         // It ends once, and what comes after that is not why.

@@ -8,14 +8,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Message, Redelivered};
+use aftercommit_core::{Message, Redelivered};
 use tokio::time::Instant;
 
-use super::buffer::DeliveryBuffer;
-use super::partition::assignment::Assignment;
-use crate::acker::KafkaAcker;
-use crate::source::partition::offsets::Offsets;
-use crate::source::partition::reservation::Reservation;
+use assignment::Assignment;
+use offsets::Offsets;
+use reservation::Reservation;
 
 /// The broker forgets where a group is in topics that it is not subscribed to, some time after the last commit
 /// (`offsets.retention.minutes`), although it has members. So the place is told again from time to time.
@@ -35,7 +33,7 @@ impl Item {
         &self.assignment
     }
 
-    pub(super) const fn message(&self) -> &Arc<Message> {
+    pub(crate) const fn message(&self) -> &Arc<Message> {
         &self.message
     }
 
@@ -43,12 +41,10 @@ impl Item {
         self.offset
     }
 
-    pub(super) fn deliver(mut self, buffer: &Arc<DeliveryBuffer>) -> Delivery {
+    /// Counts the item as in flight. Returns its redelivery hint, which is `Yes` from now on.
+    pub(crate) fn deliver(&mut self) -> Redelivered {
         self.assignment.deliver();
-        let message = Arc::clone(&self.message);
-        // If it comes back, it was here.
-        let redelivered = std::mem::replace(&mut self.redelivered, Redelivered::Yes);
-        Delivery::new(message, redelivered, Box::new(KafkaAcker::new(self, Arc::clone(buffer))))
+        std::mem::replace(&mut self.redelivered, Redelivered::Yes)
     }
 }
 

@@ -12,7 +12,8 @@ use tracing::debug;
 
 use super::inspect::place;
 use super::settings::Settings;
-use crate::client::{ClientEvents, base};
+use crate::client::base;
+use crate::client::context::ClientEvents;
 use crate::config::Config;
 use crate::error::{Kind, broker_error, config_error, kind};
 

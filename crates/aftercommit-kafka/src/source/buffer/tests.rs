@@ -1,4 +1,4 @@
-use aftercommit_core::Acker;
+use aftercommit_core::{Acker, Delivery};
 use tokio::task::JoinHandle;
 
 use super::*;

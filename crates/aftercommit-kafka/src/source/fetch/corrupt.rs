@@ -6,12 +6,11 @@
 use std::time::{Duration, Instant};
 
 use rdkafka::Offset;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 
 use crate::error::reason;
-use crate::source::group::context::Context;
-use crate::source::topics::Partition;
+use crate::source::topics::{Partition, Topics};
 
 const BACKOFF: Duration = Duration::from_secs(3);
 
@@ -45,12 +44,12 @@ impl Corrupt {
     /// Fetches again from `next`, or from the log start, once the backoff has elapsed. The partition stays stopped on an error.
     pub(super) fn retry(
         &mut self,
-        client: &BaseConsumer<Context>,
+        client: &BaseConsumer<impl ConsumerContext>,
+        topics: &Topics,
         partition: Partition,
         next: Option<i64>,
     ) -> KafkaResult<()> {
         if self.stopped.is_some_and(|since| since.elapsed() >= BACKOFF) {
-            let topics = &client.context().settings.topics;
             let offset = next.map_or(Offset::Beginning, Offset::Offset);
             // Also discards what was fetched behind the batch.
             client.seek(topics.name(partition), partition.number, offset, SEEK_TIMEOUT)?;

@@ -1,19 +1,17 @@
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::Message;
-use rdkafka::consumer::BaseConsumer;
 use rdkafka::consumer::base_consumer::PartitionQueue;
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message as _};
 
-use super::monitor::Observed;
+use super::observed::Observed;
 use crate::message::incoming;
 use crate::source::buffer::DeliveryBuffer;
-use crate::source::group::context::Context;
 use crate::source::topics::{Partition, Topics};
 use crate::source::unparker::Unparker;
 
@@ -22,12 +20,10 @@ const RESCAN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One queue of the client per partition. Reading stops where there is no room by leaving messages in
 /// it, which neither stops the polls nor throws away what was fetched, as pausing does.
-#[derive(Default)]
-pub(crate) struct Queues(Mutex<Open>);
+pub(crate) struct Queues<C: ConsumerContext>(Mutex<Open<C>>);
 
-#[derive(Default)]
-struct Open {
-    queues: BTreeMap<Partition, Reader>,
+struct Open<C: ConsumerContext> {
+    queues: BTreeMap<Partition, Reader<C>>,
     /// The partition that was read last. Where there is room for one message at a time, the next partition
     /// has it.
     last: Option<Partition>,
@@ -43,9 +39,9 @@ pub(crate) struct FillResult {
     pub(crate) due: Option<Instant>,
 }
 
-struct Reader {
+struct Reader<C: ConsumerContext> {
     /// `None`: its messages come by the client's common queue.
-    queue: Option<PartitionQueue<Context>>,
+    queue: Option<PartitionQueue<C>>,
     /// There may be something in the queue. Most partitions of most consumers are those of tiers, where nothing waits.
     notified: Arc<AtomicBool>,
     /// Read before they were due. All of a topic wait equally long, so nothing behind them is due sooner: it is left where it
@@ -69,7 +65,7 @@ enum Next {
     Nothing,
 }
 
-impl Reader {
+impl<C: ConsumerContext> Reader<C> {
     fn next(&mut self, partition: Partition, topics: &Topics) -> Next {
         // Taken back before the look: what comes after it says so again.
         if self.early.is_empty() && !self.observed.is_stopped() && self.notified.swap(false, Ordering::AcqRel)
@@ -104,12 +100,16 @@ impl Early {
     }
 }
 
-impl Queues {
+impl<C: ConsumerContext> Queues<C> {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(Open { queues: BTreeMap::new(), last: None, last_scan: None }))
+    }
+
     /// Takes a partition's messages out of the client's common queue. To be called before the client
     /// begins to fetch.
     pub(crate) fn open(
         &self,
-        client: &Arc<BaseConsumer<Context>>,
+        client: &Arc<BaseConsumer<C>>,
         topics: &Topics,
         partition: Partition,
         unparker: &Unparker,
@@ -219,13 +219,7 @@ impl Queues {
         found
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, Open<C>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl fmt::Debug for Queues {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.lock().queues.keys()).finish()
     }
 }

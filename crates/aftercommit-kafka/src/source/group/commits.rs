@@ -1,13 +1,13 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
 
+use super::start::Starts;
 use crate::error::reason;
 use crate::source::buffer::DeliveryBuffer;
-use crate::source::group::context::Context;
 use crate::source::health::{Aspect, SourceHealth};
 use crate::source::partition::PendingCommit;
 use crate::source::partition::assignment::Assignment;
@@ -37,8 +37,9 @@ impl Commits {
     /// Commits what there is and waits for the broker's answer. `Ok(false)` if there was nothing.
     pub(crate) fn commit_next(
         &self,
-        client: &BaseConsumer<Context>,
+        client: &BaseConsumer<impl ConsumerContext>,
         topics: &Topics,
+        starts: &Starts,
         buffer: &DeliveryBuffer,
         health: &SourceHealth,
     ) -> Result<bool, KafkaError> {
@@ -54,7 +55,7 @@ impl Commits {
             state.advances_offset = due.iter().any(PendingCommit::advances_offset);
             state.topic = first.assignment.partition().topic;
             drop(state);
-            commit(client, topics, buffer, &due)
+            commit(client, topics, starts, buffer, &due)
         });
         let mut state = self.state();
         state.since = None;
@@ -119,8 +120,9 @@ fn choose(due: Vec<Arc<Assignment>>, last: usize) -> Vec<Arc<Assignment>> {
 }
 
 fn commit(
-    client: &BaseConsumer<Context>,
+    client: &BaseConsumer<impl ConsumerContext>,
     topics: &Topics,
+    starts: &Starts,
     buffer: &DeliveryBuffer,
     all: &[PendingCommit],
 ) -> KafkaResult<()> {
@@ -129,7 +131,7 @@ fn commit(
         let partition = assignment.partition();
         let mut entry = positions.add_partition(topics.name(partition), partition.number);
         entry.set_offset(Offset::Offset(*position))?;
-        let initial = client.context().starts.initial_partitions().filter(|_| partition.is_source());
+        let initial = starts.initial_partitions().filter(|_| partition.is_source());
         entry.set_metadata(reservation::with_initial_partitions(
             reservation::metadata(*position, *reserved),
             initial,

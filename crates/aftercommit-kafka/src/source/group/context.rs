@@ -11,23 +11,40 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::statistics::Statistics;
 
-use crate::client::{self, KnownBrokers};
-use crate::error::reason;
+use super::commits::{Commits, Uncommitted};
+use super::committed::load;
+use super::deleted_tiers::DeletedTiers;
+use super::start::Starts;
+use super::unflushed::Unflushed;
+use crate::client::context::{KnownBrokers, log};
+use crate::error::{is_missing, reason};
 use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::fetch::corrupt::is_corrupt;
 use crate::source::fetch::monitor::Monitor;
 use crate::source::fetch::queues::Queues;
-use crate::source::group::commits::{Commits, Uncommitted};
-use crate::source::group::deleted_tiers::DeletedTiers;
-use crate::source::group::learn::load;
-use crate::source::group::membership::SourceSettings;
-use crate::source::group::poller::StopSignal;
-use crate::source::group::start::Starts;
-use crate::source::group::unflushed::Unflushed;
 use crate::source::health::{Aspect, SourceHealth};
 use crate::source::partition::assignment::Assignment;
+use crate::source::settings::SourceSettings;
 use crate::source::topics::Partition;
 use crate::source::unparker::Unparker;
+
+/// How much longer a partition is kept for a commit that spares the next owner suspicions, and tells of nothing settled.
+pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a source is to end, and by when.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StopSignal(Arc<OnceLock<Instant>>);
+
+impl StopSignal {
+    /// To be done with everything within this time from now on. Said twice, the first counts.
+    pub(crate) fn within(&self, time: Duration) {
+        let _ = self.0.set(Instant::now() + time);
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.0.get().copied()
+    }
+}
 
 /// Everything that happens on the threads of a source.
 pub(crate) struct Context {
@@ -37,7 +54,7 @@ pub(crate) struct Context {
     pub(crate) health: SourceHealth,
     pub(crate) stop_signal: StopSignal,
     pub(crate) client: OnceLock<Weak<BaseConsumer<Self>>>,
-    pub(crate) queues: Queues,
+    pub(crate) queues: Queues<Self>,
     pub(crate) commits: Commits,
     pub(crate) starts: Starts,
     monitor: Monitor,
@@ -57,26 +74,21 @@ impl Context {
         health: SourceHealth,
         stop_signal: StopSignal,
     ) -> Self {
-        let (client, queues, commits) = (OnceLock::new(), Queues::default(), Commits::default());
-        let (known_brokers, served, is_topic_missing) =
-            (KnownBrokers::default(), AtomicBool::new(false), AtomicBool::new(false));
-        let (deleted_tiers, starts, monitor) =
-            (DeletedTiers::default(), Starts::default(), Monitor::new(&settings));
         Self {
+            client: OnceLock::new(),
+            queues: Queues::new(),
+            commits: Commits::default(),
+            starts: Starts::default(),
+            monitor: Monitor::new(&settings),
+            known_brokers: KnownBrokers::default(),
+            deleted_tiers: DeletedTiers::default(),
+            served: AtomicBool::new(false),
+            is_topic_missing: AtomicBool::new(false),
             settings,
             buffer,
             unparker,
             health,
             stop_signal,
-            client,
-            queues,
-            commits,
-            starts,
-            monitor,
-            known_brokers,
-            deleted_tiers,
-            served,
-            is_topic_missing,
         }
     }
 
@@ -155,7 +167,7 @@ impl Context {
                 self.health.set_down(Aspect::Position, format!("the group's place is not known: {reason}"));
             }
         }
-        let result = self.commits.commit_next(client, topics, &self.buffer, &self.health);
+        let result = self.commits.commit_next(client, topics, &self.starts, &self.buffer, &self.health);
         if !matches!(result, Ok(false)) {
             // Who lets partitions go waits for this.
             self.unparker.unpark();
@@ -262,13 +274,6 @@ impl Context {
     }
 }
 
-/// Whether a partition is not there (any more).
-pub(crate) fn is_missing(error: &KafkaError) -> bool {
-    let codes =
-        [Code::UnknownTopicOrPartition, Code::UnknownTopic, Code::UnknownPartition, Code::UnknownTopicId];
-    error.rdkafka_error_code().is_some_and(|code| codes.contains(&code))
-}
-
 /// Whether partitions stay unread: the coordinator moved or restarts just when it is asked for the place in new ones, or the
 /// connection ends then and the assignment changes, too. The client does not ask again (librdkafka's issue 5586).
 const fn leaves_unread(error: &KafkaError, code: Code) -> bool {
@@ -305,7 +310,7 @@ impl ClientContext for Context {
         if matches!((level, facility), (RDKafkaLogLevel::Warning, "OFFSET")) {
             self.queues.reset();
         }
-        client::log(level, facility, text);
+        log(level, facility, text);
     }
 
     fn stats(&self, statistics: Statistics) {
@@ -324,7 +329,12 @@ impl ClientContext for Context {
         }
         if let Some(client) = self.client.get().and_then(Weak::upgrade) {
             self.pass(&client);
-            self.monitor.inspect(&client, &statistics);
+            let (failure, is_abandoned) =
+                self.monitor.inspect(&client, &self.settings, &self.queues, &self.buffer, &statistics);
+            if is_abandoned {
+                self.fail(End::Stuck("the client did not start fetching its assigned partitions".to_owned()));
+            }
+            self.health.set(Aspect::Fetch, failure);
         }
     }
 }

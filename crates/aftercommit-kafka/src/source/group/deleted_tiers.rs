@@ -7,10 +7,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::Offset;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::KafkaResult;
 
-use crate::source::group::context::Context;
 use crate::source::topics::{Partition, Topics};
 
 /// A topic whose place is kept for longer was not deleted: a broker did not know it for a moment.
@@ -37,7 +36,7 @@ impl DeletedTiers {
     /// Asks the broker whether their places are forgotten. Blocks, for a round trip.
     pub(crate) fn check_offsets(
         &self,
-        client: &BaseConsumer<Context>,
+        client: &BaseConsumer<impl ConsumerContext>,
         topics: &Topics,
         timeout: Duration,
     ) -> KafkaResult<()> {

@@ -2,17 +2,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Delivery, Signal, SourceError};
+use rdkafka::config::FromClientConfigAndContext as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::{ClientConfig, config::FromClientConfigAndContext as _};
 
-use super::poller::{Closing, Poller, StopSignal, VERIFY_TIMEOUT};
-use crate::client;
-use crate::config::{Assignor, Config};
+use super::context::{Context, StopSignal};
+use super::poller::{Closing, Poller, VERIFY_TIMEOUT};
 use crate::error::{self, PRODUCT};
 use crate::source::buffer::{DeliveryBuffer, End};
-use crate::source::group::context::Context;
 use crate::source::health::SourceHealth;
-use crate::source::topics::Topics;
+use crate::source::settings::{SourceSettings, client_config};
 use crate::source::unparker::{Unparker, Unparkers};
 
 /// What the source's threads may take beyond the bounds that they keep themselves.
@@ -20,15 +18,6 @@ const CLOSE_MARGIN: Duration = Duration::from_secs(2);
 
 /// How long leaving the group may take after everything is committed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// What is consumed, and as whom. Enough to join again.
-#[derive(Clone, Debug)]
-pub(crate) struct SourceSettings {
-    pub(crate) config: Config,
-    pub(crate) topics: Topics,
-    pub(crate) group: String,
-    pub(crate) prefetch: u16,
-}
 
 /// One client's time in the group. What it hands out is settled over it alone.
 pub(crate) struct Membership {
@@ -128,38 +117,4 @@ impl Membership {
         // A thread that panicked is gone, too.
         let _ = gone.await;
     }
-}
-
-fn client_config(config: &Config, group: &str) -> ClientConfig {
-    let mut client_config = client::base(config);
-    let millis = |duration: Duration| duration.as_millis().to_string();
-    client_config
-        .set("group.id", group)
-        .set("enable.auto.commit", "false")
-        .set("enable.auto.offset.store", "false")
-        .set("isolation.level", "read_committed")
-        .set("session.timeout.ms", millis(config.session_timeout))
-        .set("heartbeat.interval.ms", millis(config.session_timeout / 4))
-        .set("max.poll.interval.ms", millis(config.max_poll_interval))
-        .set("queued.max.messages.kbytes", (config.fetch_buffer / 1024).max(1).to_string())
-        .set("fetch.wait.max.ms", "500")
-        .set("fetch.error.backoff.ms", "100")
-        // Topics are looked for before they are read. For so long after that, a missing one is taken for one that is still being
-        // made.
-        .set("topic.metadata.propagation.max.ms", "1000")
-        .set(client::STATISTICS.0, client::STATISTICS.1)
-        .set(
-            "partition.assignment.strategy",
-            match config.assignor {
-                Assignor::CooperativeSticky => "cooperative-sticky",
-                Assignor::Range => "range",
-            },
-        )
-        // `Start::Latest` is resolved at assignment: as a reset policy it would skip records that still exist.
-        .set("auto.offset.reset", "earliest")
-        .set("check.crcs", "true");
-    if let Some(instance) = &config.instance {
-        client_config.set("group.instance.id", instance);
-    }
-    client_config
 }

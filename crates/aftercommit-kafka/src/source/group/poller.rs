@@ -1,8 +1,8 @@
 //! The two threads of a source: one that polls and never waits for a handler or an answer, and one that
 //! commits and waits for answers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 
 use super::commits::Uncommitted;
 use super::committed::verify;
-use super::membership::SourceSettings;
-use super::pacing::pace;
-use crate::source::group::context::Context;
+use super::context::{Context, RELEASE_TIMEOUT, StopSignal};
+use crate::source::buffer::DeliveryBuffer;
 use crate::source::health::Aspect;
+use crate::source::settings::SourceSettings;
 use crate::source::unparker::{Unparker, Unparkers};
 
 /// How long a thread sleeps that nobody wakes.
@@ -24,26 +24,16 @@ const IDLE: Duration = Duration::from_millis(250);
 /// The pause after a commit that failed.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// How much longer a partition is kept for a commit that spares the next owner suspicions, and tells of nothing settled.
-pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// How long the broker is asked for what it remembers, by a client that has yet to find the group's coordinator.
 pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether a source is to end, and by when.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct StopSignal(Arc<OnceLock<Instant>>);
+const STEP: Duration = Duration::from_millis(5);
 
-impl StopSignal {
-    /// To be done with everything within this time from now on. Said twice, the first counts.
-    pub(crate) fn within(&self, time: Duration) {
-        let _ = self.0.set(Instant::now() + time);
-    }
+/// The next commit is postponed by at most this many steps.
+const MAX_STEPS: usize = 10;
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.0.get().copied()
-    }
-}
+/// Fewer settlements during a commit or a step mean a slow stream, or a caller that waits for each commit.
+const MIN_SETTLEMENTS: usize = 5;
 
 /// Polls the client until it is told to stop.
 pub(crate) struct Poller {
@@ -172,5 +162,16 @@ impl Poller {
             thread::sleep(BACKOFF);
         }
         is_committed()
+    }
+}
+
+/// Called after a commit. Postpones the next one while settlements keep arriving: each commit costs the broker
+/// a replicated write, and no lane waits for one.
+fn pace(buffer: &DeliveryBuffer) {
+    for _ in 0..MAX_STEPS {
+        if buffer.take_settlements() < MIN_SETTLEMENTS || !buffer.can_postpone_commit() {
+            return;
+        }
+        thread::sleep(STEP);
     }
 }

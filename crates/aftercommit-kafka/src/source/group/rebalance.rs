@@ -9,11 +9,10 @@ use rdkafka::error::{KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
 
+use super::context::{Context, RELEASE_TIMEOUT};
 use crate::config::Start;
 use crate::error::reason;
 use crate::source::buffer::{DeliveryBuffer, End};
-use crate::source::group::context::Context;
-use crate::source::group::poller::RELEASE_TIMEOUT;
 use crate::source::health::Aspect;
 use crate::source::topics::Partition;
 use crate::source::unparker::Unparker;
@@ -37,7 +36,7 @@ impl Context {
     ) -> KafkaResult<()> {
         let starts = match self.settings.config.start {
             Start::Earliest => Vec::new(),
-            Start::Latest => self.starts.resolve(client, partitions)?,
+            Start::Latest => self.starts.resolve(client, &self.settings, partitions)?,
         };
         for (partition, offset) in &starts {
             list.set_partition_offset(self.topic(), partition.number, Offset::Offset(*offset))?;

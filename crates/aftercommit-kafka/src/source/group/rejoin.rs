@@ -18,9 +18,10 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::time::sleep;
 
-use super::membership::{Membership, SourceSettings};
+use super::membership::Membership;
 use crate::client::link::with_link;
 use crate::error::broker_error;
+use crate::source::settings::SourceSettings;
 use crate::topology;
 
 /// Between two looks.

@@ -7,14 +7,14 @@
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Instant;
 
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::source::buffer::DeliveryBuffer;
-use crate::source::group::context::Context;
 use crate::source::health::{Aspect, SourceHealth};
 use crate::source::partition::reservation::initial_partitions;
+use crate::source::settings::SourceSettings;
 use crate::source::topics::Partition;
 
 /// The start positions of one member. Changed on the polling thread only.
@@ -34,12 +34,12 @@ impl Starts {
     /// the request timeout.
     pub(crate) fn resolve(
         &self,
-        client: &BaseConsumer<Context>,
+        client: &BaseConsumer<impl ConsumerContext>,
+        settings: &SourceSettings,
         given: &[Partition],
     ) -> KafkaResult<Vec<(Partition, i64)>> {
         let source = || given.iter().copied().filter(|partition| partition.is_source());
         let Some(highest) = source().map(|partition| partition.number).max() else { return Ok(Vec::new()) };
-        let settings = &client.context().settings;
         let topic = settings.topics.source();
         let deadline = Instant::now() + settings.config.request_timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
