@@ -52,11 +52,11 @@ fn bind_all<B: Books>(
     let absent = broker.absent();
     let bound = cases.into_iter().map(|case| {
         let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
-        let lone = books.one_writer().filter(|_| case.parallel);
+        let one_writer = books.one_writer().filter(|_| case.parallel);
         let alone = case.needs.contains(&Ability::Restart);
         let trial = bind(&case, Arc::clone(broker), Arc::clone(books));
         let trial = if alone { trial.alone() } else { trial };
-        match (lacks, lone) {
+        match (lacks, one_writer) {
             (Some((ability, reason)), _) => {
                 trial.without(Absent { what: format!("{ability:?}"), reason: (*reason).to_owned() })
             }

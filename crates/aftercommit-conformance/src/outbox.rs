@@ -26,10 +26,10 @@ const DEADLINE: Duration = Duration::from_secs(300);
 
 /// Returns every test of the suite, bound to `fixture`.
 pub fn trials<S: OutboxStore>(fixture: &Arc<dyn OutboxFixture<S>>) -> Vec<Trial> {
-    let lone = fixture.one_writer();
+    let one_writer = fixture.one_writer();
     let bound = trials::all::<S>().map(|case| {
         let trial = bind(&case, Arc::clone(fixture));
-        match lone.filter(|_| case.parallel) {
+        match one_writer.filter(|_| case.parallel) {
             Some(reason) => {
                 trial.without(Absent { what: "parallel transactions".into(), reason: reason.to_owned() })
             }

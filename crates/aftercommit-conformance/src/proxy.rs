@@ -41,7 +41,7 @@ pub use self::counts::Counts;
 pub use self::pattern::Pattern;
 pub use self::trigger::Trigger;
 
-use self::engine::{Command, Order};
+use self::engine::{Command, Request};
 use self::shared::Shared;
 use self::trigger::{Armed, Condition, Reaction};
 
@@ -59,7 +59,7 @@ pub enum Direction {
 pub struct Proxy {
     addr: SocketAddr,
     shared: Arc<Shared>,
-    orders: Option<UnboundedSender<Order>>,
+    requests: Option<UnboundedSender<Request>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -80,9 +80,9 @@ impl Proxy {
     /// If the port is in use or spawning the thread fails.
     pub fn start_on(port: u16, upstream: SocketAddr) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
-        let (orders, inbox) = tokio::sync::mpsc::unbounded_channel();
+        let (requests, inbox) = tokio::sync::mpsc::unbounded_channel();
         let (addr, thread) = engine::start(port, upstream, Arc::clone(&shared), inbox)?;
-        Ok(Self { addr, shared, orders: Some(orders), thread: Some(thread) })
+        Ok(Self { addr, shared, requests: Some(requests), thread: Some(thread) })
     }
 
     /// The address for clients to connect to.
@@ -94,12 +94,12 @@ impl Proxy {
     /// Resets all current connections on both sides. New ones are accepted.
     pub fn cut(&self) {
         // Only `accept` can fail.
-        let _ = self.order(Command::Cut);
+        let _ = self.request(Command::Cut);
     }
 
     /// Refuses new connections and keeps existing ones. To simulate an outage, also call [`cut`](Self::cut).
     pub fn refuse(&self) {
-        let _ = self.order(Command::Refuse);
+        let _ = self.request(Command::Refuse);
     }
 
     /// Accepts connections again after [`refuse`](Self::refuse), on the same port.
@@ -107,7 +107,7 @@ impl Proxy {
     /// # Errors
     /// If listening on the port fails.
     pub fn accept(&self) -> io::Result<()> {
-        self.order(Command::Accept)
+        self.request(Command::Accept)
     }
 
     /// Discards all traffic in both directions and keeps every socket open, even if its peer closes. New connections
@@ -115,19 +115,19 @@ impl Proxy {
     ///
     /// A connection that has lost bytes never forwards again, because a TCP stream cannot have gaps.
     pub fn blackhole(&self) {
-        let _ = self.order(Command::Blackhole(true));
+        let _ = self.request(Command::Blackhole(true));
     }
 
     /// Ends [`blackhole`](Self::blackhole) for new connections and for those that lost nothing.
     pub fn end_blackhole(&self) {
-        let _ = self.order(Command::Blackhole(false));
+        let _ = self.request(Command::Blackhole(false));
     }
 
     /// Delays subsequent traffic by `each_way` in both directions, with millisecond resolution. Zero turns it off.
     ///
     /// Throughput is not limited until 4 MB are in flight.
     pub fn latency(&self, each_way: Duration) {
-        let _ = self.order(Command::Latency(each_way));
+        let _ = self.request(Command::Latency(each_way));
     }
 
     /// Cuts the first connection that carries `n` more bytes in `direction`.
@@ -180,17 +180,17 @@ impl Proxy {
     }
 
     /// Blocks until the proxy's thread responds, which takes microseconds.
-    fn order(&self, command: Command) -> io::Result<()> {
-        let (answer, answered) = mpsc::sync_channel(1);
-        let order = Order { command, answer };
-        self.orders.as_ref().and_then(|orders| orders.send(order).ok()).ok_or_else(ended)?;
-        answered.recv().map_err(|_| ended())?
+    fn request(&self, command: Command) -> io::Result<()> {
+        let (reply, response) = mpsc::sync_channel(1);
+        let request = Request { command, reply };
+        self.requests.as_ref().and_then(|requests| requests.send(request).ok()).ok_or_else(ended)?;
+        response.recv().map_err(|_| ended())?
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.orders = None;
+        self.requests = None;
         if let Some(thread) = self.thread.take() {
             // The thread has already printed any panic.
             let _ = thread.join();

@@ -25,9 +25,9 @@ pub fn trials<S: OutboxStore>(
     let absent = broker.absent();
     let bound = trials::all::<S>().into_iter().map(|case| {
         let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
-        let lone = outbox.one_writer().filter(|_| case.parallel);
+        let one_writer = outbox.one_writer().filter(|_| case.parallel);
         let trial = bind(&case, Arc::clone(broker), Arc::clone(outbox));
-        match (lacks, lone) {
+        match (lacks, one_writer) {
             (Some((ability, reason)), _) => {
                 trial.without(Absent { what: format!("{ability:?}"), reason: (*reason).to_owned() })
             }

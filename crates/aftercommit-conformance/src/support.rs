@@ -17,7 +17,11 @@ macro_rules! ensure {
 pub(crate) use ensure;
 
 /// Awaits `future`, failing after `patience`. `what` completes "waiting for".
-pub(crate) async fn within<T>(patience: Duration, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
+pub(crate) async fn within<T>(
+    patience: Duration,
+    what: &str,
+    future: impl Future<Output = T>,
+) -> Result<T, BoxError> {
     let result = tokio::time::timeout(patience, future).await;
     result.map_err(|_| format!("timed out after {patience:?} waiting for {what}").into())
 }

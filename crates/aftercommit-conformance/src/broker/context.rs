@@ -13,8 +13,8 @@ use aftercommit_core::{
 
 use super::stage::{Depth, Stage};
 use crate::poll::Pacer;
-pub(crate) use crate::support::{TestResult, ensure, pause, until};
 use crate::support::within;
+pub(crate) use crate::support::{TestResult, ensure, pause, until};
 
 /// How soon a source that cannot make progress must report itself unhealthy.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
@@ -118,11 +118,7 @@ impl TestContext {
     }
 
     /// Acknowledges deliveries until none arrives within [`Stage::quiet`].
-    async fn settle_all(
-        &self,
-        source: &mut Box<dyn Source>,
-        bodies: &mut BTreeSet<String>,
-    ) -> TestResult {
+    async fn settle_all(&self, source: &mut Box<dyn Source>, bodies: &mut BTreeSet<String>) -> TestResult {
         while let Ok(batch) = tokio::time::timeout(self.stage.quiet(), source.recv(5)).await {
             for delivery in batch? {
                 bodies.insert(body(&delivery));
@@ -193,22 +189,22 @@ impl TestContext {
     }
 
     /// Checks that all of `open` is redelivered, and of `acked` only those whose ack was staged.
-    pub(crate) async fn comes_again(
+    pub(crate) async fn expect_redelivery(
         &self,
         open: &[&str],
         acked: &BTreeMap<String, Settled>,
     ) -> TestResult {
         let mut source = self.source().await?;
-        let mut came = BTreeSet::new();
-        while !open.iter().all(|wanted| came.contains(*wanted)) {
+        let mut received = BTreeSet::new();
+        while !open.iter().all(|wanted| received.contains(*wanted)) {
             let batch = self.within("the unsettled messages", source.recv(1)).await??;
-            came.extend(batch.into_iter().map(|delivery| body(&delivery)));
+            received.extend(batch.into_iter().map(|delivery| body(&delivery)));
         }
         while let Ok(batch) = tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
-            came.extend(batch?.into_iter().map(|delivery| body(&delivery)));
+            received.extend(batch?.into_iter().map(|delivery| body(&delivery)));
         }
         self.close(source).await?;
-        for body in came.iter().filter(|body| !open.contains(&body.as_str())) {
+        for body in received.iter().filter(|body| !open.contains(&body.as_str())) {
             let answer = acked.get(body);
             let may = self.stage.settlement() == Settlement::UpTo && answer == Some(&Settled::Staged);
             ensure!(may, "{body} was redelivered although its ack returned {answer:?}");
@@ -217,12 +213,7 @@ impl TestContext {
     }
 
     /// Closes the source and waits until its depth is within [`Stage::left`].
-    pub(crate) async fn close_left(
-        &self,
-        source: Box<dyn Source>,
-        open: u64,
-        settled: u64,
-    ) -> TestResult {
+    pub(crate) async fn close_left(&self, source: Box<dyn Source>, open: u64, settled: u64) -> TestResult {
         self.close(source).await?;
         self.until_left(open, settled).await
     }

@@ -22,10 +22,7 @@ impl FaultyAcker {
 
 #[async_trait]
 impl Acker for FaultyAcker {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a decorator only forwards the caller's ack"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "a decorator only forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, script } = *self;
         script.across(Seam::Ack, inner.ack(), |injected| SettleError::Backend(injected.into())).await

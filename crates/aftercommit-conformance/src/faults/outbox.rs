@@ -24,7 +24,7 @@ impl<S> FaultyOutbox<S> {
     }
 }
 
-fn away(injected: Injected) -> StoreError {
+fn unavailable(injected: Injected) -> StoreError {
     StoreError::new(Fault::Unavailable, injected.to_string())
 }
 
@@ -51,15 +51,15 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let seam = if wanted.refused == Some(true) { Seam::ClaimRefused } else { Seam::Claim };
-        self.script.across(seam, self.inner.claim(token, lease, wanted), away).await
+        self.script.across(seam, self.inner.claim(token, lease, wanted), unavailable).await
     }
 
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        self.script.across(Seam::Renew, self.inner.renew(token, ids, lease), away).await
+        self.script.across(Seam::Renew, self.inner.renew(token, ids, lease), unavailable).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        self.script.across(Seam::Complete, self.inner.complete(token, ids), away).await
+        self.script.across(Seam::Complete, self.inner.complete(token, ids), unavailable).await
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {

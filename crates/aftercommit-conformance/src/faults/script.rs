@@ -117,7 +117,7 @@ struct State {
     trace: Vec<(Point, Option<Bytes>)>,
     faults: BTreeMap<usize, Fault>,
     planned: Vec<Planned>,
-    struck: bool,
+    fired: bool,
     crashed: Option<Point>,
     delayed: Option<Point>,
     released: bool,
@@ -219,7 +219,7 @@ impl Script {
     /// Returns whether any fault has fired.
     #[must_use]
     pub fn has_struck(&self) -> bool {
-        self.lock().struck
+        self.lock().fired
     }
 
     /// Records a point and applies its fault. Call it before and after each wrapped call.
@@ -298,7 +298,7 @@ impl Script {
         }
         let point = Point { number: state.trace.len(), seam, side };
         let fault = state.fault_at(point, self.message.as_ref());
-        state.struck |= fault.is_some();
+        state.fired |= fault.is_some();
         state.trace.push((point, self.message.clone()));
         Some((point, fault))
     }
@@ -312,12 +312,12 @@ impl Script {
         self.shared.changed.notify_waiters();
     }
 
-    async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
+    async fn until<T>(&self, check: impl Fn(&State) -> Option<T>) -> T {
         loop {
             let mut changed = std::pin::pin!(self.shared.changed.notified());
             // Register before checking, so that no notification is missed.
             changed.as_mut().enable();
-            let found = look(&self.lock());
+            let found = check(&self.lock());
             if let Some(found) = found {
                 return found;
             }

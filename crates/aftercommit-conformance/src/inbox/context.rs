@@ -21,8 +21,8 @@ use super::recorder::TestRecorder;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
-pub(crate) use crate::support::{TestResult, ensure, pause, until};
 use crate::support::within;
+pub(crate) use crate::support::{TestResult, ensure, pause, until};
 
 /// The default consumer name.
 pub(crate) const CONSUMER: &str = "billing";
@@ -36,7 +36,7 @@ pub(crate) struct TestContext<S: InboxStore> {
     pub(crate) publisher: Arc<dyn Publisher>,
     pub(crate) subscription: Subscription,
     pub(crate) to: Destination,
-    ticking: JoinHandle<()>,
+    clock_task: JoinHandle<()>,
 }
 
 impl<S: InboxStore> TestContext<S> {
@@ -46,8 +46,8 @@ impl<S: InboxStore> TestContext<S> {
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);
         let to = stage.destination(TOPIC);
-        let ticking = tokio::spawn(tick(Arc::clone(&stage)));
-        Ok(Self { stage, ledger, broker, publisher, subscription, to, ticking })
+        let clock_task = tokio::spawn(tick(Arc::clone(&stage)));
+        Ok(Self { stage, ledger, broker, publisher, subscription, to, clock_task })
     }
 
     /// A handler for the default consumer.
@@ -186,7 +186,7 @@ impl<S: InboxStore> TestContext<S> {
 
     async fn until_within(&self, total: RangeInclusive<u64>) -> Result<u64, BoxError> {
         let mut last = Depth::default();
-        let looking = async {
+        let polling = async {
             let mut pacer = Pacer::start();
             loop {
                 last = self.depth().await?;
@@ -196,7 +196,7 @@ impl<S: InboxStore> TestContext<S> {
                 pacer.pause().await;
             }
         };
-        match tokio::time::timeout(self.stage.patience(), looking).await {
+        match tokio::time::timeout(self.stage.patience(), polling).await {
             Ok(result) => result,
             Err(_) => Err(format!("expected a total depth of {total:?}, got {last:?}").into()),
         }
@@ -288,13 +288,13 @@ impl<S: InboxStore> TestContext<S> {
 
     /// Waits until the health check reports `part` as not ready.
     pub(crate) async fn until_not_ready(&self, consumer: &TestConsumer, part: &str) -> TestResult {
-        let complains = || consumer.health.not_ready().iter().any(|complaint| complaint.part == part);
-        self.within(&format!("{part} to be not ready"), until(complains)).await
+        let is_reported = || consumer.health.not_ready().iter().any(|problem| problem.part == part);
+        self.within(&format!("{part} to be not ready"), until(is_reported)).await
     }
 
     pub(crate) async fn until_ready(&self, consumer: &TestConsumer) -> TestResult {
         let mut last = Vec::new();
-        let looking = async {
+        let polling = async {
             loop {
                 last = consumer.health.not_ready();
                 if last.is_empty() {
@@ -303,7 +303,7 @@ impl<S: InboxStore> TestContext<S> {
                 pause().await;
             }
         };
-        if tokio::time::timeout(self.stage.patience(), looking).await.is_err() {
+        if tokio::time::timeout(self.stage.patience(), polling).await.is_err() {
             return Err(format!("the consumer did not become ready: {last:?}").into());
         }
         Ok(())
@@ -316,7 +316,7 @@ impl<S: InboxStore> TestContext<S> {
 
 impl<S: InboxStore> Drop for TestContext<S> {
     fn drop(&mut self) {
-        self.ticking.abort();
+        self.clock_task.abort();
     }
 }
 

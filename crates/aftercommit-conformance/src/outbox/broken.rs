@@ -128,7 +128,7 @@ impl Broken {
     }
 
     /// Distorts a claim request. `other` is storage for replacement orders.
-    fn ask<'a>(self, wanted: &Wanted<'a>, other: &'a mut Orders) -> Wanted<'a> {
+    fn distort_request<'a>(self, wanted: &Wanted<'a>, other: &'a mut Orders) -> Wanted<'a> {
         let mut wanted = *wanted;
         match self {
             Self::ClaimsFew => wanted.most = wanted.most.min(1000),
@@ -147,7 +147,7 @@ impl Broken {
     }
 
     /// Distorts the result of a claim.
-    fn tell(self, events: &mut Vec<Claimed>) {
+    fn distort_claim(self, events: &mut Vec<Claimed>) {
         let mut first = BTreeMap::new();
         match self {
             Self::LosesHeaders => events.iter_mut().for_each(|event| event.message.headers = Headers::new()),
@@ -167,7 +167,7 @@ impl Broken {
     }
 
     /// Distorts the record of an unpublished event.
-    fn write(self, event: &Unsent) -> Unsent {
+    fn distort_unsent(self, event: &Unsent) -> Unsent {
         let mut event = event.clone();
         event.verdict = match (self, event.verdict) {
             (Self::CountsSilence, Verdict::Unanswered { after }) => Verdict::Refused { after },
@@ -190,14 +190,14 @@ pub struct BrokenOutbox<S: OutboxStore> {
     inner: S,
     broken: Broken,
     stage: Arc<dyn OutboxStage<S>>,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<SharedState>>,
     /// Serialises claims that use the cursor. Concurrent ones would lose events nondeterministically.
     reading: tokio::sync::Mutex<()>,
 }
 
 /// State shared by all stores of a stage.
 #[derive(Debug, Default)]
-struct Known {
+struct SharedState {
     appended: Vec<Event>,
     holders: BTreeMap<String, Token>,
     /// The cursor: the last claimed event in insertion order.
@@ -205,7 +205,7 @@ struct Known {
 }
 
 impl<S: OutboxStore> BrokenOutbox<S> {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, SharedState> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -218,7 +218,7 @@ impl<S: OutboxStore> BrokenOutbox<S> {
     }
 
     /// Inserts the events that were rolled back.
-    async fn revive(&self) -> Result<(), BoxError> {
+    async fn restore_rolled_back(&self) -> Result<(), BoxError> {
         let there = self.ids().await?;
         let mut gone = std::mem::take(&mut self.known().appended);
         gone.retain(|event| !there.iter().any(|id| id == event.id().as_str()));
@@ -227,7 +227,7 @@ impl<S: OutboxStore> BrokenOutbox<S> {
         writer.end(true).await
     }
 
-    async fn pass_over(&self, events: &mut Vec<Claimed>) -> Result<(), BoxError> {
+    async fn skip_late(&self, events: &mut Vec<Claimed>) -> Result<(), BoxError> {
         let ids = self.ids().await?;
         let place = |id: &str| ids.iter().position(|known| known == id);
         let last = self.known().last.as_deref().and_then(place);
@@ -239,7 +239,7 @@ impl<S: OutboxStore> BrokenOutbox<S> {
     }
 }
 
-fn odd(error: BoxError) -> StoreError {
+fn stage_error(error: BoxError) -> StoreError {
     StoreError::new(Fault::Unavailable, "the stage of a broken outbox failed").with_source(error)
 }
 
@@ -272,8 +272,8 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         match self.broken {
-            Broken::OutlivesRollbacks => self.revive().await.map_err(odd)?,
-            Broken::ClaimsHeld => self.stage.pass(2 * lease).await.map_err(odd)?,
+            Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(stage_error)?,
+            Broken::ClaimsHeld => self.stage.pass(2 * lease).await.map_err(stage_error)?,
             _ => {}
         }
         let _alone = match self.broken {
@@ -281,13 +281,13 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
             _ => None,
         };
         let mut other = Orders::default();
-        let wanted = self.broken.ask(wanted, &mut other);
+        let wanted = self.broken.distort_request(wanted, &mut other);
         let mut events = self.inner.claim(token, self.broken.lease(lease), &wanted).await?;
         self.known().holders.extend(events.iter().map(|event| (event.id.clone(), token.clone())));
         if self.broken == Broken::PassesOverLatecomers {
-            self.pass_over(&mut events).await.map_err(odd)?;
+            self.skip_late(&mut events).await.map_err(stage_error)?;
         }
-        self.broken.tell(&mut events);
+        self.broken.distort_claim(&mut events);
         Ok(events)
     }
 
@@ -317,7 +317,7 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let events: Vec<_> = events.iter().map(|event| self.broken.write(event)).collect();
+        let events: Vec<_> = events.iter().map(|event| self.broken.distort_unsent(event)).collect();
         if self.broken != Broken::PutsBackAnything {
             return self.inner.put_back(token, &events).await;
         }
@@ -330,7 +330,7 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
 
     async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
         match self.broken {
-            Broken::PrunesYoung => self.stage.pass(2 * age).await.map_err(odd)?,
+            Broken::PrunesYoung => self.stage.pass(2 * age).await.map_err(stage_error)?,
             Broken::PrunesUnpublished => {
                 let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
                 let left = self.inner.claim(&token, age, &Wanted::new(most, &orders)).await?;

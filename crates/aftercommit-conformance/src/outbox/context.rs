@@ -10,7 +10,6 @@ use aftercommit_outbox::{Claimed, Event, Orders, OutboxStore, Token, Unsent, Ver
 use super::stage::OutboxStage;
 pub(crate) use crate::support::{TestResult, ensure};
 
-
 /// The lease duration of every claim.
 pub(crate) const LEASE: Duration = Duration::from_secs(300);
 

@@ -34,7 +34,7 @@ pub(super) async fn serve(mut client: Socket, upstream: SocketAddr, shared: Arc<
             let finished = receiver.finish().await;
             drop(open);
             shared.counts.cut(1);
-            trigger.happened();
+            trigger.mark_fired();
             if finished.is_ok() {
                 // After a cut, errors on the remaining side are irrelevant.
                 let _ = receiver.drain().await;

@@ -27,9 +27,9 @@ pub(super) enum Command {
 }
 
 #[derive(Debug)]
-pub(super) struct Order {
+pub(super) struct Request {
     pub(super) command: Command,
-    pub(super) answer: SyncSender<io::Result<()>>,
+    pub(super) reply: SyncSender<io::Result<()>>,
 }
 
 /// Binds the port and serves on a new thread until the command channel closes.
@@ -37,7 +37,7 @@ pub(super) fn start(
     port: u16,
     upstream: SocketAddr,
     shared: Arc<Shared>,
-    orders: UnboundedReceiver<Order>,
+    requests: UnboundedReceiver<Request>,
 ) -> io::Result<(SocketAddr, JoinHandle<()>)> {
     let (started, wait) = mpsc::sync_channel(1);
     let run = move || {
@@ -50,7 +50,7 @@ pub(super) fn start(
             Ok((listener, runtime)) => {
                 drop(started.send(Ok(listener.addr())));
                 let engine = Engine { upstream, listener, connections: JoinSet::new(), shared };
-                runtime.block_on(engine.run(orders));
+                runtime.block_on(engine.run(requests));
             }
         }
     };
@@ -69,12 +69,12 @@ struct Engine {
 }
 
 impl Engine {
-    async fn run(mut self, mut orders: UnboundedReceiver<Order>) {
+    async fn run(mut self, mut requests: UnboundedReceiver<Request>) {
         loop {
             tokio::select! {
                 biased;
-                order = orders.recv() => match order {
-                    Some(order) => self.execute(order).await,
+                request = requests.recv() => match request {
+                    Some(request) => self.execute(request).await,
                     None => return,
                 },
                 Some(client) = self.listener.next() => self.serve(client),
@@ -83,8 +83,8 @@ impl Engine {
         }
     }
 
-    async fn execute(&mut self, order: Order) {
-        let outcome = match order.command {
+    async fn execute(&mut self, request: Request) {
+        let outcome = match request.command {
             Command::Cut => {
                 self.cut().await;
                 Ok(())
@@ -105,7 +105,7 @@ impl Engine {
             }
         };
         // The caller may have stopped waiting.
-        let _ = order.answer.send(outcome);
+        let _ = request.reply.send(outcome);
     }
 
     async fn cut(&mut self) {

@@ -99,7 +99,7 @@ impl Pump<'_> {
     }
 
     async fn pass(&self, bytes: &[u8], sink: &mut WriteHalf<'_>, tracks: &mut Tracks) -> Option<End> {
-        let mut hits = self.shared.triggers.meet(self.direction, tracks, bytes);
+        let mut hits = self.shared.triggers.scan(self.direction, tracks, bytes);
         let cut = hits.pop_if(|hit| hit.trigger.reaction() == Reaction::Cut);
         if !hits.is_empty() {
             // Set before forwarding, so that the server cannot respond first.
@@ -107,7 +107,7 @@ impl Pump<'_> {
         }
         let forwarded = self.forward(&bytes[..cut.as_ref().map_or(bytes.len(), |hit| hit.at)], sink).await;
         for hit in hits {
-            hit.trigger.happened();
+            hit.trigger.mark_fired();
         }
         match (cut, forwarded) {
             (Some(Hit { trigger, .. }), _) => Some(End::Cut { direction: self.direction, trigger }),

@@ -72,7 +72,7 @@ impl Armed {
     }
 
     /// Marks the fault as applied.
-    pub(super) fn happened(&self) {
+    pub(super) fn mark_fired(&self) {
         self.fired.send_replace(true);
     }
 
@@ -130,7 +130,7 @@ impl Triggers {
     }
 
     /// Returns the triggers that fire within `newest`, in order, up to the first cut.
-    pub(super) fn meet(&self, direction: Direction, tracks: &mut Tracks, newest: &[u8]) -> Vec<Hit> {
+    pub(super) fn scan(&self, direction: Direction, tracks: &mut Tracks, newest: &[u8]) -> Vec<Hit> {
         let mut armed = self.lock();
         armed.retain(|(_, trigger)| !trigger.is_spent());
         tracks.0.retain(|number, _| armed.iter().any(|(n, _)| n == number));

@@ -12,8 +12,8 @@ use crate::broker::Stage;
 use crate::inbox::{TestRecorder, id, tick};
 use crate::outbox::{OutboxStage, Row};
 use crate::poll::Pacer;
-pub(crate) use crate::support::{TestResult, ensure};
 use crate::support::within;
+pub(crate) use crate::support::{TestResult, ensure};
 
 /// The default lease duration of test relays.
 pub(crate) const LEASE: Duration = Duration::from_secs(40);
@@ -25,7 +25,7 @@ pub(crate) struct TestContext<S: OutboxStore> {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) subscription: Subscription,
     pub(crate) to: Destination,
-    ticking: JoinHandle<()>,
+    clock_task: JoinHandle<()>,
 }
 
 impl<S: OutboxStore> TestContext<S> {
@@ -37,8 +37,8 @@ impl<S: OutboxStore> TestContext<S> {
         let subscription = stage.subscription("inventory", "orders")?.with_prefetch(1000)?;
         broker.declare(&subscription).await?;
         let to = stage.destination("orders");
-        let ticking = tokio::spawn(tick(Arc::clone(&stage)));
-        Ok(Self { stage, database, broker, subscription, to, ticking })
+        let clock_task = tokio::spawn(tick(Arc::clone(&stage)));
+        Ok(Self { stage, database, broker, subscription, to, clock_task })
     }
 
     /// Commits events.
@@ -87,7 +87,7 @@ impl<S: OutboxStore> TestContext<S> {
     /// Waits until every outbox row satisfies `holds`.
     pub(crate) async fn until_all(&self, what: &str, holds: impl Fn(&Row) -> bool + Send) -> TestResult {
         let mut other = None;
-        let looking = async {
+        let polling = async {
             let mut pacer = Pacer::start();
             loop {
                 other = self.database.rows().await?.into_iter().find(|row| !holds(row));
@@ -97,7 +97,7 @@ impl<S: OutboxStore> TestContext<S> {
                 pacer.pause().await;
             }
         };
-        self.within(what, looking).await.map_err(|error| format!("{error}; first mismatch: {other:?}"))?
+        self.within(what, polling).await.map_err(|error| format!("{error}; first mismatch: {other:?}"))?
     }
 
     pub(crate) async fn until_published(&self) -> TestResult {
@@ -137,7 +137,7 @@ impl<S: OutboxStore> TestContext<S> {
 
 impl<S: OutboxStore> Drop for TestContext<S> {
     fn drop(&mut self) {
-        self.ticking.abort();
+        self.clock_task.abort();
     }
 }
 

@@ -193,8 +193,8 @@ impl<S: InboxStore> InboxStore for BrokenStore<S> {
             Broken::JudgesByText => {
                 let text = aftercommit_core::chain(error);
                 let conflict = ["deadlock", "locked", "serialize"].iter().any(|word| text.contains(word));
-                let away = ["connection", "timed out"].iter().any(|word| text.contains(word));
-                conflict.then_some(Fault::Conflict).or_else(|| away.then_some(Fault::Unavailable))
+                let unavailable = ["connection", "timed out"].iter().any(|word| text.contains(word));
+                conflict.then_some(Fault::Conflict).or_else(|| unavailable.then_some(Fault::Unavailable))
             }
             _ => self.inner.classify(error),
         }

@@ -9,8 +9,8 @@ use aftercommit_core::{BoxError, ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, InboxStore, Session, StoreError};
 
 use super::stage::{Act, StoreStage};
-pub(crate) use crate::support::{TestResult, ensure};
 use crate::support::within;
+pub(crate) use crate::support::{TestResult, ensure};
 
 pub(crate) const CONSUMER: &str = "billing";
 

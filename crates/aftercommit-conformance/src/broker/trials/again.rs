@@ -17,16 +17,16 @@ cases! { "again":
 }
 
 async fn at_once_it_comes_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestResult {
-    comes_again(stage, Duration::ZERO).await
+    expect_redelivery(stage, Duration::ZERO).await
 }
 
 /// A broker that delays redeliveries natively has no retry tier.
 async fn through_a_tier_it_comes_in_time_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestResult {
     let delay = stage.delay();
-    comes_again(stage, delay).await
+    expect_redelivery(stage, delay).await
 }
 
-async fn comes_again(stage: Arc<dyn Stage>, after: Duration) -> TestResult {
+async fn expect_redelivery(stage: Arc<dyn Stage>, after: Duration) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let policy = RetryPolicy::new([ctx.stage.delay()])?.with_held(Duration::ZERO);
     let (own, mut source) = open(&ctx, "first", &policy).await?;

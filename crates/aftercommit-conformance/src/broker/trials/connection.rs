@@ -47,7 +47,7 @@ async fn a_restart_in_a_stream_loses_nothing(stage: Arc<dyn Stage>) -> TestResul
 /// Publishes and consumes concurrently, and disrupts the broker, with deliveries in flight, at each count in `at`. A
 /// message is done when its ack succeeds; one that was lost before its ack must be redelivered. An ack that failed in
 /// flight may have been applied, so only the empty source at the end accounts for it.
-async fn stream(ctx: TestContext, blow: Disruption, at: &[usize]) -> TestResult {
+async fn stream(ctx: TestContext, disruption: Disruption, at: &[usize]) -> TestResult {
     let mut source = ctx.source().await?;
     let mut done = BTreeSet::new();
     let publishing = async {
@@ -58,14 +58,14 @@ async fn stream(ctx: TestContext, blow: Disruption, at: &[usize]) -> TestResult 
         Ok::<_, BoxError>(())
     };
     let consuming = async {
-        let mut blows = at.iter();
-        let mut next = blows.next();
+        let mut disruptions = at.iter();
+        let mut next = disruptions.next();
         while done.len() < STREAM as usize {
             let what = format!("messages after {} of {STREAM}", done.len());
             let batch = ctx.within(&what, source.recv(7)).await??;
             if next.is_some_and(|at| *at <= done.len()) {
-                strike(&ctx, blow).await?;
-                next = blows.next();
+                disrupt(&ctx, disruption).await?;
+                next = disruptions.next();
             }
             for delivery in batch {
                 let (body, was_lost) = (body(&delivery), delivery.is_lost());
@@ -88,8 +88,8 @@ async fn stream(ctx: TestContext, blow: Disruption, at: &[usize]) -> TestResult 
     ctx.drain(source).await.map(drop)
 }
 
-async fn strike(ctx: &TestContext, blow: Disruption) -> TestResult {
-    match blow {
+async fn disrupt(ctx: &TestContext, disruption: Disruption) -> TestResult {
+    match disruption {
         Disruption::Cut => ctx.stage.cut().await,
         Disruption::Restart => ctx.stage.restart().await,
     }
@@ -133,13 +133,16 @@ async fn health_tells_the_truth(stage: Arc<dyn Stage>) -> TestResult {
     let health = source.health();
     ctx.stage.take_down().await?;
     ctx.until_down(&health).await?;
-    ensure!(health.reason().is_some_and(|reason| !reason.is_empty()), "the source is unhealthy without a reason");
+    ensure!(
+        health.reason().is_some_and(|reason| !reason.is_empty()),
+        "the source is unhealthy without a reason"
+    );
     ctx.expect_no_delivery(&mut source).await?;
     ctx.stage.bring_up().await?;
     ctx.until_up(&health).await?;
     send_until_ok(&ctx, 0).await?;
-    let came = ctx.take_one(&mut source).await?;
-    ack(came).await?;
+    let received = ctx.take_one(&mut source).await?;
+    ack(received).await?;
     ctx.close(source).await?;
     ensure!(!health.is_up(), "a closed source is still healthy");
     Ok(())
@@ -155,11 +158,14 @@ async fn a_source_made_again_is_read_again(stage: Arc<dyn Stage>) -> TestResult 
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_up(&source.health()).await?;
     let answer = ack(stale).await;
-    ensure!(matches!(answer, Err(SettleError::Lost { .. })), "an ack for the deleted queue returned {answer:?}");
+    ensure!(
+        matches!(answer, Err(SettleError::Lost { .. })),
+        "an ack for the deleted queue returned {answer:?}"
+    );
     send_until_ok(&ctx, 1).await?;
-    let came = ctx.take_one(&mut source).await?;
-    ensure!(body(&came) == "1", "unexpected message {}", body(&came));
-    ack(came).await?;
+    let received = ctx.take_one(&mut source).await?;
+    ensure!(body(&received) == "1", "unexpected message {}", body(&received));
+    ack(received).await?;
     ctx.close_with(source, 0).await
 }
 
@@ -190,14 +196,14 @@ async fn a_dropped_recv_takes_nothing(stage: Arc<dyn Stage>) -> TestResult {
     ctx.send_numbers(0..30).await?;
     let mut out = Vec::new();
     for round in 0..60_u64 {
-        let came = match round % 4 {
+        let received = match round % 4 {
             0 => {
                 let wait = Duration::from_micros(round * 7919 % 3000);
                 tokio::time::timeout(wait, source.recv(1)).await.ok()
             }
             polls => polled(source.recv(1), polls, ctx.stage.quiet()).await,
         };
-        if let Some(batch) = came {
+        if let Some(batch) = received {
             out.extend(batch?);
         }
         if out.len() >= 25 {
@@ -210,12 +216,16 @@ async fn a_dropped_recv_takes_nothing(stage: Arc<dyn Stage>) -> TestResult {
     ctx.expect_no_delivery(&mut source).await?;
     let bodies: BTreeSet<_> =
         out.iter().map(|delivery| body(delivery).parse::<u32>()).collect::<Result<_, _>>()?;
-    ensure!(out.len() == 30 && bodies.into_iter().eq(0..30), "expected 30 distinct messages, got {}", out.len());
+    ensure!(
+        out.len() == 30 && bodies.into_iter().eq(0..30),
+        "expected 30 distinct messages, got {}",
+        out.len()
+    );
     Ok(())
 }
 
 /// Returns the future's output if it completes within `polls` polls.
-async fn polled<F: Future + Send>(future: F, polls: u64, most: Duration) -> Option<F::Output> {
+async fn polled<F: Future + Send>(future: F, polls: u64, timeout: Duration) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut left = polls;
     let bounded = poll_fn(|context| {
@@ -225,7 +235,7 @@ async fn polled<F: Future + Send>(future: F, polls: u64, most: Duration) -> Opti
         left -= 1;
         if left == 0 { Poll::Ready(None) } else { Poll::Pending }
     });
-    tokio::time::timeout(most, bounded).await.ok().flatten()
+    tokio::time::timeout(timeout, bounded).await.ok().flatten()
 }
 
 async fn what_is_out_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult {

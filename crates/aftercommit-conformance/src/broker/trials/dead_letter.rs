@@ -37,17 +37,17 @@ async fn a_parked_message_is_read_back_exactly(stage: Arc<dyn Stage>) -> TestRes
     park(&ctx, &message).await?;
     let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
     let delivery = ctx.take_one(&mut letters).await?;
-    let mut came = Message::clone(&delivery.message);
+    let mut received = Message::clone(&delivery.message);
     let expected = ctx.stage.expected(&parked);
     for name in [header::CONSUMER, header::CLASS, header::ERROR, header::ATTEMPTS, header::EVENT_TYPE] {
-        let (wanted, found) = (expected.headers.get(name), came.headers.get(name));
+        let (wanted, found) = (expected.headers.get(name), received.headers.get(name));
         ensure!(wanted == found, "{name}: expected {wanted:?}, got {found:?}");
     }
     let mut foreign = expected.clone();
-    for headers in [&mut foreign.headers, &mut came.headers] {
+    for headers in [&mut foreign.headers, &mut received.headers] {
         headers.retain(|name, _| !name.starts_with(aftercommit_core::dead_letter::HEADER_PREFIX));
     }
-    same(&foreign, &came)?;
+    same(&foreign, &received)?;
     ack(delivery).await?;
     Ok(())
 }

@@ -97,7 +97,11 @@ async fn prefetch_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
     let sent = 12 + 2 * ahead;
     ctx.send_numbers(0..u32::try_from(sent)?).await?;
     let mut source = ctx.source().await?;
-    ensure!(source.capabilities().prefetch == 4, "the reported prefetch is {}", source.capabilities().prefetch);
+    ensure!(
+        source.capabilities().prefetch == 4,
+        "the reported prefetch is {}",
+        source.capabilities().prefetch
+    );
     let mut out = ctx.take(&mut source, 4).await?;
     ctx.expect_no_delivery(&mut source).await?;
     let unsettled = ctx.depth().await?.unsettled;

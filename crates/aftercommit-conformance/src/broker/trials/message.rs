@@ -29,41 +29,41 @@ async fn round_trip(ctx: &TestContext, message: Message) -> Result<Arc<Message>,
     let mut source = ctx.source().await?;
     ctx.send(message).await?;
     let delivery = ctx.take_one(&mut source).await?;
-    let came = Arc::clone(&delivery.message);
+    let received = Arc::clone(&delivery.message);
     ack(delivery).await?;
     ctx.close(source).await?;
-    Ok(came)
+    Ok(received)
 }
 
 /// Publishes a message and compares the delivery with [`Stage::expected`].
-async fn comes_back(ctx: &TestContext, message: Message) -> TestResult {
+async fn expect_round_trip(ctx: &TestContext, message: Message) -> TestResult {
     let expected = ctx.stage.expected(&message);
-    let came = round_trip(ctx, message).await?;
-    same(&expected, &came)
+    let received = round_trip(ctx, message).await?;
+    same(&expected, &received)
 }
 
-pub(super) fn same(expected: &Message, came: &Message) -> TestResult {
+pub(super) fn same(expected: &Message, received: &Message) -> TestResult {
     macro_rules! compare {
         ($($field:ident),+) => {$(
             ensure!(
-                came.$field == expected.$field,
-                "{}: expected {:?}, got {:?}", stringify!($field), expected.$field, came.$field
+                received.$field == expected.$field,
+                "{}: expected {:?}, got {:?}", stringify!($field), expected.$field, received.$field
             );
         )+};
     }
     ensure!(
-        came.body == expected.body,
+        received.body == expected.body,
         "the body changed: sent {:?} bytes, received {:?}",
         expected.body.as_ref().map(Bytes::len),
-        came.body.as_ref().map(Bytes::len)
+        received.body.as_ref().map(Bytes::len)
     );
     compare!(id, event_type, schema_version, aggregate_id, trace_id, correlation_id, occurred_at, key);
     for (name, value) in expected.native.iter() {
-        let came = came.native.get(name);
-        ensure!(came == Some(value), "native {name}: expected {value:?}, got {came:?}");
+        let received = received.native.get(name);
+        ensure!(received == Some(value), "native {name}: expected {value:?}, got {received:?}");
     }
-    let (expected, came) = (in_order(&expected.headers), in_order(&foreign(&came.headers)));
-    ensure!(came == expected, "headers: expected {expected:?}, got {came:?}");
+    let (expected, received) = (in_order(&expected.headers), in_order(&foreign(&received.headers)));
+    ensure!(received == expected, "headers: expected {expected:?}, got {received:?}");
     Ok(())
 }
 
@@ -94,7 +94,7 @@ async fn bodies_are_byte_exact(stage: Arc<dyn Stage>) -> TestResult {
     let every_byte: Vec<u8> = (0..=255).collect();
     let large: Vec<u8> = (0..1_000_003_u32).map(|at| at.to_le_bytes()[at as usize % 3]).collect();
     for body in [Vec::new(), every_byte, vec![0xff, 0xfe, 0], "größer → ∞".into(), large] {
-        comes_back(&ctx, Message::new(body)).await?;
+        expect_round_trip(&ctx, Message::new(body)).await?;
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ async fn an_absent_body_stays_absent(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("").with_id("tombstone");
     message.body = None;
-    comes_back(&ctx, message).await
+    expect_round_trip(&ctx, message).await
 }
 
 async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> TestResult {
@@ -117,7 +117,7 @@ async fn headers_keep_their_types(stage: Arc<dyn Stage>) -> TestResult {
     message.headers.append("list", HeaderValue::List(vec![HeaderValue::U8(1), HeaderValue::text("two")]));
     message.headers.append("empty list", HeaderValue::List(Vec::new()));
     message.headers.append("table", deep);
-    comes_back(&ctx, message).await
+    expect_round_trip(&ctx, message).await
 }
 
 /// One header of each scalar type.
@@ -153,7 +153,7 @@ async fn repeated_headers_keep_their_order(stage: Arc<dyn Stage>) -> TestResult 
     for value in ["1", "2", "1"] {
         message.headers.append("again", value);
     }
-    comes_back(&ctx, message).await
+    expect_round_trip(&ctx, message).await
 }
 
 async fn the_envelope_comes_back(stage: Arc<dyn Stage>) -> TestResult {
@@ -165,20 +165,20 @@ async fn the_envelope_comes_back(stage: Arc<dyn Stage>) -> TestResult {
     message.trace_id = Some("4bf92f3577b34da6a3ce929d0e0e4736".into());
     message.correlation_id = Some("conversation-5".into());
     message.occurred_at = Some(OffsetDateTime::from_unix_timestamp(1_700_000_000)?);
-    comes_back(&ctx, message).await
+    expect_round_trip(&ctx, message).await
 }
 
 async fn keys_are_byte_exact(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     for key in [&b"order-1"[..], "schlüssel".as_bytes(), b"\x00\xff\xfe"] {
-        comes_back(&ctx, Message::new("keyed").with_key(Bytes::from_static(key))).await?;
+        expect_round_trip(&ctx, Message::new("keyed").with_key(Bytes::from_static(key))).await?;
     }
     Ok(())
 }
 
 async fn nothing_is_invented(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    comes_back(&ctx, Message::new("bare")).await
+    expect_round_trip(&ctx, Message::new("bare")).await
 }
 
 async fn native_properties_come_back(stage: Arc<dyn Stage>) -> TestResult {
@@ -186,7 +186,7 @@ async fn native_properties_come_back(stage: Arc<dyn Stage>) -> TestResult {
     let mut message = Message::new("native");
     message.native = ctx.stage.native();
     ensure!(!message.native.is_empty(), "Stage::native is empty: declare the ability absent");
-    comes_back(&ctx, message).await
+    expect_round_trip(&ctx, message).await
 }
 
 async fn commands_are_not_sent(stage: Arc<dyn Stage>) -> TestResult {
@@ -195,9 +195,9 @@ async fn commands_are_not_sent(stage: Arc<dyn Stage>) -> TestResult {
     message.commands.append("x-death", "orders");
     message.commands.append("expiration", "1");
     message.origin = Origin { destination: "forged".into(), ..Origin::default() };
-    let came = round_trip(&ctx, message).await?;
-    ensure!(came.commands.is_empty(), "commands were sent: {:?}", came.commands);
-    let headers = foreign(&came.headers);
+    let received = round_trip(&ctx, message).await?;
+    ensure!(received.commands.is_empty(), "commands were sent: {:?}", received.commands);
+    let headers = foreign(&received.headers);
     ensure!(headers.is_empty(), "commands were sent as headers: {headers:?}");
     Ok(())
 }

@@ -69,7 +69,7 @@ async fn h17_unroutable_is_named(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn refused_for_now(ctx: &TestContext, to: &Destination) -> TestResult {
+async fn expect_retryable_refusal(ctx: &TestContext, to: &Destination) -> TestResult {
     let answer = publish(ctx, to, "refused").await?;
     ensure!(
         matches!(&answer, Err(PublishError::Refused { later: true, destination, .. }) if destination == to),
@@ -81,13 +81,13 @@ async fn refused_for_now(ctx: &TestContext, to: &Destination) -> TestResult {
 
 async fn a_missing_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    refused_for_now(&ctx, &ctx.stage.missing()).await
+    expect_retryable_refusal(&ctx, &ctx.stage.missing()).await
 }
 
 async fn a_full_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let full = ctx.stage.full().await?;
-    refused_for_now(&ctx, &full).await
+    expect_retryable_refusal(&ctx, &full).await
 }
 
 async fn too_large_is_named(stage: Arc<dyn Stage>) -> TestResult {
@@ -161,7 +161,7 @@ async fn a_publish_ends_by_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
     ctx.stage.go_on().await?;
     let answer = answer?;
     ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "expected Unknown, got {answer:?}");
-    serves_again(&ctx, 1).await
+    expect_recovery(&ctx, 1).await
 }
 
 async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> TestResult {
@@ -177,11 +177,11 @@ async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> T
     ctx.stage.go_on().await?;
     let answer = answer?;
     ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "expected Unknown, got {answer:?}");
-    serves_again(&ctx, 1).await
+    expect_recovery(&ctx, 1).await
 }
 
 /// Checks that the publisher recovers, and that each unconfirmed publish left at most one copy.
-async fn serves_again(ctx: &TestContext, unanswered: u64) -> TestResult {
+async fn expect_recovery(ctx: &TestContext, unanswered: u64) -> TestResult {
     let next = async {
         let mut tries = 0;
         loop {
@@ -207,7 +207,7 @@ async fn publishing_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send(Message::new("before")).await?;
     ctx.stage.cut().await?;
-    serves_again(&ctx, 1).await
+    expect_recovery(&ctx, 1).await
 }
 
 async fn what_is_confirmed_survives_a_restart(stage: Arc<dyn Stage>) -> TestResult {

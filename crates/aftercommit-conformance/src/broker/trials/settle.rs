@@ -51,7 +51,7 @@ async fn acking_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
         acked.insert(wanted.to_owned(), ack(pick(&mut out, wanted)?).await?);
     }
     ctx.close_left(source, 3, 3).await?;
-    ctx.comes_again(&["0", "2", "3"], &acked).await
+    ctx.expect_redelivery(&["0", "2", "3"], &acked).await
 }
 
 async fn giving_back_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
@@ -126,16 +126,16 @@ async fn given_back_for_later_comes_when_due(stage: Arc<dyn Stage>) -> TestResul
         let start = ctx.stage.now();
         delivery.give_back(Redelivery::After(delay)).await?;
         ctx.send_numbers(other..other + 1).await?;
-        let came = ctx.take_one(&mut source).await?;
-        if body(&came) == other.to_string() {
-            ack(came).await?;
+        let received = ctx.take_one(&mut source).await?;
+        if body(&received) == other.to_string() {
+            ack(received).await?;
             break start;
         }
         let waited = ctx.stage.now().saturating_sub(start);
-        ensure!(waited >= delay, "{} arrived after {waited:?}, while 0 was delayed", body(&came));
+        ensure!(waited >= delay, "{} arrived after {waited:?}, while 0 was delayed", body(&received));
         // Inconclusive: on a slow machine, 0 can be due before the other message arrives. Try again.
         ack(ctx.take_one(&mut source).await?).await?;
-        delivery = came;
+        delivery = received;
     };
     let again = due(&ctx, &mut source, delay).await?;
     let waited = ctx.stage.now().saturating_sub(start);
@@ -184,10 +184,10 @@ async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
     let hint = source.capabilities().hint;
     ensure!(hint == ctx.stage.hint(), "Stage::hint differs from the source's capabilities");
     let first = if hint == Hint::Never { Redelivered::Unknown } else { Redelivered::No };
-    let again = |said: Redelivered| match hint {
-        Hint::Always => said == Redelivered::Yes,
-        Hint::FirstTime => said != Redelivered::No,
-        _ => said == Redelivered::Unknown,
+    let again = |reported: Redelivered| match hint {
+        Hint::Always => reported == Redelivered::Yes,
+        Hint::FirstTime => reported != Redelivered::No,
+        _ => reported == Redelivered::Unknown,
     };
     let mut out = ctx.take(&mut source, 2).await?;
     for delivery in &out {
@@ -197,8 +197,8 @@ async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
         delivery.give_back(Redelivery::Now).await?;
     }
     let given_back = ctx.take_one(&mut source).await?;
-    let said = given_back.redelivered;
-    ensure!(again(said), "{said:?} on a released message");
+    let reported = given_back.redelivered;
+    ensure!(again(reported), "{reported:?} on a released message");
     ctx.close(source).await?;
     let mut source = ctx.source().await?;
     for delivery in ctx.take(&mut source, 2).await? {
@@ -214,10 +214,7 @@ async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult 
     let mut source = ctx.source().await?;
     let strongest = source.capabilities().settled;
     let remembers = source.capabilities().settlement;
-    ensure!(
-        remembers == ctx.stage.settlement(),
-        "Stage::settlement differs from the source's {remembers:?}"
-    );
+    ensure!(remembers == ctx.stage.settlement(), "Stage::settlement differs from the source's {remembers:?}");
     let mut weakest = strongest;
     for delivery in ctx.take(&mut source, 10).await? {
         let settled = ack(delivery).await?;
@@ -255,8 +252,8 @@ async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestR
     ctx.expect_no_delivery(&mut source).await?;
     let total = ctx.depth().await?.total();
     ensure!(total == 4, "{total} of 4 unsettled messages remain");
-    let came: BTreeSet<_> = fresh.iter().map(body).collect();
-    ensure!(came.into_iter().eq(numbers(0..4)), "not every message was redelivered");
+    let received: BTreeSet<_> = fresh.iter().map(body).collect();
+    ensure!(received.into_iter().eq(numbers(0..4)), "not every message was redelivered");
     for delivery in fresh {
         ack(delivery).await?;
     }
@@ -274,7 +271,10 @@ async fn an_acker_is_lost_after_a_close(stage: Arc<dyn Stage>) -> TestResult {
             0 => ack(delivery).await,
             _ => delivery.give_back(Redelivery::Now).await,
         };
-        ensure!(matches!(answer, Err(SettleError::Lost { .. })), "a closed source's acker returned {answer:?}");
+        ensure!(
+            matches!(answer, Err(SettleError::Lost { .. })),
+            "a closed source's acker returned {answer:?}"
+        );
     }
     ctx.until_total(2).await
 }

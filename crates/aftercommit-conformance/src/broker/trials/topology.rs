@@ -77,11 +77,11 @@ async fn a_check_finds_nothing_where_all_is_well(stage: Arc<dyn Stage>) -> TestR
 }
 
 /// Checks twice, because a check must not repair the topology.
-async fn finds(ctx: &TestContext) -> TestResult {
-    for look in ["first", "second"] {
+async fn expect_refusal(ctx: &TestContext) -> TestResult {
+    for run in ["first", "second"] {
         let findings = check(ctx).await?;
         let refused = findings.iter().any(|finding| finding.severity == Severity::Refuse);
-        ensure!(refused, "the {look} check has no refusal: {findings:?}");
+        ensure!(refused, "the {run} check has no refusal: {findings:?}");
     }
     Ok(())
 }
@@ -89,19 +89,19 @@ async fn finds(ctx: &TestContext) -> TestResult {
 async fn a_check_finds_a_missing_source(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.remove(Part::Source, &ctx.subscription).await?;
-    finds(&ctx).await
+    expect_refusal(&ctx).await
 }
 
 async fn a_check_finds_a_missing_dead_letter(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.remove(Part::DeadLetter, &ctx.subscription).await?;
-    finds(&ctx).await
+    expect_refusal(&ctx).await
 }
 
 async fn a_check_finds_a_missing_route(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.remove(Part::Route, &ctx.subscription).await?;
-    finds(&ctx).await
+    expect_refusal(&ctx).await
 }
 
 async fn a_check_finds_a_dropping_limit(stage: Arc<dyn Stage>) -> TestResult {

@@ -217,7 +217,7 @@ async fn a_raw_rollback_is_never_confirmed_as_applied<S: InboxStore>(ctx: TestCo
     never_applied(ctx, Step::Raw("ROLLBACK"), 0).await
 }
 
-async fn never_applied<S: InboxStore>(ctx: TestContext<S>, how: Step, most_effects: usize) -> TestResult {
+async fn never_applied<S: InboxStore>(ctx: TestContext<S>, how: Step, max_effects: usize) -> TestResult {
     let swallows = matches!(how, Step::Swallow);
     let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
     let probe = ctx.probe(move |call| step(call.id == "bad"));
@@ -230,7 +230,7 @@ async fn never_applied<S: InboxStore>(ctx: TestContext<S>, how: Step, most_effec
     ctx.stop(consumer).await?;
     let effects = ctx.ledger.effects().await?;
     let bad = effects.iter().filter(|effect| effect.id == b"bad").count();
-    ensure!(bad <= most_effects, "{bad} effects of a handler that broke its transaction");
+    ensure!(bad <= max_effects, "{bad} effects of a handler that broke its transaction");
     let error = text(&ctx.letters(1).await?[0], header::ERROR);
     // A failed statement aborts the transaction on some databases and ends it on others.
     let ignored = swallows && error.contains("a handler ignored a failed statement");
@@ -304,16 +304,16 @@ async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(ctx: TestCo
 
 async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     // Fails more often than the attempt limit allows, and until health has reported it.
-    let away = Arc::new(AtomicBool::new(true));
-    let is_away = Arc::clone(&away);
-    let probe = ctx.probe(move |call| match call.nth < 6 || is_away.load(Ordering::SeqCst) {
+    let unavailable = Arc::new(AtomicBool::new(true));
+    let is_down = Arc::clone(&unavailable);
+    let probe = ctx.probe(move |call| match call.nth < 6 || is_down.load(Ordering::SeqCst) {
         true => Step::Infrastructure,
         false => Step::Apply,
     });
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
     ctx.send(message(&id(1))).await?;
     ctx.until_not_ready(&consumer, "database").await?;
-    away.store(false, Ordering::SeqCst);
+    unavailable.store(false, Ordering::SeqCst);
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 1)?;
     consumer.counted(Outcome::Retried, 0)?;
@@ -354,7 +354,7 @@ async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(
 /// Retries held in the client fill the prefetch window, so the consumer stalls and reports why it is not ready. If the
 /// broker delays them, other messages are handled in the meantime.
 async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    const PLACES: u8 = 6;
+    const PREFETCH: u8 = 6;
     let failing = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&failing);
     let probe =
@@ -368,11 +368,11 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
     let policy = RetryPolicy::new([delay; 1000])?.with_held(delay);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let broker = ctx.stage.connect().await?;
-    let subscription = ctx.subscription.clone().with_retry(policy).with_prefetch(PLACES.into())?;
+    let subscription = ctx.subscription.clone().with_retry(policy).with_prefetch(PREFETCH.into())?;
     let held = matches!(broker.source(&subscription).await?.capabilities().delay, Delay::Held { .. });
     let consumer = ctx.start_on(setup, broker, subscription).await?;
-    ctx.send_ids(0..PLACES.into()).await?;
-    let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PLACES);
+    ctx.send_ids(0..PREFETCH.into()).await?;
+    let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PREFETCH);
     ctx.within("all messages to fail", until(have_failed)).await?;
     ctx.send(message("well")).await?;
     if held {
@@ -386,5 +386,5 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..PLACES.into()).into_iter().chain(["well".to_owned()])).await
+    ctx.each_once(ids(0..PREFETCH.into()).into_iter().chain(["well".to_owned()])).await
 }

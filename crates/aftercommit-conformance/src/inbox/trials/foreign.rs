@@ -75,8 +75,8 @@ async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(ctx: Te
         }
     }
     for letter in ctx.letters(odd.len()).await? {
-        let said = letter.headers.iter().filter(|(name, _)| *name == header::ATTEMPTS).count();
-        ensure!(said == 1 && ctx.attempts(&letter, 3), "{said} headers: {:?}", letter.headers);
+        let reported = letter.headers.iter().filter(|(name, _)| *name == header::ATTEMPTS).count();
+        ensure!(reported == 1 && ctx.attempts(&letter, 3), "{reported} headers: {:?}", letter.headers);
     }
     ctx.each_once(ids(0..5)).await
 }

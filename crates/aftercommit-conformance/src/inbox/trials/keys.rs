@@ -88,7 +88,11 @@ fn nothing_begins_behind_a_failed_one(calls: &[Call]) -> TestResult {
     for call in calls {
         let Some(key) = call.key.as_deref() else { continue };
         let first = failed.get(key).copied();
-        ensure!(first.is_none_or(|first| *call.id <= *first), "{} started while {first:?} was failing", call.id);
+        ensure!(
+            first.is_none_or(|first| *call.id <= *first),
+            "{} started while {first:?} was failing",
+            call.id
+        );
         if fails(call) {
             failed.insert(key, &call.id);
         } else if first == Some(&*call.id) {
@@ -102,7 +106,7 @@ fn nothing_begins_behind_a_failed_one(calls: &[Call]) -> TestResult {
 async fn with_first_failing<S: InboxStore>(
     ctx: &TestContext<S>,
     delay: Duration,
-    places: u16,
+    prefetch: u16,
 ) -> Result<(TestConsumer, Arc<AtomicBool>, Arc<Probe<S>>), BoxError> {
     let failing = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&failing);
@@ -111,7 +115,7 @@ async fn with_first_failing<S: InboxStore>(
         false => Step::Apply,
     });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-    let subscription = ctx.subscription.clone().with_retry(blocking(delay)?).with_prefetch(places)?;
+    let subscription = ctx.subscription.clone().with_retry(blocking(delay)?).with_prefetch(prefetch)?;
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     ctx.send(keyed(0)).await?;
     ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) > 0)).await?;
@@ -119,8 +123,8 @@ async fn with_first_failing<S: InboxStore>(
 }
 
 async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    const PLACES: u16 = 6;
-    let (consumer, failing, probe) = with_first_failing(&ctx, Duration::from_secs(1), PLACES).await?;
+    const PREFETCH: u16 = 6;
+    let (consumer, failing, probe) = with_first_failing(&ctx, Duration::from_secs(1), PREFETCH).await?;
     ctx.send(keyed(1)).await?;
     for number in 10..40 {
         let other = message(&id(number));
@@ -128,7 +132,7 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
     }
     ctx.until_effects(30).await?;
     ctx.each_once(ids(10..40)).await?;
-    for number in 2..PLACES.into() {
+    for number in 2..PREFETCH.into() {
         ctx.send(keyed(number)).await?;
     }
     ctx.until_not_ready(&consumer, "prefetch").await?;
@@ -139,7 +143,7 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..PLACES.into()).into_iter().chain(ids(10..40))).await
+    ctx.each_once(ids(0..PREFETCH.into()).into_iter().chain(ids(10..40))).await
 }
 
 /// The key stays blocked until the dead letter is confirmed, because the original could still be redelivered.

@@ -212,7 +212,8 @@ async fn an_abandoned_call_delays_the_next_attempt<S: FullStore>(ctx: TestContex
     let consumer =
         ctx.start(setup.set(|consumer| consumer.deadline(Some(Duration::from_millis(100))))).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the retry to find a live lease", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0)).await?;
+    ctx.within("the retry to find a live lease", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0))
+        .await?;
     ctx.stop(consumer).await?;
     let next = acquire(&ctx.ledger.store().await?, &key(&id(1))?).await?;
     ensure!(matches!(next, Acquisition::InFlight { remaining } if remaining > HOUR / 2), "{next:?}");

@@ -98,10 +98,7 @@ async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: Inbo
     ensure!(batches == [10, 9], "unexpected batch sizes {batches:?}");
     ctx.each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
     let effects = ctx.ledger.effects().await?;
-    ensure!(
-        effects.iter().any(|effect| effect.note == "last of the first"),
-        "the second copy was applied"
-    );
+    ensure!(effects.iter().any(|effect| effect.note == "last of the first"), "the second copy was applied");
     Ok(())
 }
 

@@ -57,7 +57,7 @@ async fn h18_a_stale_acker_sends_nothing_and_the_message_comes_again<S: InboxSto
     ctx.send(message(&id(1))).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.lose().await?;
-    come_again(&ctx, &consumer, 1).await?;
+    until_redelivered(&ctx, &consumer, 1).await?;
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
     ctx.until_empty().await?;
@@ -70,7 +70,11 @@ async fn h18_a_stale_acker_sends_nothing_and_the_message_comes_again<S: InboxSto
 }
 
 /// Waits for `count` redeliveries, if the broker flags them. Until then the consumer may not have noticed the loss.
-async fn come_again<S: InboxStore>(ctx: &TestContext<S>, consumer: &TestConsumer, count: u64) -> TestResult {
+async fn until_redelivered<S: InboxStore>(
+    ctx: &TestContext<S>,
+    consumer: &TestConsumer,
+    count: u64,
+) -> TestResult {
     if ctx.stage.hint() != Hint::Always {
         return Ok(());
     }
@@ -120,7 +124,7 @@ async fn what_is_lost_between_two_rounds_is_neither_judged_nor_retried<S: InboxS
     ctx.send_ids(0..2).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.lose().await?;
-    come_again(&ctx, &consumer, 2).await?;
+    until_redelivered(&ctx, &consumer, 2).await?;
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
     ctx.until_empty().await?;
@@ -157,16 +161,19 @@ async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestC
     let subscription = ctx.subscription.clone().with_prefetch(10)?;
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     consumer.outage.begin();
-    let most = 10 + ctx.stage.ahead(10);
-    let sent = 3 * most + 10;
+    let max = 10 + ctx.stage.ahead(10);
+    let sent = 3 * max + 10;
     ctx.send_ids(0..usize::try_from(sent)?).await?;
     ctx.until_not_ready(&consumer, "database").await?;
     tokio::time::sleep(ctx.stage.quiet() * 2).await;
     let reasons = consumer.health.not_ready();
-    ensure!(reasons.iter().any(|it| it.reason.contains("injected: the database is unavailable")), "{reasons:?}");
+    ensure!(
+        reasons.iter().any(|it| it.reason.contains("injected: the database is unavailable")),
+        "{reasons:?}"
+    );
     ensure!(consumer.health.is_alive(), "an outage must not fail liveness");
     let depth = ctx.depth().await?;
-    ensure!(depth.total() == sent && depth.unsettled <= most, "during the outage: {depth:?}");
+    ensure!(depth.total() == sent && depth.unsettled <= max, "during the outage: {depth:?}");
     ensure!(probe.calls().is_empty(), "the handler was called");
     consumer.outage.end();
     ctx.until_empty().await?;

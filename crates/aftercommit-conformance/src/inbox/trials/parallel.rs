@@ -172,23 +172,23 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
 async fn h16_handlers_never_exceed_the_lanes<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(3).max_batch(4));
-    let most = 24 + ctx.stage.ahead(24);
+    let max = 24 + ctx.stage.ahead(24);
     // At least twice the allowed maximum, to expose an unbounded source.
-    let count = usize::try_from(2 * most)?.max(150);
+    let count = usize::try_from(2 * max)?.max(150);
     ctx.send_ids(0..count).await?;
     let consumer =
         ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(24)?);
     let consumer = consumer.await?;
-    let mut most_out = 0;
+    let mut max_unsettled = 0;
     let mut pacer = Pacer::start();
     while ctx.depth().await?.total() > 0 {
-        most_out = most_out.max(ctx.depth().await?.unsettled);
+        max_unsettled = max_unsettled.max(ctx.depth().await?.unsettled);
         pacer.pause().await;
     }
     ctx.stop(consumer).await?;
     ensure!(probe.max_concurrent() <= 3, "{} handlers at once on 3 lanes", probe.max_concurrent());
     ensure!(probe.max_concurrent() > 1, "the lanes never ran concurrently");
-    ensure!(most_out <= most, "{most_out} unsettled deliveries with a prefetch of 24");
+    ensure!(max_unsettled <= max, "{max_unsettled} unsettled deliveries with a prefetch of 24");
     ctx.each_once(ids(0..count)).await
 }
 

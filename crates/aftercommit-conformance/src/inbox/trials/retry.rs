@@ -71,18 +71,23 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}, expected {delay:?}");
     }
     let expected = ctx.stage.expected(&sent);
-    for (call, came) in &given {
-        as_it_was(&expected, came).map_err(|error| format!("attempt {}: {error}", call.nth))?;
-        ensure!(came.origin == given[0].1.origin, "attempt {}: the origin is {:?}", call.nth, came.origin);
+    for (call, received) in &given {
+        expect_unchanged(&expected, received).map_err(|error| format!("attempt {}: {error}", call.nth))?;
+        ensure!(
+            received.origin == given[0].1.origin,
+            "attempt {}: the origin is {:?}",
+            call.nth,
+            received.origin
+        );
         let failed = i64::try_from(call.nth)? - 1;
-        let says = came.headers.get(header::ATTEMPTS);
+        let says = received.headers.get(header::ATTEMPTS);
         match has_tiers(&ctx, &subscription) && failed > 0 {
-            true => ensure!(ctx.attempts(came, failed), "{says:?} attempts in the header, not {failed}"),
+            true => ensure!(ctx.attempts(received, failed), "{says:?} attempts in the header, not {failed}"),
             false => ensure!(says.is_none(), "unexpected attempts header {says:?} without a tier"),
         }
     }
     let letter = ctx.letters(1).await?.remove(0);
-    as_it_was(&expected, &letter)?;
+    expect_unchanged(&expected, &letter)?;
     ensure!(ctx.attempts(&letter, 4), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
     ensure!(text(&letter, header::CLASS) == "transient", "{letter:?}");
     let origin = &given[0].1.origin;
@@ -91,8 +96,8 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
         (header::ROUTING_KEY, origin.routing_key.as_ref()),
         (header::POSITION, origin.position.as_ref()),
     ] {
-        let said = text(&letter, name);
-        ensure!(said == first.map_or("", String::as_str), "{name}: expected {first:?}, got {said:?}");
+        let reported = text(&letter, name);
+        ensure!(reported == first.map_or("", String::as_str), "{name}: expected {first:?}, got {reported:?}");
     }
     ctx.each_once(ids(0..5)).await
 }
@@ -120,7 +125,7 @@ async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: Tes
     let [(_, first), _, (_, replayed)] = &given[..] else {
         return Err(format!("{} calls", given.len()).into());
     };
-    as_it_was(first, replayed)?;
+    expect_unchanged(first, replayed)?;
     // Pulsar's properties have no order.
     let sorted = |headers: &Headers| -> BTreeMap<_, _> {
         headers.iter().map(|(name, value)| (name.to_owned(), value.clone())).collect()
@@ -132,13 +137,13 @@ async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: Tes
     Ok(())
 }
 
-fn as_it_was(expected: &Message, came: &Message) -> TestResult {
-    ensure!(came.id == expected.id, "the id is {:?}", came.id);
-    ensure!(came.body == expected.body, "the body is {:?}", came.body);
-    ensure!(came.key == expected.key, "the key is {:?}", came.key);
-    ensure!(came.event_type == expected.event_type, "the type is {:?}", came.event_type);
+fn expect_unchanged(expected: &Message, received: &Message) -> TestResult {
+    ensure!(received.id == expected.id, "the id is {:?}", received.id);
+    ensure!(received.body == expected.body, "the body is {:?}", received.body);
+    ensure!(received.key == expected.key, "the key is {:?}", received.key);
+    ensure!(received.event_type == expected.event_type, "the type is {:?}", received.event_type);
     for name in ["foreign", "other"] {
-        let (wanted, found) = (expected.headers.get(name), came.headers.get(name));
+        let (wanted, found) = (expected.headers.get(name), received.headers.get(name));
         ensure!(wanted.is_some() && wanted == found, "the header {name} is {found:?}, it was {wanted:?}");
     }
     Ok(())
@@ -147,12 +152,12 @@ fn as_it_was(expected: &Message, came: &Message) -> TestResult {
 async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    const PLACES: u16 = 4;
+    const PREFETCH: u16 = 4;
     // Long enough that no retry is due during the test, even on a fast clock.
-    let subscription = with_tiers(&ctx, &[ctx.stage.delay() * 100]).await?.with_prefetch(PLACES)?;
+    let subscription = with_tiers(&ctx, &[ctx.stage.delay() * 100]).await?.with_prefetch(PREFETCH)?;
     let delay = ctx.broker.source(&subscription).await?.capabilities().delay;
     let takes_none = has_tiers(&ctx, &subscription) || matches!(delay, Delay::Native { .. });
-    let waiting = if takes_none { 3 * PLACES } else { PLACES - 1 };
+    let waiting = if takes_none { 3 * PREFETCH } else { PREFETCH - 1 };
     let probe = ctx.probe(|call| if call.id == "well" { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
@@ -230,16 +235,16 @@ async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(
 }
 
 async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let told = Arc::new(Mutex::new(Vec::<Parked>::new()));
-    let notes = Arc::clone(&told);
+    let notified = Arc::new(Mutex::new(Vec::<Parked>::new()));
+    let notes = Arc::clone(&notified);
     let names = || -> Vec<String> {
-        let told = told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.iter().filter_map(|parked| parked.message_id.clone()).collect()
+        let notified = notified.lock().unwrap_or_else(PoisonError::into_inner);
+        notified.iter().filter_map(|parked| parked.message_id.clone()).collect()
     };
     let probe = ctx.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
-    let tell =
+    let notify =
         move |parked: &Parked| notes.lock().unwrap_or_else(PoisonError::into_inner).push(parked.clone());
-    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.on_parked(tell));
+    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.on_parked(notify));
     // The first confirm is delayed and the second is lost, so that dead letter is published again.
     let late = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
     let script = late.at(Seam::Publish, Side::After, 1, Fault::LoseAnswer);
@@ -260,7 +265,7 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     names.sort();
     ensure!(names == ids(0..3), "on_parked ran for {names:?}");
     let place = ctx.broker.dead_letter(&ctx.subscription);
-    for parked in &*told.lock().unwrap_or_else(PoisonError::into_inner) {
+    for parked in &*notified.lock().unwrap_or_else(PoisonError::into_inner) {
         let right = parked.class == FailureClass::Invariant && parked.attempts == 1 && parked.place == place;
         ensure!(right, "{parked:?}");
     }

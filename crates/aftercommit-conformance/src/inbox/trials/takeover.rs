@@ -27,8 +27,11 @@ async fn a_live_lease_is_waited_for_and_then_taken_over<S: FullStore>(ctx: TestC
     let consumer = ctx.start_with(setup, RetryPolicy::new([])?.with_starts(1)?).await?;
     let sent = ctx.stage.now();
     ctx.send(message(&id(1))).await?;
-    ctx.within("repeated lease checks", until(|| consumer.metrics.outcome(Outcome::InFlight) >= CHECKS.into()))
-        .await?;
+    ctx.within(
+        "repeated lease checks",
+        until(|| consumer.metrics.outcome(Outcome::InFlight) >= CHECKS.into()),
+    )
+    .await?;
     let waited = ctx.stage.now() - sent;
     ensure!(waited >= Duration::from_millis(800) * (CHECKS - 1), "{CHECKS} checks within {waited:?}");
     ctx.until_total(1).await?;
@@ -57,7 +60,11 @@ async fn a_key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext
     }
     ctx.send(message("other").with_key("other")).await?;
     ctx.until_effects(1).await?;
-    ctx.within("the first message to be in flight", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0)).await?;
+    ctx.within(
+        "the first message to be in flight",
+        until(|| consumer.metrics.outcome(Outcome::InFlight) > 0),
+    )
+    .await?;
     expire(&store, &crashed).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -127,8 +134,7 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
     };
     ctx.poll("the takeover", take_over).await?;
     stolen.send(true)?;
-    ctx.within("the lost lease", until(|| consumer.metrics.count(metric::LEASES_LOST, "") == 1))
-        .await?;
+    ctx.within("the lost lease", until(|| consumer.metrics.count(metric::LEASES_LOST, "") == 1)).await?;
     ctx.until_total(1).await?;
     let after = entry(&store, &id(1)).await?;
     ensure!((after.holder.as_ref(), after.failures) == (Some(&successor.token), 0), "{after:?}");

@@ -5,7 +5,7 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
 
-use super::{Broken, BrokenOutbox, Known};
+use super::{Broken, BrokenOutbox, SharedState};
 use crate::outbox::stage::{OutboxFixture, OutboxStage, Row, Writer};
 
 /// A fixture whose outbox stores have one defect.
@@ -38,7 +38,7 @@ impl<S: OutboxStore, F: OutboxFixture<S>> OutboxFixture<BrokenOutbox<S>> for Bro
 struct BrokenStage<S: OutboxStore> {
     inner: Arc<dyn OutboxStage<S>>,
     broken: Broken,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<SharedState>>,
 }
 
 #[async_trait]
@@ -59,7 +59,7 @@ impl<S: OutboxStore> OutboxStage<BrokenOutbox<S>> for BrokenStage<S> {
     }
 
     async fn writer(&self, in_transaction: bool) -> Result<Box<dyn Writer<BrokenOutbox<S>>>, BoxError> {
-        Ok(Box::new(Same(self.inner.writer(in_transaction).await?)))
+        Ok(Box::new(WriterAdapter(self.inner.writer(in_transaction).await?)))
     }
 
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {
@@ -80,10 +80,10 @@ impl<S: OutboxStore> OutboxStage<BrokenOutbox<S>> for BrokenStage<S> {
 }
 
 /// Adapts a writer to the wrapped store's type.
-struct Same<S: OutboxStore>(Box<dyn Writer<S>>);
+struct WriterAdapter<S: OutboxStore>(Box<dyn Writer<S>>);
 
 #[async_trait]
-impl<S: OutboxStore> Writer<BrokenOutbox<S>> for Same<S> {
+impl<S: OutboxStore> Writer<BrokenOutbox<S>> for WriterAdapter<S> {
     fn connection(&mut self) -> &mut S::Connection {
         self.0.connection()
     }

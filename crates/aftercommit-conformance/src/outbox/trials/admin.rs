@@ -15,14 +15,14 @@ cases! { "admin":
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn narrowed(change: impl FnOnce(&mut Filter)) -> Filter {
+fn filter_with(change: impl FnOnce(&mut Filter)) -> Filter {
     let mut filter = Filter::default();
     change(&mut filter);
     filter
 }
 
 fn named(id: &str) -> Filter {
-    narrowed(|filter| filter.id = Some(id.to_owned()))
+    filter_with(|filter| filter.id = Some(id.to_owned()))
 }
 
 fn batch(filter: Filter) -> Batch {
@@ -36,7 +36,7 @@ fn expect(found: &[Entry], ids: &[&str]) -> TestResult {
 }
 
 /// K1 has failed and blocks K2 and K3, L1 is published, `held` is claimed and `free` is due.
-async fn all_sorts<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Held, aftercommit_core::BoxError> {
+async fn seed_events<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Held, aftercommit_core::BoxError> {
     ctx.write(&[of("K", 1)?, of("K", 2)?, of("K", 3)?, of("L", 1)?], true).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.complete(&ctx.claim(1).await?).await?;
@@ -45,7 +45,7 @@ async fn all_sorts<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Held, afterco
 }
 
 async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let _held = all_sorts(&ctx).await?;
+    let _held = seed_events(&ctx).await?;
     let admin = ctx.stage.admin(&ctx.store);
     let all = admin.list(&Filter::default(), 10).await?;
     expect(&all, &["K1", "K2", "K3", "held", "free"])?;
@@ -61,13 +61,13 @@ async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<
     ensure!(all[3].held_by.is_some() && all[3].held_until.is_some(), "unexpected claimed entry {:?}", all[3]);
 
     for (filter, ids) in [
-        (narrowed(|filter| filter.status = Some(Status::Published)), &["L1"][..]),
-        (narrowed(|filter| filter.status = Some(Status::Processing)), &["held"]),
-        (narrowed(|filter| filter.aggregate_id = Some("K".to_owned())), &["K1", "K2", "K3"]),
-        (narrowed(|filter| filter.destination = Some("elsewhere".to_owned())), &[]),
-        (narrowed(|filter| filter.event_type = Some("x".to_owned())), &[]),
-        (narrowed(|filter| filter.older_than = Some(HOUR)), &[]),
-        (narrowed(|filter| filter.newer_than = Some(HOUR)), &["K1", "K2", "K3", "held", "free"]),
+        (filter_with(|filter| filter.status = Some(Status::Published)), &["L1"][..]),
+        (filter_with(|filter| filter.status = Some(Status::Processing)), &["held"]),
+        (filter_with(|filter| filter.aggregate_id = Some("K".to_owned())), &["K1", "K2", "K3"]),
+        (filter_with(|filter| filter.destination = Some("elsewhere".to_owned())), &[]),
+        (filter_with(|filter| filter.event_type = Some("x".to_owned())), &[]),
+        (filter_with(|filter| filter.older_than = Some(HOUR)), &[]),
+        (filter_with(|filter| filter.newer_than = Some(HOUR)), &["K1", "K2", "K3", "held", "free"]),
         (named("L1"), &["L1"]),
     ] {
         expect(&admin.list(&filter, 10).await?, ids).map_err(|error| format!("{filter:?}: {error}"))?;
@@ -87,7 +87,7 @@ async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<
 }
 
 async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let held = all_sorts(&ctx).await?;
+    let held = seed_events(&ctx).await?;
     let admin = ctx.stage.admin(&ctx.store);
     for id in ["held", "L1"] {
         expect(&admin.retry(&batch(named(id))).await?, &[])?;

@@ -193,20 +193,20 @@ async fn destinations_are_left_out_or_asked_for_alone<S: OutboxStore>(ctx: TestC
 
 async fn whoever_was_taken_over_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?, event("2")?], true).await?;
-    let zombie = ctx.claim(10).await?;
+    let stale = ctx.claim(10).await?;
     ctx.stage.pass(LEASE + SECOND).await?;
-    let heir = ctx.claim(10).await?;
-    heir.expect(&["1", "2"])?;
+    let successor = ctx.claim(10).await?;
+    successor.expect(&["1", "2"])?;
     let before = ctx.stage.rows().await?;
-    let changed = ctx.store.renew(&zombie.token, &zombie.ids(), LEASE).await?
-        + ctx.complete(&zombie).await?
-        + ctx.put_back(&zombie, Verdict::Failed).await?
-        + ctx.put_back(&zombie, Verdict::Unanswered { after: Duration::ZERO }).await?;
+    let changed = ctx.store.renew(&stale.token, &stale.ids(), LEASE).await?
+        + ctx.complete(&stale).await?
+        + ctx.put_back(&stale, Verdict::Failed).await?
+        + ctx.put_back(&stale, Verdict::Unanswered { after: Duration::ZERO }).await?;
     ensure!(changed == 0, "the stale holder changed {changed} events");
     ensure!(ctx.stage.rows().await? == before, "the stale holder changed the table");
-    let completed = ctx.complete(&heir).await?;
+    let completed = ctx.complete(&successor).await?;
     ensure!(completed == 2, "the new holder completed {completed} of 2");
-    let again = ctx.complete(&heir).await?;
+    let again = ctx.complete(&successor).await?;
     ensure!(again == 0, "published events were completed again");
     Ok(())
 }

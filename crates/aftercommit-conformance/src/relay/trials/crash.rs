@@ -44,9 +44,9 @@ async fn killed_at_any_step_another_relay_finishes<S: OutboxStore>(ctx: TestCont
         ctx.within("the relay to crash", script.crashed()).await?;
         drop(dead);
         ctx.database.pass(LEASE + Duration::from_secs(1)).await?;
-        let heir = ctx.start(ctx.relay().await?).await?;
+        let successor = ctx.start(ctx.relay().await?).await?;
         ctx.until_published().await?;
-        ctx.stop(heir).await?;
+        ctx.stop(successor).await?;
     }
     ctx.expect_received(0..STEPS.len() * EACH).await.map(drop)
 }
@@ -59,23 +59,23 @@ async fn a_relay_that_stood_still_past_its_lease_changes_nothing<S: OutboxStore>
     let script =
         (1..10).fold(Script::record(), |script, nth| script.at(Seam::Claim, Side::Before, nth, Fault::Delay));
     let script = script.at(Seam::Publish, Side::After, 2, Fault::Delay);
-    let zombie = scripted(&ctx, &script).await?;
+    let stale = scripted(&ctx, &script).await?;
     ctx.within("the relay to freeze", script.delayed()).await?;
     ctx.database.pass(LEASE + Duration::from_secs(1)).await?;
     // The second relay must still hold the events when the first resumes; published events cannot change anyway.
     let held = Script::record().at(Seam::Complete, Side::Before, 0, Fault::Delay);
-    let heir = scripted(&ctx, &held).await?;
+    let successor = scripted(&ctx, &held).await?;
     ctx.within("the takeover", held.delayed()).await?;
     let before = ctx.database.rows().await?;
     script.release();
     // Some events of the claim may have been completed before the freeze.
-    let sees = || zombie.metrics.count(metric::TAKEN_OVER, "") >= 1;
+    let sees = || stale.metrics.count(metric::TAKEN_OVER, "") >= 1;
     ctx.within("the relay to notice the takeover", crate::support::until(sees)).await?;
-    ctx.stop(zombie).await?;
+    ctx.stop(stale).await?;
     ensure!(ctx.database.rows().await? == before, "the stale relay changed the table");
     held.release();
     ctx.until_published().await?;
-    ctx.stop(heir).await?;
+    ctx.stop(successor).await?;
     ctx.expect_received(0..5).await.map(drop)
 }
 

@@ -82,7 +82,7 @@ pub(super) async fn write<S: OutboxStore>(
 }
 
 /// Checks that each aggregate's events 1 to `last` arrived in order. Duplicates are allowed; an inbox removes them.
-pub(super) fn left_in_order(received: &[String], aggregates: &[&str], last: i64) -> TestResult {
+pub(super) fn expect_order(received: &[String], aggregates: &[&str], last: i64) -> TestResult {
     let mut newest: BTreeMap<&str, i64> = BTreeMap::new();
     for name in received {
         let (aggregate, number) = name.split_once('-').ok_or("unexpected id format")?;
@@ -107,7 +107,7 @@ async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(ctx: TestCont
     }
     let received = ctx.received(24).await?;
     ensure!(received.len() == 24, "24 events became {} messages", received.len());
-    left_in_order(&received, &aggregates, 8)
+    expect_order(&received, &aggregates, 8)
 }
 
 async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxStore>(
@@ -120,7 +120,7 @@ async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxS
     ctx.stop(relay).await?;
     let received = ctx.received(120).await?;
     ensure!(received.len() == 120, "120 events became {} messages", received.len());
-    left_in_order(&received, &["K", "L"], 60)
+    expect_order(&received, &["K", "L"], 60)
 }
 
 /// The first relay freezes holding K-1 while another runs, has K-3 refused, and crashes at K-6 with its lease live.
@@ -134,7 +134,7 @@ async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: Out
         .at_message("K-6", Seam::Publish, Side::After, 0, Fault::Crash);
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
-    let mortal = ctx.start_on(fast_relay(store).lanes(1).batch(5).lease(HOUR), broker).await?;
+    let crashing = ctx.start_on(fast_relay(store).lanes(1).batch(5).lease(HOUR), broker).await?;
     ctx.within("the relay to freeze", script.delayed()).await?;
 
     let other = ctx.start(ctx.relay().await?.batch(5)).await?;
@@ -147,9 +147,9 @@ async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: Out
     ctx.within("the relay to crash", script.crashed()).await?;
     let third = ctx.database.rows().await?.into_iter().find(|row| row.id == "K-3");
     ensure!(third.as_ref().is_some_and(|row| row.attempts == 1), "K-3 was not refused once: {third:?}");
-    drop(mortal);
+    drop(crashing);
 
-    let heir = ctx.start(ctx.relay().await?.batch(5)).await?;
+    let successor = ctx.start(ctx.relay().await?.batch(5)).await?;
     write(&ctx, &["M"], 1..=10).await?;
     // K-3 to K-5 were published but may not be marked yet.
     let k_waits = |row: &crate::outbox::Row| match row.id.as_str() {
@@ -160,6 +160,6 @@ async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: Out
     ctx.until_all("M to be published while the crashed relay holds K", k_waits).await?;
     ctx.database.pass(HOUR + Duration::from_secs(1)).await?;
     ctx.until_published().await?;
-    ctx.stop(heir).await?;
-    left_in_order(&ctx.received(31).await?, &["K", "L", "M"], 10)
+    ctx.stop(successor).await?;
+    expect_order(&ctx.received(31).await?, &["K", "L", "M"], 10)
 }

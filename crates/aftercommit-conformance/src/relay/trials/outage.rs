@@ -6,12 +6,12 @@ use std::time::Duration;
 use aftercommit_outbox::{OutboxStore, metric};
 
 use super::cases;
-use super::order::{left_in_order, write};
+use super::order::{expect_order, write};
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::id;
-use crate::support::until;
 use crate::outbox::Row;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
+use crate::support::until;
 
 /// The publish timeout.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -37,7 +37,8 @@ async fn h15_an_outage_costs_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> 
     ctx.within("the relay to report the broker down", until(|| !is_up("broker"))).await?;
     ensure!(is_up("database"), "a broker outage was reported as a database outage");
     ctx.stage.bring_up().await?;
-    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
+        .await?;
     ctx.within("the relay to report the broker up", until(|| is_up("broker"))).await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..30).await.map(drop)
@@ -62,7 +63,8 @@ async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(ctx: TestContext
     ctx.write_ids(30..40).await?;
     ctx.until_all("later events to be published", others_alone).await?;
     script.release();
-    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
+        .await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..40).await.map(drop)
 }
@@ -90,7 +92,7 @@ async fn events_without_an_answer_hold_up_no_others_of_their_destination<S: Outb
     let (of_k, others): (Vec<_>, Vec<_>) =
         ctx.received(95).await?.into_iter().partition(|id| id.starts_with('K'));
     ensure!(others.len() == 90, "90 events became {} messages", others.len());
-    left_in_order(&of_k, &["K"], 5)
+    expect_order(&of_k, &["K"], 5)
 }
 
 async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(
@@ -100,7 +102,8 @@ async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(
     let script = Script::record().at(Seam::Publish, Side::After, 3, Fault::LoseAnswer);
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script));
     let relay = ctx.start_on(ctx.relay().await?, broker).await?;
-    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0).await?;
+    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
+        .await?;
     ctx.stop(relay).await?;
     let mut received = ctx.expect_received(0..10).await?;
     for number in 0..10 {

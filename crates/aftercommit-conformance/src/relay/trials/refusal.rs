@@ -74,8 +74,8 @@ async fn h15_what_is_too_large_fails_at_once<S: OutboxStore>(ctx: TestContext<S>
     let large = Message::new(vec![b'x'; ctx.stage.too_large()]).with_id("large");
     ctx.write(&[Event::new(ctx.to.clone(), large)?]).await?;
     ctx.write_ids(0..5).await?;
-    let told = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&told);
+    let notified = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&notified);
     let relay = ctx.relay().await?.on_failed(move |failed| {
         assert!(failed.event_id == "large" && failed.attempts == 1);
         count.fetch_add(1, Ordering::SeqCst);
@@ -85,7 +85,7 @@ async fn h15_what_is_too_large_fails_at_once<S: OutboxStore>(ctx: TestContext<S>
         |row: &crate::outbox::Row| row.status == if row.id == "large" { "failed" } else { "published" };
     ctx.until_all("one event to fail and the rest to be published", ends).await?;
     ctx.stop(relay).await?;
-    let told = told.load(Ordering::SeqCst);
-    ensure!(told == 1, "on_failed ran {told} times for one event");
+    let notified = notified.load(Ordering::SeqCst);
+    ensure!(notified == 1, "on_failed ran {notified} times for one event");
     ctx.expect_received(0..5).await.map(drop)
 }

@@ -34,7 +34,7 @@ impl Error for Wrapper {
     }
 }
 
-fn judge<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
+fn classify<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
     store.classify(&Wrapper(Box::new(Wrapper(error))))
 }
 
@@ -44,7 +44,7 @@ async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> TestR
     let Err(error) = ctx.store.open().await else {
         return Err("a pool of one returned a second connection".into());
     };
-    let found = judge(&ctx.store, Box::new(error));
+    let found = classify(&ctx.store, Box::new(error));
     ensure!(found == Some(Fault::Unavailable), "a wrapped pool timeout was classified as {found:?}");
     Ok(())
 }
@@ -52,13 +52,13 @@ async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> TestR
 async fn other_errors_are_the_handlers_own<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let foreign = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
-    let found = judge(&ctx.store, Box::new(foreign));
+    let found = classify(&ctx.store, Box::new(foreign));
     ensure!(found.is_none(), "a non-database error was classified as {found:?}");
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::Fail).await else {
         return Err("expected the statement to fail".into());
     };
-    let found = judge(&ctx.store, error);
+    let found = classify(&ctx.store, error);
     ensure!(found.is_none(), "an invalid statement was classified as {found:?}");
     Ok(session.rollback().await?)
 }
@@ -69,7 +69,7 @@ async fn h07_texts_mislead_nobody<S: InboxStore>(stage: Stage<S>) -> TestResult 
     let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
         return Err("expected the act to fail".into());
     };
-    let found = judge(&ctx.store, error);
+    let found = classify(&ctx.store, error);
     ensure!(found.is_none(), "a misleading error was classified as {found:?}");
     Ok(())
 }
@@ -80,7 +80,7 @@ async fn h07_a_conflict_in_any_language_is_one<S: InboxStore>(stage: Stage<S>) -
     let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
         return Err("expected the act to fail".into());
     };
-    let found = judge(&ctx.store, error);
+    let found = classify(&ctx.store, error);
     ensure!(found == Some(Fault::Conflict), "a serialization failure was classified as {found:?}");
     session.rollback().await?;
     ctx.expect_usable(&mut session).await
@@ -95,7 +95,7 @@ async fn an_ended_connection_is_unavailable<S: InboxStore>(stage: Stage<S>) -> T
     let Err(error) = ctx.act(&mut session, Act::Effect("2")).await else {
         return Err("a statement on a terminated connection succeeded".into());
     };
-    let found = judge(&ctx.store, error);
+    let found = classify(&ctx.store, error);
     ensure!(found == Some(Fault::Unavailable), "the handler's connection error was classified as {found:?}");
     let found = fault(session.prove(&ctx.consumer, &one.refs()).await)?;
     ensure!(found == Fault::Unavailable, "the store's connection error was classified as {found:?}");

@@ -127,12 +127,9 @@ async fn it_may_end_outside_a_runtime<S: InboxStore>(stage: Stage<S>) -> TestRes
 async fn some_connections_are_left_for_others<S: InboxStore>(stage: Stage<S>) -> TestResult {
     for connections in [1, 2, 3, 10] {
         let store = stage.store(connections).await?;
-        let most = usize::try_from(connections)?.saturating_sub(2).max(1);
+        let max = usize::try_from(connections)?.saturating_sub(2).max(1);
         let sessions = store.max_sessions();
-        ensure!(
-            (1..=most).contains(&sessions),
-            "max_sessions is {sessions} for a pool of {connections}"
-        );
+        ensure!((1..=max).contains(&sessions), "max_sessions is {sessions} for a pool of {connections}");
     }
     Ok(())
 }
