@@ -62,48 +62,24 @@ pub(crate) async fn settle(delivery: Delivery, evidence: Evidence) -> Result<Set
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use aftercommit_core::{Acker, Message, Redelivered, Redelivery};
-    use async_trait::async_trait;
-
     use super::*;
-
-    struct RecordingAcker(Arc<AtomicBool>);
-
-    #[async_trait]
-    impl Acker for RecordingAcker {
-        async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-            self.0.store(true, Ordering::SeqCst);
-            Ok(Settled::Confirmed)
-        }
-
-        async fn give_back(self: Box<Self>, _: Redelivery) -> Result<Settled, SettleError> {
-            Ok(Settled::Confirmed)
-        }
-    }
-
-    fn delivery() -> (Delivery, Arc<AtomicBool>) {
-        let acked = Arc::new(AtomicBool::new(false));
-        let acker = Box::new(RecordingAcker(Arc::clone(&acked)));
-        (Delivery::new(Arc::new(Message::new("")), Redelivered::No, acker), acked)
-    }
+    use crate::testing::Connection;
 
     #[tokio::test]
     async fn evidence_settles_its_own_delivery() {
-        let (delivery, acked) = delivery();
+        let connection = Connection::default();
+        let delivery = connection.delivery("1", "k");
         let evidence = Evidence::committed(&delivery);
         assert!(settle(delivery, evidence).await.is_ok());
-        assert!(acked.load(Ordering::SeqCst));
+        assert!(connection.has_acked());
     }
 
     #[tokio::test]
     async fn evidence_of_another_delivery_settles_nothing() {
-        let (one, acked) = delivery();
-        let (other, _) = delivery();
+        let connection = Connection::default();
+        let (one, other) = (connection.delivery("1", "k"), connection.delivery("1", "k"));
         let evidence = Evidence::committed(&other);
         assert!(matches!(settle(one, evidence).await, Err(SettleError::Lost { .. })));
-        assert!(!acked.load(Ordering::SeqCst));
+        assert!(!connection.has_acked());
     }
 }

@@ -26,6 +26,8 @@ mod metrics;
 pub mod retention;
 mod settle;
 pub mod store;
+#[cfg(test)]
+mod testing;
 
 pub use admin::InboxAdmin;
 pub use consumer::Consumer;

@@ -68,7 +68,7 @@ pub(crate) struct Dependencies {
 }
 
 struct Shared {
-    dependencies: Dependencies,
+    deps: Dependencies,
     dead_letter: Destination,
     tasks: TaskTracker,
     /// The dead letters in flight. Closed from the start, so that waiting ends whenever there are none.
@@ -79,15 +79,15 @@ struct Shared {
 }
 
 impl Settler {
-    pub(crate) fn new(dependencies: Dependencies) -> Self {
-        let dead_letter = dependencies.broker.dead_letter(&dependencies.subscription);
+    pub(crate) fn new(deps: Dependencies) -> Self {
+        let dead_letter = deps.broker.dead_letter(&deps.subscription);
         let (dead_letter_gate, tier_gate) = (Gate::new("dead letters"), Gate::new("tiers"));
         let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
         let dead_lettering = TaskTracker::new();
         dead_lettering.close();
         Self {
             shared: Arc::new(Shared {
-                dependencies,
+                deps,
                 dead_letter,
                 tasks,
                 dead_lettering,
@@ -189,7 +189,7 @@ impl Shared {
             Action::Release(when) => {
                 let released = delivery.give_back(when).await;
                 if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
-                    self.dependencies.waiting.released(delay);
+                    self.deps.waiting.released(delay);
                 }
                 released
             }
@@ -200,7 +200,7 @@ impl Shared {
     }
 
     fn record(&self, settled: &Result<Settled, SettleError>) {
-        self.dependencies.metrics.settled(settled);
+        self.deps.metrics.settled(settled);
         if let Err(error) = settled {
             // Not a failure of the message: it is redelivered, and the inbox deduplicates it.
             tracing::debug!(error = %chain(error), "failed to settle a delivery; the broker will redeliver it");
@@ -216,8 +216,8 @@ impl Shared {
         else {
             return;
         };
-        self.dependencies.metrics.parked(diagnostics.class);
-        if let Some(on_parked) = &self.dependencies.on_parked {
+        self.deps.metrics.parked(diagnostics.class);
+        if let Some(on_parked) = &self.deps.on_parked {
             parked::notify(on_parked, &diagnostics, &receipt.destination);
         }
         // Reset after the acknowledgement. A crash in between leaves the counters for the replay to reset. In the other
@@ -225,19 +225,19 @@ impl Shared {
         if self.ack_original(delivery, receipt).await
             && let Some(id) = id
         {
-            (self.dependencies.reset_attempts)(id).await;
+            (self.deps.reset_attempts)(id).await;
         }
     }
 
     async fn move_to_tier(&self, delivery: Delivery, mut diagnostics: Diagnostics, delay: Duration) {
-        let Dependencies { broker, subscription, .. } = &self.dependencies;
+        let Dependencies { broker, subscription, .. } = &self.deps;
         let copy = |diagnostics: &Diagnostics, delivery: &Delivery| {
             broker.again(subscription, diagnostics.mark(&delivery.message), delay)
         };
         if let Some((delivery, receipt)) =
             self.publish(delivery, &mut diagnostics, &self.tier_gate, copy).await
         {
-            self.dependencies.metrics.outcome(Outcome::Retried);
+            self.deps.metrics.outcome(Outcome::Retried);
             self.ack_original(delivery, receipt).await;
         }
     }
@@ -264,7 +264,7 @@ impl Shared {
             // `None` is not expected: startup found that the broker has this retry tier.
             let Some(outgoing) = copy(diagnostics, &delivery) else { break };
             let to = outgoing.destination.clone();
-            match self.dependencies.publisher.publish(outgoing).await {
+            match self.deps.publisher.publish(outgoing).await {
                 Ok(receipt) => return Some((delivery, receipt)),
                 // Drop diagnostics so that the message itself fits.
                 Err(PublishError::TooLarge { .. }) if diagnostics.detail != Detail::Bare => {
@@ -279,7 +279,7 @@ impl Shared {
             let (initial, max) = (Duration::from_millis(200), Duration::from_secs(30));
             let wait = tokio::time::sleep(backoff::delay(step, initial, max));
             step += 1;
-            if self.dependencies.stop.run_until_cancelled(wait).await.is_none() {
+            if self.deps.stop.run_until_cancelled(wait).await.is_none() {
                 break;
             }
         }
@@ -299,7 +299,7 @@ impl Shared {
     fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {
         let reason = chain(error);
         tracing::error!(place = %to, error = %reason, "failed to publish a dead letter or retry; the original stays unacknowledged");
-        self.dependencies.metrics.copy_failed();
+        self.deps.metrics.copy_failed();
         reason
     }
 }

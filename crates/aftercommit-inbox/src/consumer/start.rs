@@ -48,10 +48,10 @@ pub(crate) async fn start<S: InboxStore>(
         store.check_retention().await?;
     }
     let topology = Signal::new("topology", "not checked yet");
-    check_topology(&*broker, &subscription, &topology).await.map_err(|error| match error {
-        CheckError::Failed(error) => ConsumerError::Broker(error),
-        CheckError::Refused(findings) => ConsumerError::Topology(findings),
-    })?;
+    let refused = check_topology(&*broker, &subscription, &topology).await?;
+    if !refused.is_empty() {
+        return Err(ConsumerError::Topology(refused));
+    }
     let publisher = broker.publisher().await?;
     let source = broker.source(&subscription).await?;
     let capabilities = source.capabilities();
@@ -217,18 +217,14 @@ fn check_timed_out(broker: &dyn Broker) -> BrokerError {
     }
 }
 
-enum CheckError {
-    Failed(BrokerError),
-    Refused(Vec<Finding>),
-}
-
+/// Logs the warnings, updates the health signal, and returns the findings that refuse a start.
 async fn check_topology(
     broker: &dyn Broker,
     subscription: &Subscription,
     topology: &Signal,
-) -> Result<(), CheckError> {
+) -> Result<Vec<Finding>, BrokerError> {
     let checked = tokio::time::timeout(CHECK_TIMEOUT, broker.check(subscription)).await;
-    let findings = checked.unwrap_or_else(|_| Err(check_timed_out(broker))).map_err(CheckError::Failed)?;
+    let findings = checked.unwrap_or_else(|_| Err(check_timed_out(broker)))?;
     let (refused, warned): (Vec<_>, Vec<_>) =
         findings.into_iter().partition(|finding| finding.severity == Severity::Refuse);
     for finding in &warned {
@@ -236,12 +232,9 @@ async fn check_topology(
     }
     match refused.first() {
         None => topology.set_up(),
-        Some(finding) => {
-            topology.set_down(finding.to_string());
-            return Err(CheckError::Refused(refused));
-        }
+        Some(finding) => topology.set_down(finding.to_string()),
     }
-    Ok(())
+    Ok(refused)
 }
 
 /// Repeats the topology check, since a binding may be deleted at any time. A refusal is logged and makes the consumer
@@ -255,14 +248,13 @@ async fn monitor_topology(
 ) {
     while stop.run_until_cancelled(tokio::time::sleep(every)).await.is_some() {
         match check_topology(&*broker, &subscription, &topology).await {
-            Ok(()) => {}
-            Err(CheckError::Refused(findings)) => {
+            Ok(findings) => {
                 for finding in findings {
                     tracing::error!(consumer = %subscription.consumer, "the topology breaks the delivery guarantee: {finding}");
                 }
             }
             // The source's health already reports an unreachable broker.
-            Err(CheckError::Failed(error)) => {
+            Err(error) => {
                 tracing::warn!(consumer = %subscription.consumer, error = %error, "failed to check the topology");
             }
         }

@@ -59,8 +59,8 @@ mod tests {
 
     use crate::dispatch::Dispatch;
     use crate::dispatch::blocked::{Blocked, Until};
-    use crate::dispatch::tests::{delivery, ids};
     use crate::metrics::Metrics;
+    use crate::testing::{delivery, ids};
 
     fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
         ids(&dispatch.take(lane, 1, Duration::ZERO).now_or_never()??).pop()

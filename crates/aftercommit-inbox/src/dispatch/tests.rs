@@ -1,36 +1,7 @@
-use std::sync::Arc;
-
-use aftercommit_core::{Acker, Message, Redelivered, Redelivery, SettleError, Settled};
-use async_trait::async_trait;
 use futures_util::FutureExt as _;
 
 use super::*;
-
-struct NoopAcker;
-
-#[async_trait]
-impl Acker for NoopAcker {
-    async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        Ok(Settled::Confirmed)
-    }
-
-    async fn give_back(self: Box<Self>, _: Redelivery) -> Result<Settled, SettleError> {
-        Ok(Settled::Confirmed)
-    }
-}
-
-pub(super) fn delivery(id: &str, key: Option<&str>) -> Delivery {
-    let mut message = Message::new("").with_id(id.to_owned());
-    message.key = key.map(|key| key.to_owned().into());
-    Delivery::new(Arc::new(message), Redelivered::No, Box::new(NoopAcker))
-}
-
-pub(super) fn ids(deliveries: &[Delivery]) -> Vec<String> {
-    deliveries
-        .iter()
-        .map(|delivery| String::from_utf8_lossy(delivery.message.id.as_deref().unwrap_or_default()).into())
-        .collect()
-}
+use crate::testing::{delivery, ids};
 
 #[tokio::test]
 async fn a_key_stays_on_its_lane_in_order() {

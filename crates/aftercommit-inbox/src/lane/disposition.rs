@@ -223,21 +223,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Whether the inbox has a record of the message. Returns `None` on shutdown.
     async fn is_recorded(&mut self, job: &Job) -> Option<bool> {
-        let mut conflicts = 0;
-        loop {
-            let known = match self.ensure_session().await {
-                Ok(()) => has_record::<S>(&mut self.session, &self.consumer, &job.id).await,
-                Err(error) => Err(error),
-            };
-            match known {
-                Ok(known) => {
-                    self.mark_available();
-                    return Some(known);
-                }
-                Err(error) if self.wait_to_retry(&error, &mut conflicts).await => {}
-                Err(_) => return None,
-            }
-        }
+        self.call_with_retry(&job.id, |session, consumer, id| Box::pin(has_record(session, consumer, id)))
+            .await
     }
 
     /// Records a failure. Returns `None` on shutdown, and the message is then released without spending an attempt.

@@ -194,30 +194,14 @@ impl<S: InboxStore> Transaction<'_, S> {
 
 /// Whether the inbox has a record of an id, tested with a claim that is rolled back. Waits for any other transaction
 /// that has claimed it.
-pub(crate) async fn has_record<S: InboxStore>(
-    slot: &mut Option<S::Session>,
+pub(crate) async fn has_record<S: Session>(
+    session: &mut S,
     consumer: &ConsumerName,
     id: &MessageId,
 ) -> Result<bool, StoreError> {
-    let Some(mut session) = slot.take() else {
-        return Err(StoreError::new(Fault::Unavailable, "no connection"));
-    };
-    let result = async {
-        let claimed = claim(&mut session, consumer, &[id]).await?;
-        session.rollback().await?;
-        Ok(claimed == [false])
-    }
-    .await;
-    match result {
-        Ok(known) => {
-            *slot = Some(session);
-            Ok(known)
-        }
-        Err(error) => {
-            session.discard();
-            Err(error)
-        }
-    }
+    let claimed = claim(session, consumer, &[id]).await?;
+    session.rollback().await?;
+    Ok(claimed == [false])
 }
 
 /// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing

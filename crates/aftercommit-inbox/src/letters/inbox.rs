@@ -34,8 +34,8 @@ impl<S: InboxStore> StoreInbox<S> {
     }
 
     async fn try_has_record(&self, id: &MessageId) -> Result<bool, StoreError> {
-        let mut slot = Some(self.store.open().await?);
-        has_record::<S>(&mut slot, &self.consumer, id).await
+        let mut session = self.store.open().await?;
+        has_record(&mut session, &self.consumer, id).await.inspect_err(|_| session.discard())
     }
 
     async fn try_reset_attempts(&self, id: &MessageId) -> Result<(), StoreError> {

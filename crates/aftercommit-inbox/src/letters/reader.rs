@@ -27,7 +27,7 @@ pub enum End {
     /// The [idle timeout](super::DeadLetters::silence) expired, and the broker reports no more. Every dead letter was
     /// read, except those that another reader holds.
     Silence,
-    /// The limit of the [`Filter`](super::Filter) was reached. More may remain.
+    /// The limit of the [`Filter`] was reached. More may remain.
     Limit,
     /// The [maximum number of skipped dead letters](super::DeadLetters::look_at) was reached. More may remain.
     Full,

@@ -1,47 +1,13 @@
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use aftercommit_core::{Acker, ConsumerName, Redelivery, SettleError, Settled};
-use async_trait::async_trait;
+use aftercommit_core::ConsumerName;
 use futures_util::FutureExt as _;
 
 use super::*;
 use crate::dispatch::Dispatch;
-use crate::dispatch::tests::{delivery, ids};
+use crate::testing::{Connection, delivery, ids};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A connection: its deliveries are lost together.
-#[derive(Clone, Default)]
-struct Connection(Arc<AtomicBool>);
-
-struct ConnectionAcker(Connection);
-
-#[async_trait]
-impl Acker for ConnectionAcker {
-    async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        Ok(Settled::Confirmed)
-    }
-
-    async fn give_back(self: Box<Self>, _: Redelivery) -> Result<Settled, SettleError> {
-        Ok(Settled::Confirmed)
-    }
-
-    fn is_lost(&self) -> bool {
-        self.0.0.load(Ordering::SeqCst)
-    }
-}
-
-impl Connection {
-    fn delivery(&self, id: &str, key: &str) -> Delivery {
-        delivery(id, Some(key)).map_acker(|_| Box::new(ConnectionAcker(self.clone())))
-    }
-
-    fn end(&self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
-}
-
-/// What the only lane would get now.
+/// Takes the batch that the only lane would get now.
 fn take(dispatch: &Dispatch) -> Vec<String> {
     match dispatch.take(0, 100, Duration::ZERO).now_or_never() {
         Some(Some(batch)) => ids(&batch),

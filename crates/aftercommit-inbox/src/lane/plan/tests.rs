@@ -1,33 +1,20 @@
 use std::sync::Arc;
 
-use aftercommit_core::{Acker, Delivery, Message, MessageId, Redelivered, Redelivery, SettleError, Settled};
-use async_trait::async_trait;
+use aftercommit_core::{Message, MessageId};
 
 use super::*;
 use crate::store::Fault;
-
-struct Live(bool);
-
-#[async_trait]
-impl Acker for Live {
-    async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        Ok(Settled::Confirmed)
-    }
-
-    async fn give_back(self: Box<Self>, _: Redelivery) -> Result<Settled, SettleError> {
-        Ok(Settled::Confirmed)
-    }
-
-    fn is_lost(&self) -> bool {
-        !self.0
-    }
-}
+use crate::testing::Connection;
 
 fn jobs(count: usize, is_live: bool) -> Vec<Job> {
+    let connection = Connection::default();
+    if !is_live {
+        connection.end();
+    }
     (0..count)
         .map(|n| {
-            let message = Arc::new(Message::new(""));
-            let delivery = Delivery::new(Arc::clone(&message), Redelivered::No, Box::new(Live(is_live)));
+            let delivery = connection.deliver(Message::new(""));
+            let message = Arc::clone(&delivery.message);
             let id = MessageId::new(format!("evt-{n}")).unwrap();
             Job { id, generated_key: None, message, deliveries: vec![delivery], has_effect: false }
         })
