@@ -1,4 +1,4 @@
-//! What operators do with an outbox: see what is in it, and mend what does not leave.
+//! Operator commands: inspect an outbox, and retry or discard its events.
 
 mod entry;
 mod filter;
@@ -9,47 +9,35 @@ pub use filter::{Batch, Filter};
 use aftercommit_core::{Message, StoreError};
 use async_trait::async_trait;
 
-/// An outbox in an operator's hands.
+/// Inspects and repairs an outbox.
 ///
-/// # What every implementation promises
-/// - **Beside running relays.** What a relay holds is nobody else's, and what was published is not touched.
-/// - **By the database's clock.**
-/// - **In bounds.** Published events, of which there may be millions, are read only where a filter asks for them.
+/// # Contract
+/// - **Safe alongside relays.** Leased and published events are never changed.
+/// - **Database clock.** Ages and due times use no other.
+/// - **Bounded.** Published events, which may number millions, are read only if the filter asks for them.
+///
+/// # Errors
+/// After a [`StoreError`] a batch was changed either completely or not at all. Calling again completes it.
 ///
 /// # Cancel safety
-/// A dropped future of any method has done all of it or nothing.
+/// Every method is atomic if cancelled.
 #[async_trait]
 pub trait OutboxAdmin: Send + Sync {
-    /// Up to `most` events, without their messages: first what has failed, in the order of writing, then what is still to
-    /// leave, as it is due. Published ones, if they are asked for, the last one first.
-    ///
-    /// # Errors
-    /// [`StoreError`].
+    /// Lists up to `most` events without their messages: failed ones in insertion order, then the rest by due time.
+    /// Published events, if requested, come newest first.
     async fn list(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError>;
 
-    /// An event and its message, whatever became of it. `None`: there is none with this id.
-    ///
-    /// # Errors
-    /// [`StoreError`].
+    /// Returns an event of any status with its message, or `None` if the id is unknown.
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError>;
 
-    /// Has failed events sent again: at once, and with all their attempts. Pending ones too where the filter names their status
-    /// or an id; they need not wait for their time then. Answers them as they are now, in the order of writing.
-    ///
-    /// # Errors
-    /// [`StoreError`]: none of the batch is changed, or it is unknown. Another call does the rest.
+    /// Makes failed events due now and resets their attempts, and likewise pending events if the filter names that
+    /// status or an id. Returns the updated events in insertion order.
     async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError>;
 
-    /// Throws failed events away, and a pending one that is named by its id. Nobody will ever get them, and what waited
-    /// behind them goes ahead. Answers them as they were, in the order of writing.
-    ///
-    /// # Errors
-    /// [`StoreError`]: none of the batch is gone, or it is unknown. Another call does the rest.
+    /// Deletes failed events, or a pending event named by id, which unblocks later events of their aggregates. Returns
+    /// the deleted events in insertion order.
     async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError>;
 
-    /// How many events there are, by destination and status.
-    ///
-    /// # Errors
-    /// [`StoreError`].
+    /// Counts events by destination and status.
     async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError>;
 }

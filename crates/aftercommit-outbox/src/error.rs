@@ -1,32 +1,34 @@
-//! Why a relay did not start or did not go on.
+//! Relay errors.
 
 use std::time::Duration;
 
 use aftercommit_core::{BrokerError, ConfigError, StoreError};
 
-/// Why a relay did not start or did not go on.
+/// Why a relay failed to start or stopped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RelayError {
-    /// A setting cannot work.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The database cannot be used as it is.
-    #[error("the database cannot be used")]
+    /// The database is unavailable or misconfigured.
+    #[error("failed to use the outbox database")]
     Store(#[from] StoreError),
-    /// The broker cannot be used as it is.
-    #[error("the broker cannot be used")]
+    /// The broker is unavailable or misconfigured.
+    #[error("failed to use the broker")]
     Broker(#[from] BrokerError),
-    /// A lane ended by itself: a defect of this crate. What it held is sent again after its lease.
-    #[error("a lane ended unexpectedly; start the relay again and report this")]
+    /// A lane panicked, which is a bug. Its events are resent when their lease expires.
+    #[error("a relay lane ended unexpectedly; restart the relay and report this as a bug")]
     LaneEnded,
-    /// Events that were on their way at shutdown had no answer in time. They are sent again after their lease.
-    #[error("events were still on their way {0:?} after the shutdown began")]
+    /// Events were still in flight at the shutdown timeout. They are resent when their lease expires.
+    #[error(
+        "shutdown timed out after {0:?} with events in flight; unconfirmed events are resent after their lease"
+    )]
     ShutdownTimedOut(Duration),
 }
 
 impl RelayError {
-    /// Whether starting again later may succeed without anybody changing a setting.
+    /// Returns `true` if a restart may succeed without a configuration change.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {

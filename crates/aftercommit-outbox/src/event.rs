@@ -1,11 +1,21 @@
-//! What is written into the outbox.
+//! The events that producers append to the outbox.
 
 use aftercommit_core::{Destination, IdError, Message, MessageId};
 
-/// The most bytes an aggregate's id may have.
+/// In bytes.
 const MAX_AGGREGATE_ID: usize = 255;
 
-/// Something that happened, to be told once the transaction that makes it true has committed.
+/// A message to publish once the transaction that [appends](crate::OutboxStore::append) it has committed.
+///
+/// ```
+/// # use aftercommit_core::{Destination, Message};
+/// # use aftercommit_outbox::{Event, OutboxStore};
+/// async fn order_created<S: OutboxStore>(outbox: &S, tx: &mut S::Connection) -> Result<(), aftercommit_core::BoxError> {
+///     let message = Message::new(r#"{"orderId":"order-1"}"#).with_id("evt-1").with_type("order.created");
+///     let event = Event::new(Destination::new("orders.events"), message)?;
+///     Ok(outbox.append(tx, &[event]).await?)
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Event {
     id: MessageId,
@@ -15,11 +25,10 @@ pub struct Event {
 }
 
 impl Event {
-    /// An event for a destination. Its id is the message's: it stays the same however often the event is sent, and is what
-    /// consumers know it by.
+    /// Creates an event. The message's id becomes the event id, which stays the same on every resend.
     ///
     /// # Errors
-    /// [`EventError`] for what no database could keep as it is.
+    /// [`EventError`] if the id is missing or invalid, the aggregate id has an invalid length, or a field contains NUL.
     pub fn new(destination: Destination, message: Message) -> Result<Self, EventError> {
         let id = message.id.as_deref().ok_or(IdError::Missing)?;
         let id = std::str::from_utf8(id).map_err(|_| IdError::NotText)?;
@@ -46,14 +55,14 @@ impl Event {
         Ok(Self { id, sequence: None, destination, message })
     }
 
-    /// Its place among the events of its aggregate: 1 for the first, without gaps. Events with one leave in that order; it
-    /// travels with them.
+    /// Sets the event's number within its aggregate, from 1 and without gaps. It orders publishing and is sent as a
+    /// header.
     ///
-    /// The number must come from the transaction that appends: from a version of the aggregate's row, which this transaction
-    /// has locked or changed. Then nobody can commit a later number before an earlier one.
+    /// Take the number from a version column of the aggregate's row, locked or updated in the appending transaction, so
+    /// that a later number cannot commit before an earlier one.
     ///
     /// # Errors
-    /// [`EventError`] below 1, and for an event without an aggregate id.
+    /// [`EventError`] if `sequence` is below 1 or the message has no aggregate id.
     pub fn with_sequence(mut self, sequence: i64) -> Result<Self, EventError> {
         if sequence < 1 {
             return Err(EventError::Sequence { found: sequence });
@@ -65,57 +74,57 @@ impl Event {
         Ok(self)
     }
 
-    /// The id.
+    /// Returns the event id.
     #[must_use]
     pub const fn id(&self) -> &MessageId {
         &self.id
     }
 
-    /// Its place among the events of its aggregate, if it has one.
+    /// Returns the sequence number, if any.
     #[must_use]
     pub const fn sequence(&self) -> Option<i64> {
         self.sequence
     }
 
-    /// Where it goes.
+    /// Returns the destination.
     #[must_use]
     pub const fn destination(&self) -> &Destination {
         &self.destination
     }
 
-    /// What is sent.
+    /// Returns the message.
     #[must_use]
     pub const fn message(&self) -> &Message {
         &self.message
     }
 }
 
-/// Why something cannot be an event.
+/// Why an event is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EventError {
-    /// Without an id that can be used, nobody could tell the event from its resend.
+    /// The message has no usable id, so consumers could not deduplicate it.
     #[error(transparent)]
     Id(#[from] IdError),
-    /// The aggregate's id is empty or longer than 255 bytes.
+    /// The aggregate id is empty or longer than 255 bytes.
     #[error("the aggregate id has {found} bytes; it must have 1 to {MAX_AGGREGATE_ID}")]
     Aggregate {
-        /// Bytes found.
+        /// The actual length in bytes.
         found: usize,
     },
-    /// A text contains U+0000, which databases refuse.
+    /// A field contains U+0000, which databases reject.
     #[error("{what} contains NUL")]
     Nul {
-        /// Which.
+        /// The field.
         what: &'static str,
     },
-    /// Sequences begin with 1.
-    #[error("the sequence is {found}; the first event of an aggregate has 1")]
+    /// The sequence number is below 1.
+    #[error("the sequence is {found}, but sequences start at 1")]
     Sequence {
-        /// What was given.
+        /// The given value.
         found: i64,
     },
-    /// A sequence says the place among the events of an aggregate, and there is none.
+    /// A sequence was set on a message without an aggregate id.
     #[error("a sequence needs an aggregate id")]
     NoAggregate,
 }

@@ -1,4 +1,4 @@
-//! One claim after the other, from the database to the broker and back.
+//! A lane: the loop that claims a batch of events, publishes it and records the results.
 
 pub(crate) mod batch;
 mod claim;
@@ -23,10 +23,10 @@ use crate::relay::settings::Settings;
 use crate::sender::Sender;
 use crate::store::{OutboxStore, Place, Token};
 
-/// The most claims of a lane that have events without an answer. Each keeps its events in memory.
+/// Bounds memory: each batch keeps its events until all of them have a result.
 const MAX_IN_FLIGHT_BATCHES: usize = 20;
 
-/// What takes no longer than this is not slow, however short the deadline is.
+/// A batch that takes no longer than this is never slow, however short the publish timeout.
 const MIN_SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// Which events a lane claims. Retries have their own lane so that many of them cannot delay fresh events.
@@ -43,20 +43,20 @@ pub(crate) struct Lane<S> {
     pub(crate) store: RetryingStore<S>,
     pub(crate) sender: Arc<Sender>,
     pub(crate) settings: Arc<Settings>,
-    /// No other lane or relay has it.
+    /// Unique across all lanes and relays.
     pub(crate) name: String,
-    /// Down while events would not reach a consumer that must get them.
+    /// Down while a required consumer's queue or binding is missing.
     pub(crate) routes: Option<Signal>,
     pub(crate) claims: u64,
     pub(crate) scan: ScanWindow,
     pub(crate) kind: LaneKind,
-    /// When it last heard of such events, which come again within the longest delay.
+    /// When the lane last claimed events or was woken. Refused events are due again within `max_delay` of this.
     pub(crate) last_active: Instant,
-    /// Told of each event that is refused.
+    /// Wakes the retry lane when an event is refused.
     pub(crate) refusals: Arc<Notify>,
-    /// The destinations that were silent at the last claim.
+    /// The destinations that were stalled at the last claim.
     pub(crate) stalled: Vec<Place>,
-    /// The most events of the next claim.
+    /// The limit for the next claim.
     pub(crate) batch_size: usize,
     pub(crate) wake: Arc<Notify>,
     pub(crate) on_failed: Option<OnFailed>,
@@ -64,7 +64,7 @@ pub(crate) struct Lane<S> {
 }
 
 impl<S: OutboxStore> Lane<S> {
-    /// Sends what is due until the relay stops, or the lane is not needed. What is under way then goes on.
+    /// Claims and publishes until the relay stops or the lane is no longer needed. Batches in flight continue.
     pub(crate) async fn run(&mut self, is_needed: impl Fn() -> bool + Send) {
         let stop = self.store.stop.clone();
         let mut consecutive_failures = 0;
@@ -83,12 +83,12 @@ impl<S: OutboxStore> Lane<S> {
         }
     }
 
-    /// Waits for what is under way.
+    /// Waits for the batches in flight.
     pub(crate) async fn finish(&mut self) {
         self.batches.drain_to(0).await;
     }
 
-    /// Until the next poll, or until somebody says that there is something.
+    /// Waits for the next poll or a wake-up.
     async fn wait_for_work(&mut self) {
         let is_idle = self.kind == LaneKind::Retry && self.last_active.elapsed() > self.settings.max_delay;
         let interval = if is_idle { self.settings.check_every } else { self.settings.poll_every };
@@ -98,7 +98,7 @@ impl<S: OutboxStore> Lane<S> {
         }
     }
 
-    /// One claim, and what becomes of it within a short time. Answers how many events there were.
+    /// Claims and sends one batch, without waiting for slow confirmations. Returns the number of events.
     async fn claim_and_send(&mut self) -> Result<usize, StoreError> {
         if self.routes.as_ref().is_some_and(|routes| !routes.is_up()) {
             return Ok(0);
@@ -137,8 +137,8 @@ impl<S: OutboxStore> Lane<S> {
         Ok(count)
     }
 
-    /// Slow confirms shrink the next claim, so that little is held for long; quick ones let it grow again. Where nobody answers
-    /// few events find out when that ends: a broker may keep each one.
+    /// Shrinks the batch when confirmations are slow, so that few events are held for long, and grows it when they are
+    /// fast. Stalled destinations are probed with few events, because the broker may store every copy.
     fn adapt_batch_size(&mut self, took: Duration, events: usize, answered: usize) {
         let is_stalled = self.sender.is_for_stalled() && answered == 0;
         if is_stalled || took > (self.settings.publish_timeout / 4).max(MIN_SLOW_THRESHOLD) {

@@ -1,17 +1,17 @@
-//! The way out of aftercommit: **an event commits with the change it tells of, and leaves afterwards.**
+//! The transactional outbox of aftercommit: **an event commits with the change it describes and is published
+//! afterwards.**
 //!
 //! ```text
-//! begin ─ business write ─ append ─ commit                  the producing service, in its own transaction
-//!                                      └─► claim ─► publish ─► complete | put back     a relay, outside of it
+//! producer:  begin ─ business write ─ append ─ commit
+//! relay:                                         └─► claim ─► publish ─► complete | put back
 //! ```
 //!
-//! - [`Event`] is what is written: a message, where it goes, and its place among those of its aggregate.
-//! - [`OutboxStore`] is what a database must do: [`append`](OutboxStore::append) for the producing service, the rest for
-//!   the relay.
-//! - [`Relay`] sends what is committed. An event is published when the broker has answered positively, and not before.
-//! - [`OutboxAdmin`] is for operators: it shows what is in an outbox, and mends what does not leave.
+//! - [`Event`] is a message, its destination and an optional sequence number.
+//! - [`OutboxStore`] is the database interface: [`append`](OutboxStore::append) for producers, the rest for the relay.
+//! - [`Relay`] publishes committed events and marks each as published once the broker confirms it.
+//! - [`OutboxAdmin`] lets operators list, retry and discard events.
 //!
-//! An event leaves at least once, with the same id each time. Whoever consumes it needs an inbox.
+//! An event is published at least once, always with the same id, so consumers need an inbox to deduplicate it.
 
 pub mod admin;
 mod error;

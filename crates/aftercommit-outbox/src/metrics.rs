@@ -1,4 +1,4 @@
-//! What is counted. Labels come from closed sets and configuration, never from events.
+//! The relay's metrics. Labels come from closed sets and configuration, never from events.
 
 use aftercommit_core::Fault;
 use metrics::{Counter, Gauge, counter, gauge};
@@ -7,23 +7,22 @@ use crate::store::{Backlog, Verdict};
 
 /// The names of the metrics, for dashboards and tests.
 pub mod name {
-    /// Events by `result` of sending them: published, unanswered, refused, failed.
+    /// Counter of publishes by `result`: published, unanswered, refused, failed.
     pub const EVENTS: &str = "aftercommit_outbox_events_total";
-    /// Events that somebody else had taken over when their result was to be written: the lease had ended.
+    /// Counter of events whose lease expired and was taken over before their result was recorded.
     pub const TAKEN_OVER: &str = "aftercommit_outbox_taken_over_total";
-    /// Published events that were deleted.
+    /// Counter of published events that were deleted.
     pub const PRUNED: &str = "aftercommit_outbox_pruned_total";
-    /// Errors of the database by `fault`.
+    /// Counter of database errors by `fault`.
     pub const FAULTS: &str = "aftercommit_outbox_database_faults_total";
-    /// Events that will leave by themselves.
+    /// Gauge of events that are still to be published.
     pub const PENDING: &str = "aftercommit_outbox_pending";
-    /// Events that wait for somebody to look at them.
+    /// Gauge of failed events, which need an operator.
     pub const FAILED: &str = "aftercommit_outbox_failed";
-    /// Seconds for which the event that is due the longest has been.
+    /// Gauge of [`Backlog::oldest`](crate::Backlog::oldest), in seconds.
     pub const OLDEST: &str = "aftercommit_outbox_oldest_seconds";
 }
 
-/// One relay's instruments.
 #[derive(Clone)]
 pub(crate) struct Metrics {
     labels: [(&'static str, &'static str); 2],

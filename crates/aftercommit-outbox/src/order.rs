@@ -1,26 +1,24 @@
-//! In which order events leave.
+//! Publish order per destination.
 
 use std::collections::BTreeMap;
 
-/// In which order the events of one aggregate leave for one destination. Events without a sequence have none, whatever is
-/// said here.
+/// The order in which one aggregate's events are published to one destination. Events without a sequence are unordered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Order {
-    /// By their sequence, one at a time: the next leaves when the broker has confirmed the one before. One that cannot leave
-    /// holds up the later ones of its own aggregate and no others, until it has left or is discarded.
+    /// In sequence, one at a time: each waits for the confirmation of the one before. An event that cannot be published
+    /// blocks only the later events of its aggregate, until it is published or discarded.
     #[default]
     Strict,
-    /// By their sequence, many at a time: they are handed to the product one after the other without waiting for answers, and
-    /// it keeps them in order where they have one partition, queue or channel. Faster where an aggregate has many events. When
-    /// one is refused or has no answer, those that were under way with it are ahead of it; all others wait for it as with
-    /// [`Strict`](Self::Strict).
+    /// In sequence, without waiting for confirmations; the broker keeps the order within one partition, queue or
+    /// channel. Faster for aggregates with many events. If one is refused or unconfirmed, those in flight with it
+    /// overtake it; later ones wait as with [`Strict`](Self::Strict).
     Partition,
-    /// Whichever is due first, many at a time. Consumers tell by the sequence which is newer.
+    /// Concurrently, as they become due. Consumers can compare sequence numbers to find the newest.
     None,
 }
 
-/// The order at each destination: one for most, and exceptions from it.
+/// A default [`Order`] with overrides per destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Orders {
     default: Order,
@@ -28,32 +26,32 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// The same order everywhere.
+    /// Uses the same order for every destination.
     #[must_use]
     pub const fn all(order: Order) -> Self {
         Self { default: order, overrides: BTreeMap::new() }
     }
 
-    /// Sets the order of one destination, by its name: exchange or topic.
+    /// Overrides the order for one exchange or topic.
     #[must_use]
     pub fn with(mut self, destination: impl Into<String>, order: Order) -> Self {
         self.overrides.insert(destination.into(), order);
         self
     }
 
-    /// The order at a destination.
+    /// Returns the order for a destination.
     #[must_use]
     pub fn of(&self, destination: &str) -> Order {
         self.overrides.get(destination).copied().unwrap_or(self.default)
     }
 
-    /// Whether sequences are kept where nothing else is said.
+    /// Returns `true` if the default order preserves sequences.
     #[must_use]
     pub fn is_usually_kept(&self) -> bool {
         self.default != Order::None
     }
 
-    /// The destinations where it is the other way round.
+    /// Returns the destinations that differ from the default in whether they preserve sequences.
     #[must_use]
     pub fn exceptions(&self) -> Vec<&str> {
         let differs = |order: Order| (order != Order::None) != self.is_usually_kept();
@@ -66,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exceptions_are_where_sequences_are_kept_and_usually_not_or_the_other_way_round() {
+    fn exceptions_differ_from_the_default_in_preserving_sequences() {
         let orders =
             Orders::default().with("a", Order::None).with("b", Order::Strict).with("c", Order::Partition);
         assert!(orders.is_usually_kept());

@@ -1,4 +1,4 @@
-//! A relay: store and settings, ready to be started on any product.
+//! Configures a relay and starts its tasks.
 
 mod maintenance;
 pub(crate) mod retrying_store;
@@ -31,11 +31,22 @@ use crate::relay::settings::Settings;
 use crate::sender::Sender;
 use crate::store::OutboxStore;
 
-/// Sends the events of an outbox to a broker.
+/// Publishes the events of an outbox to a broker.
 ///
-/// The order of things, for every product and every database: claim in a transaction of its own, publish outside of it, wait
-/// for the positive answer, mark as published. A crash anywhere leaves an event that is sent again, with the same id. Any
-/// number of relays may run on one outbox.
+/// The relay claims events in a short transaction, publishes them outside it, and marks each as published once the
+/// broker confirms it. After a crash, unmarked events are resent with the same id. Any number of relays can share an
+/// outbox.
+///
+/// ```
+/// # use std::sync::Arc;
+/// # use aftercommit_core::Broker;
+/// # use aftercommit_outbox::{OutboxStore, Relay, RelayError};
+/// async fn relay(outbox: impl OutboxStore, broker: Arc<dyn Broker>) -> Result<(), RelayError> {
+///     let relay = Relay::new(outbox).on_failed(|event| eprintln!("{} failed: {}", event.event_id, event.error));
+///     let shutdown = std::future::pending(); // or a signal handler
+///     relay.run(broker, shutdown).await
+/// }
+/// ```
 pub struct Relay<S: OutboxStore> {
     store: Arc<S>,
     settings: Settings,
@@ -53,60 +64,63 @@ impl<S: OutboxStore> std::fmt::Debug for Relay<S> {
 }
 
 impl<S: OutboxStore> Relay<S> {
-    /// A relay for an outbox.
+    /// Creates a relay with default settings.
     #[must_use]
     pub fn new(store: S) -> Self {
         Self { store: Arc::new(store), settings: Settings::default(), consumers: Vec::new(), on_failed: None }
     }
 
-    /// How many claims are under way side by side. Default: 2, so that the broker has something to do while the database
-    /// writes down what it answered. A pool needs four connections more than this.
+    /// Sets the number of lanes that claim events concurrently. Default: 2, so that one publishes while the other
+    /// records its results. The connection pool needs four connections more than this.
     #[must_use]
     pub const fn lanes(mut self, lanes: usize) -> Self {
         self.settings.lanes = lanes;
         self
     }
 
-    /// The most events of one claim. Default: 200. Fewer are claimed where their payloads have more than 8 MiB together.
+    /// Sets the maximum number of events per claim. Default: 200. A claim also stops at 8 MiB of payloads.
     #[must_use]
     pub const fn batch(mut self, events: usize) -> Self {
         self.settings.batch = events;
         self
     }
 
-    /// The most publishes that wait for their answers at once, those of all lanes together, and as many for events that were
-    /// refused before, and for silent destinations. One that has waited for 5 s makes room for another. Default: 200.
+    /// Sets the maximum number of unconfirmed publishes across all lanes. Default: 200.
+    ///
+    /// Retries and stalled destinations each have a separate limit of the same size. A publish frees its slot after 5
+    /// s.
     #[must_use]
     pub const fn in_flight(mut self, publishes: usize) -> Self {
         self.settings.in_flight = publishes;
         self
     }
 
-    /// How long a publish may take. Default: 30 s. It then counts as unanswered.
+    /// Sets the publish timeout, after which an event counts as unanswered and is resent. Default: 30 s.
     #[must_use]
     pub const fn publish_within(mut self, time: Duration) -> Self {
         self.settings.publish_timeout = time;
         self
     }
 
-    /// How long claimed events are nobody else's. Default: 60 s. So long they wait when this process dies. Must cover a
-    /// publish and 10 s more.
+    /// Sets how long claimed events are reserved, and so how long they wait if this process dies. Default: 60 s. Must
+    /// be at least the publish timeout plus 10 s.
     #[must_use]
     pub const fn lease(mut self, time: Duration) -> Self {
         self.settings.lease = time;
         self
     }
 
-    /// How often an event may be refused before it has failed. Default: 20, over about an hour. Silence and outages do not
-    /// count, and what the broker will never take has failed at once.
+    /// Sets how many refusals mark an event as failed. Default: 20, over about an hour.
+    ///
+    /// Timeouts and outages do not count. A permanent refusal fails the event immediately.
     #[must_use]
     pub const fn attempts(mut self, attempts: u32) -> Self {
         self.settings.attempts = attempts;
         self
     }
 
-    /// How long a refused event waits: `first`, then twice as long each time up to `longest`, less up to a half by chance.
-    /// Default: 1 s and 5 min.
+    /// Sets the backoff for refused events: `first`, doubling up to `longest`, less up to 50% jitter. Default: 1 s and
+    /// 5 min.
     #[must_use]
     pub const fn delays(mut self, first: Duration, longest: Duration) -> Self {
         self.settings.first_delay = first;
@@ -114,65 +128,67 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// In which order the events of one aggregate leave. Default: strictly by their sequence.
+    /// Sets the order in which an aggregate's events are published. Default: [`Order::Strict`](crate::Order::Strict).
     #[must_use]
     pub fn order(mut self, orders: Orders) -> Self {
         self.settings.orders = orders;
         self
     }
 
-    /// How often the outbox is asked while nothing is due. Default: 250 ms. The latest that an event leaves after its commit.
+    /// Sets the poll interval, which bounds how long an idle relay takes to find a new event. Default: 250 ms.
     #[must_use]
     pub const fn poll_every(mut self, time: Duration) -> Self {
         self.settings.poll_every = time;
         self
     }
 
-    /// How often the backlog is counted, old events are deleted and the way to [named](Self::reaching) consumers is checked.
-    /// Default: 15 s.
+    /// Sets how often the relay measures the backlog, prunes old events and checks [required](Self::reaching)
+    /// consumers. Default: 15 s.
     #[must_use]
     pub const fn check_every(mut self, time: Duration) -> Self {
         self.settings.check_every = time;
         self
     }
 
-    /// How long published events are kept; `None`: for ever. Default: 7 days. No others are ever deleted.
+    /// Sets how long published events are kept; `None` keeps them for ever. Default: 7 days. Other events are never
+    /// pruned.
     #[must_use]
     pub const fn keep_published(mut self, time: Option<Duration>) -> Self {
         self.settings.retention = time;
         self
     }
 
-    /// How long a shutdown waits for what is on its way. Default: 45 s.
+    /// Sets how long a graceful shutdown waits for events in flight. Default: 45 s.
     #[must_use]
     pub const fn shutdown_within(mut self, time: Duration) -> Self {
         self.settings.shutdown_timeout = time;
         self
     }
 
-    /// Names a consumer that must get the events. Its queue and bindings are checked at the start and all the while: a positive
-    /// answer proves only that some queue has an event. While they are missing, or were never seen, nothing is sent, and the
-    /// signal `routes` says why.
+    /// Requires that events reach this consumer, since a confirmation proves only that some queue has an event.
+    ///
+    /// Its queue and bindings are checked at startup and periodically. Until they are verified, and while any is
+    /// missing, nothing is published and the `routes` signal gives the reason.
     #[must_use]
     pub fn reaching(mut self, consumer: Subscription) -> Self {
         self.consumers.push(consumer);
         self
     }
 
-    /// Called for each event that has failed, once that is written down: for a pager, or a ticket. It must not block.
+    /// Sets a callback for each failed event, called after the failure is recorded. It must not block.
     #[must_use]
     pub fn on_failed(mut self, callback: impl Fn(&Failed) + Send + Sync + 'static) -> Self {
         self.on_failed = Some(Arc::new(callback));
         self
     }
 
-    /// Checks the settings, the database and the way to the broker, and starts.
+    /// Checks the settings, database and broker, and starts the relay in the background.
     ///
     /// # Errors
-    /// [`RelayError`] naming the setting or table that is missing or wrong. Nothing was claimed.
+    /// [`RelayError`] if a setting is invalid, or the database or broker is unusable. Nothing was claimed.
     ///
     /// # Cancel safety
-    /// A dropped future has claimed nothing.
+    /// Cancel safe: nothing is claimed before it returns.
     pub async fn start(self, broker: Arc<dyn Broker>) -> Result<Running, RelayError> {
         let Self { store, settings, consumers, on_failed } = self;
         settings.check()?;
@@ -190,7 +206,7 @@ impl<S: OutboxStore> Relay<S> {
         let mut tasks = JoinSet::new();
         let mut routes = None;
         if !consumers.is_empty() {
-            let signal = Signal::new("routes", "not looked at yet");
+            let signal = Signal::new("routes", "not checked yet");
             signals.push(signal.clone());
             routes = Some(signal.clone());
             let (broker, every, stop) = (Arc::clone(&broker), settings.check_every, stop.clone());
@@ -232,18 +248,19 @@ impl<S: OutboxStore> Relay<S> {
             });
         }
         let mut stalled_lane = lane(settings.lanes + 1, LaneKind::All);
-        // Whoever wakes the relay means the others.
+        // `Running::wake` must wake a lane for fresh events, not this one.
         stalled_lane.wake = Arc::default();
         tasks.spawn(StalledLane { broker, sender: Arc::clone(&sender), lane: stalled_lane }.run());
         tasks.spawn(Maintenance { store, every: settings.check_every, retention: settings.retention }.run());
-        tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "the relay has started");
+        tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
         Ok(Running::new(tasks, signals, wake, stop, settings.shutdown_timeout))
     }
 
-    /// Starts and runs until `until` is ready, then shuts down gracefully: claims no more and finishes what is on its way.
+    /// Runs the relay until `until` completes, then shuts down gracefully: stops claiming and finishes events in
+    /// flight.
     ///
     /// # Errors
-    /// [`RelayError`], from the start, from the run, or because the shutdown took too long.
+    /// [`RelayError`] if startup fails, a lane panics or the shutdown times out.
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.

@@ -1,11 +1,11 @@
-//! The way to the broker, and what is known of it.
+//! Bounds concurrent publishes and tracks the broker's health.
 //!
-//! Usually all lanes send at once. When some events got no answer nobody knows which of them is to blame, or whether the
-//! broker is away: some products close a channel over one bad message, and with it all others. So from then on events go one
-//! at a time, with nothing else under way, until as many have an answer. One that closes the channel alone is refused by
-//! name. While not even a single event gets an answer the broker is away, and the pauses between tries grow.
+//! Normally all lanes publish concurrently. Unanswered events may mean an outage, or one bad message over which the
+//! broker closed the channel. The sender then enters *isolation*: it publishes one event at a time until as many have
+//! been answered, so that the bad message is identified and refused. While even single events are unanswered, it backs
+//! off.
 //!
-//! Nobody is in doubt where the silence is that of a destination; see [`StalledDestinations`].
+//! An unresponsive destination does not cause isolation; see [`StalledDestinations`].
 
 mod log_throttle;
 pub(crate) mod ordering;
@@ -26,21 +26,19 @@ use crate::sender::log_throttle::LogThrottle;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::stalled::StalledDestinations;
 
-/// The pauses between tries while the broker is away.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// A channel or connection that ends says so sooner. Whoever waits longer is not answered by the destination.
+/// A closed channel or connection is reported sooner than this, so a longer wait is attributed to the destination.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(crate) struct Sender {
     publisher: Box<dyn Publisher>,
     publish_timeout: Duration,
-    /// When a publish counts as slow.
     slow_after: Duration,
-    /// For each publish that may be on its way, but for those to silent destinations.
+    /// One slot per publish in flight. Slow publishes release theirs early.
     window: Semaphore,
-    /// The same for events that were refused before.
+    /// A separate window for events that were refused before.
     retry_window: Semaphore,
     permits: Arc<RwLock<()>>,
     isolation: Mutex<IsolationState>,
@@ -52,17 +50,16 @@ pub(crate) struct Sender {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct IsolationState {
-    /// How many events are still to be sent alone.
+    /// How many events are still to be published in isolation.
     remaining: usize,
-    /// How many of those had no answer in a row.
+    /// How many isolated publishes in a row were unanswered.
     consecutive_failures: u32,
-    /// Whether nothing was due any more, of what was never refused and of what was.
+    /// Whether a full scan found no fresh events, and no retries.
     nothing_is_due: [bool; 2],
-    /// When the broker said something last.
     last_response: Option<Instant>,
 }
 
-/// The right to send: many events beside other lanes, or one with nothing beside it.
+/// Permission to publish a batch alongside other lanes, or one event in isolation.
 pub(crate) enum SendPermit {
     Shared { _guard: OwnedRwLockReadGuard<()> },
     Exclusive { _guard: OwnedRwLockWriteGuard<()> },
@@ -94,7 +91,7 @@ impl Sender {
         }
     }
 
-    /// A way beside this one, for what is silent here.
+    /// Creates the sender for stalled destinations, which shares this one's health signal and stall tracking.
     pub(crate) fn for_stalled(&self, publisher: Box<dyn Publisher>, in_flight: usize) -> Self {
         Self {
             signal: self.signal(),
@@ -121,15 +118,12 @@ impl Sender {
         self.signal.clone()
     }
 
-    /// Waits for a turn, and while the broker is away for the next try.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Waits for a permit, backing off while the broker is unresponsive. Cancel safe.
     pub(crate) async fn permit(&self) -> SendPermit {
         loop {
             if self.isolation().remaining == 0 {
                 let permit = SendPermit::Shared { _guard: Arc::clone(&self.permits).read_owned().await };
-                // A lane that had the turn before may have come into doubt.
+                // The previous permit holder may have started isolation.
                 if self.isolation().remaining == 0 {
                     return permit;
                 }
@@ -146,7 +140,7 @@ impl Sender {
         }
     }
 
-    /// Draws the conclusions from answers.
+    /// Updates the health signal and isolation state from publish outcomes.
     pub(crate) fn observe(&self, is_isolated: bool, outcomes: &[PublishOutcome]) {
         let has_response = outcomes.iter().any(PublishOutcome::is_answered);
         let mut isolation = self.isolation();
@@ -156,7 +150,7 @@ impl Sender {
         let responded_recently = isolation.last_response.is_some_and(|at| at.elapsed() < STALL_THRESHOLD);
         match outcomes.iter().find_map(PublishOutcome::unknown) {
             _ if has_response => self.signal.set_up(),
-            // On the siding silence is what is expected.
+            // Stalled destinations are expected not to answer.
             Some((error, _)) if !responded_recently && !self.is_for_stalled => {
                 self.signal.set_down(error.to_string())
             }
@@ -179,13 +173,13 @@ impl Sender {
             isolation.consecutive_failures = 0;
         }
         if is_isolated && isolation.consecutive_failures == 0 {
-            // On the siding a turn alone is one event for each destination.
+            // For stalled destinations, an exclusive permit covers one event per destination.
             let sent = outcomes.iter().filter(|outcome| outcome.is_sent()).count();
             isolation.remaining = isolation.remaining.saturating_sub(sent);
         }
     }
 
-    /// Where nothing is due any more somebody else has what was in doubt. `refused`: what was looked for.
+    /// Reports an empty full scan. Isolation ends when no lane finds anything, because another relay has the suspects.
     pub(crate) fn nothing_is_due(&self, permit: &SendPermit, kind: LaneKind) {
         let mut isolation = self.isolation();
         if !permit.is_isolated() || isolation.consecutive_failures > 0 {
@@ -225,7 +219,7 @@ mod tests {
         }
     }
 
-    /// Answers after a second, and knows what it was asked for and how many waited for it at most.
+    /// Confirms after one second, and records the ids and the peak concurrency.
     #[derive(Clone, Default)]
     struct Slow {
         received: Arc<Mutex<Vec<String>>>,
@@ -251,7 +245,7 @@ mod tests {
         let (slow, publish_timeout) = (Slow::default(), Duration::from_secs(5));
         let sender = Sender::new(Box::new(slow.clone()), publish_timeout, 10);
         let (events, run) = run(100);
-        // Ten a second; the last that the lease covers begin after five seconds.
+        // Ten per second; the last ones that the lease covers start after five seconds.
         let outcomes = publish_all(&sender, &events, &run, 2 * publish_timeout).await;
         assert_eq!(slow.max_waiting.load(Ordering::Relaxed), 10);
         assert_eq!(outcomes.iter().filter(|outcome| outcome.is_sent()).count(), 60);
@@ -283,7 +277,7 @@ mod tests {
         ));
     }
 
-    /// So many events that need not wait for each other.
+    /// `count` events that may be published concurrently.
     fn run(count: usize) -> (Vec<Claimed>, Run) {
         let event = |id: usize| Claimed::new(id.to_string(), Destination::new("x"), Message::new("{}"));
         ((0..count).map(event).collect(), Run { events: (0..count).collect(), one_by_one: false })
@@ -291,7 +285,6 @@ mod tests {
 
     const LEASE: Duration = Duration::from_secs(60);
 
-    /// What comes of a run under a new lease.
     async fn publish_all(
         sender: &Sender,
         events: &[Claimed],
@@ -313,9 +306,9 @@ mod tests {
             false,
             &[PublishOutcome::answered(0), PublishOutcome::unanswered(0), PublishOutcome::unanswered(0)],
         );
-        assert!(sender.signal.is_up(), "somebody had an answer");
+        assert!(sender.signal.is_up(), "one event was answered");
         sender.observe(false, &[PublishOutcome::unanswered(0)]);
-        assert!(sender.signal.is_up(), "somebody had an answer before");
+        assert!(sender.signal.is_up(), "an event was answered recently");
         drop(permit);
         for _ in 0..3 {
             let permit = sender.permit().await;

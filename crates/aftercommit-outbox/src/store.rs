@@ -1,4 +1,4 @@
-//! What a database must do for producers and relays.
+//! The database interface for producers and relays.
 
 use std::time::Duration;
 
@@ -9,59 +9,55 @@ use async_trait::async_trait;
 use crate::event::Event;
 use crate::order::Orders;
 
-/// A database that keeps events from the transaction that makes them true until a broker has them.
+/// Stores events from the producer's transaction until a broker has confirmed them.
 ///
-/// # What every implementation promises
-/// - **With its transaction.** What was appended is there when the transaction commits, and was never there when it does not.
-/// - **Whatever is committed is claimed.** Also what commits later than its neighbours, and what another program wrote. No
-///   reader remembers how far it has come.
-/// - **One holder.** An event that is claimed is nobody else's until its lease ends. Then the next claim takes it over, and
-///   what the one before says of it changes nothing any more.
-/// - **By the database's clock.** Leases and delays are measured by it alone.
-/// - **Byte by byte.** Ids and aggregates are compared so; bodies, keys and headers come out as they went in.
-/// - **Only what was published is deleted.**
+/// # Contract
+/// - **Transactional.** Appended events exist if and only if their transaction commits.
+/// - **Every committed event is claimed,** including late commits and rows written by other programs. There is no
+///   cursor.
+/// - **Exclusive leases.** A claimed event is reserved until its lease expires. Once another claim takes it over, calls
+///   with the old token have no effect on it.
+/// - **Database clock.** Leases and delays use no other.
+/// - **Byte-exact.** Ids and aggregate ids are compared byte by byte; bodies, keys and headers are returned unchanged.
+/// - **Only published events are deleted.**
+///
+/// # Errors
+/// After a [`StoreError`] a write may or may not have taken effect. Repeating `complete` or `put_back` is safe, events
+/// from a failed `claim` are free again after the lease, and a failed `renew` never shortens the lease.
 ///
 /// # Cancel safety
-/// A dropped future of any method but [`append`](Self::append) has done all of it or nothing.
+/// Every method except [`append`](Self::append) is atomic if cancelled.
 #[async_trait]
 pub trait OutboxStore: Send + Sync + 'static {
-    /// The driver's own connection, as the producing service has it.
+    /// The driver's connection type, as the producer uses it.
     type Connection: Send;
 
-    /// The database's name in logs, metrics and docs.
+    /// The database's name, as used in logs and the `database` metric label.
     fn product(&self) -> &'static str;
 
-    /// Looks at schema and settings before anything is claimed.
+    /// Checks the schema and database settings before anything is claimed. Read-only.
     ///
     /// # Errors
-    /// [`Fault::Schema`](aftercommit_core::Fault::Schema) when the tables are missing or of another version,
-    /// [`Fault::Unsafe`](aftercommit_core::Fault::Unsafe) when a COMMIT could vanish, each naming what to do;
-    /// [`Fault::Unavailable`](aftercommit_core::Fault::Unavailable) when the database cannot be asked.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
+    /// [`Fault::Schema`](aftercommit_core::Fault::Schema) if the tables are missing or have another version, and
+    /// [`Fault::Unsafe`](aftercommit_core::Fault::Unsafe) if a commit could be lost; both name the fix.
+    /// [`Fault::Unavailable`](aftercommit_core::Fault::Unavailable) if the database is unreachable.
     async fn check(&self) -> Result<(), StoreError>;
 
-    /// Writes events in the transaction that is open on this connection: begun with the driver's `begin`, or the one that a
-    /// handler of the inbox is in.
+    /// Appends events in the connection's open transaction: one started with the driver's `begin`, or an inbox
+    /// handler's.
     ///
     /// # Errors
-    /// [`Fault::Refused`](aftercommit_core::Fault::Refused) outside a transaction, since the events would stay without the
-    /// change they tell of; for an id that is there already; for a sequence that its aggregate has already. The
-    /// transaction is to be rolled back then.
+    /// [`Fault::Refused`](aftercommit_core::Fault::Refused) outside a transaction, or for a duplicate id or a duplicate
+    /// sequence within an aggregate. Roll the transaction back.
     ///
     /// # Cancel safety
-    /// As any statement of the driver's: roll the transaction back.
+    /// If cancelled, roll the transaction back, as with any other statement.
     async fn append(&self, db: &mut Self::Connection, events: &[Event]) -> Result<(), StoreError>;
 
-    /// Takes the events that are wanted, of those that are due, and holds them for `lease`. Those go first that have been due
-    /// for the longest.
+    /// Leases the due events that match `wanted`, longest due first.
     ///
-    /// Where the sequence of an aggregate is kept, its first event that has not left comes with those right behind it that
-    /// nobody holds. While somebody holds the first one, none of them comes.
-    ///
-    /// # Errors
-    /// [`StoreError`]: nothing was claimed, or it is unknown, and free again after the lease.
+    /// For ordered destinations, an aggregate's first unpublished event is returned with the unleased events directly
+    /// behind it. While the first is leased, none of them is returned.
     async fn claim(
         &self,
         token: &Token,
@@ -69,62 +65,46 @@ pub trait OutboxStore: Send + Sync + 'static {
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Claimed>, StoreError>;
 
-    /// Holds events for `lease` from now on, as far as they are still held under this token. Answers how many were.
-    ///
-    /// # Errors
-    /// [`StoreError`]: held for as long as before, or for longer.
+    /// Renews the lease of the events that `token` still holds to `lease` from now, and returns their number.
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError>;
 
-    /// Marks events as published, as far as they are still held under this token. Answers how many were.
-    ///
-    /// # Errors
-    /// [`StoreError`]: not marked, or unknown. Marking them again is right.
+    /// Marks the events that `token` still holds as published, and returns their number.
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError>;
 
-    /// Puts back events that were not published, as far as they are still held under this token. Answers how many were.
-    ///
-    /// # Errors
-    /// [`StoreError`]: not put back, or unknown. Putting them back again is right.
+    /// Releases the unpublished events that `token` still holds according to their verdicts, and returns their number.
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError>;
 
-    /// Deletes up to `most` events that were published longer ago than `age`. Answers how many. Several relays may do it at
-    /// once.
-    ///
-    /// # Errors
-    /// [`StoreError`].
+    /// Deletes up to `most` events published more than `age` ago, and returns their number. Relays may prune
+    /// concurrently.
     async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError>;
 
-    /// What is still to leave.
-    ///
-    /// # Errors
-    /// [`StoreError`].
+    /// Measures the unpublished events.
     async fn backlog(&self) -> Result<Backlog, StoreError>;
 }
 
-/// Which of the events that are due a claim takes.
+/// Selects which due events a claim takes. Events directly behind a selected one in its aggregate come with it.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Wanted<'a> {
-    /// At most so many.
+    /// The maximum number of events.
     pub most: usize,
-    /// None behind those whose payloads have so many bytes together. The first one comes however large it is.
+    /// The claim stops once its payloads total this many bytes. The first event is returned whatever its size.
     pub bytes: usize,
-    /// Where the events of an aggregate keep their order.
+    /// The publish order per destination.
     pub orders: &'a Orders,
-    /// Where they go. What is right behind an event in its aggregate comes along whatever its routing key is.
+    /// The destinations. Events directly behind a selected one come with it whatever their routing key.
     pub destinations: Destinations<'a>,
-    /// Those that were refused before, or those that never were, and what is right behind them in their aggregate; `None`: both.
+    /// `Some(true)` selects events that were refused before, `Some(false)` those that never were, and `None` both.
     pub refused: Option<bool>,
-    /// Only those that became due within so long, and what is right behind them in their aggregate; `None`: all. Where much
-    /// waits behind events that are stuck, looking at all of it each time would be expensive.
+    /// Selects only events that became due within this time, to avoid rescanning a large blocked backlog. `None`: all.
     pub newer_than: Option<Duration>,
 }
 
-/// A relay keeps what it claimed in memory.
+/// Bounded because a relay keeps claimed events in memory.
 const BYTES: usize = 8 << 20;
 
 impl<'a> Wanted<'a> {
-    /// Up to `most` events, fewer where they have more than 8 MiB, wherever they go and however long they have been due.
+    /// Selects up to `most` due events or 8 MiB of payloads, for any destination.
     #[must_use]
     pub const fn new(most: usize, orders: &'a Orders) -> Self {
         Self {
@@ -138,16 +118,16 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Some of the destinations.
+/// A filter on destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destinations<'a> {
     /// All but these.
     Except(&'a [Place]),
-    /// These alone.
+    /// Only these.
     Only(&'a [Place]),
 }
 
-/// A destination, or all that have the same name.
+/// One destination, or all destinations with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Place {
     /// This name with this routing key.
@@ -157,7 +137,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// Whether events for this destination go there.
+    /// Returns `true` if this includes `destination`.
     #[must_use]
     pub fn covers(&self, destination: &Destination) -> bool {
         match self {
@@ -177,7 +157,7 @@ impl std::fmt::Display for Place {
 }
 
 impl<'a> Destinations<'a> {
-    /// Those that are listed, by name and routing key.
+    /// Returns the listed [`Place::One`] entries.
     pub fn ones(self) -> impl Iterator<Item = &'a Destination> {
         self.places().iter().filter_map(|place| match place {
             Place::One(one) => Some(one),
@@ -185,7 +165,7 @@ impl<'a> Destinations<'a> {
         })
     }
 
-    /// Those that are listed by name alone.
+    /// Returns the listed [`Place::Named`] entries.
     pub fn names(self) -> impl Iterator<Item = &'a str> {
         self.places().iter().filter_map(|place| match place {
             Place::One(_) => None,
@@ -199,59 +179,59 @@ impl<'a> Destinations<'a> {
         }
     }
 
-    /// Whether they are the ones that are wanted.
+    /// Returns `true` for [`Only`](Self::Only).
     #[must_use]
     pub const fn is_only(self) -> bool {
         matches!(self, Self::Only(_))
     }
 }
 
-/// Under what name events are held: another one for each claim.
+/// Identifies the holder of leased events. Each claim has its own token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token(String);
 
 impl Token {
-    /// The token of a relay's claim. No two relays have one name, and none counts a number twice.
+    /// Creates a token from a unique relay name and a claim number that the relay never reuses.
     #[must_use]
     pub fn new(relay: &str, claim: u64) -> Self {
         Self(format!("{relay}/{claim}"))
     }
 
-    /// The token as it is stored.
+    /// Returns the token as it is stored.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// An event that is held.
+/// An event that a relay has leased.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Claimed {
-    /// Its id.
+    /// The event id.
     pub id: String,
-    /// Its place among those of its aggregate.
+    /// The sequence number within its aggregate.
     pub sequence: Option<i64>,
-    /// How often it was definitely not published.
+    /// The number of attempts that definitely failed.
     pub attempts: u32,
-    /// How often it was claimed, this time included.
+    /// The number of claims, including this one.
     pub claims: u32,
-    /// Where it goes.
+    /// The destination.
     pub destination: Destination,
-    /// What is sent.
+    /// The message.
     pub message: Message,
 }
 
 impl Claimed {
-    /// An event that is claimed for the first time.
+    /// Creates an event that is claimed for the first time.
     #[must_use]
     pub fn new(id: impl Into<String>, destination: Destination, message: Message) -> Self {
         let id = id.into();
         Self { id, sequence: None, attempts: 0, claims: 1, destination, message }
     }
 
-    /// The event as it is sent: under its id, with its sequence as a header, and with the aggregate's id as key where it has
-    /// no other, so that the events of one aggregate stay together.
+    /// Returns the message to publish, with the event id and the sequence header. The key defaults to the aggregate id,
+    /// so that an aggregate's events stay together.
     #[must_use]
     pub fn outgoing(&self) -> Outgoing {
         let mut message = self.message.clone();
@@ -266,55 +246,70 @@ impl Claimed {
     }
 }
 
-/// An event that was not published, and what follows.
+/// An event that was not published, to be [put back](OutboxStore::put_back).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsent {
-    /// Its id.
+    /// The event id.
     pub id: String,
-    /// What follows.
+    /// What happens to it next.
     pub verdict: Verdict,
-    /// Why. May be long and have any characters. `None` leaves what was said before.
+    /// The error, of any length and with any characters. `None` keeps the previous error.
     pub error: Option<String>,
 }
 
 impl Unsent {
-    /// An event that was not sent, since one of its aggregate ahead of it did not leave.
+    /// Creates an entry for an event whose publish returned an error.
+    #[must_use]
+    pub fn new(id: impl Into<String>, verdict: Verdict, error: impl Into<String>) -> Self {
+        Self { id: id.into(), verdict, error: Some(error.into()) }
+    }
+
+    /// Creates an entry with [`Verdict::Behind`].
     #[must_use]
     pub fn behind(id: impl Into<String>) -> Self {
         Self { id: id.into(), verdict: Verdict::Behind, error: None }
     }
 }
 
-/// What follows when an event was not published.
+/// What happens to an event that was not published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nobody knows whether the broker has it, or it was away: sent again, without an attempt. With no delay it keeps its
-    /// place among those that are due.
+    /// The broker did not respond and may have stored it. It is resent and costs no attempt.
     Unanswered {
-        /// Not before.
+        /// The minimum delay. With zero, the event keeps its place among the due events.
         after: Duration,
     },
-    /// The broker said no, and may say yes later: an attempt.
+    /// The broker refused it but may accept it later. Costs an attempt.
     Refused {
-        /// Not before.
+        /// The minimum delay.
         after: Duration,
     },
-    /// The broker said no for good, or too often: an attempt, and it stays until somebody looks at it.
+    /// The broker refused it permanently or too often. Costs an attempt; it stays until an operator retries or discards
+    /// it.
     Failed,
-    /// It was not sent, since one of its aggregate ahead of it did not leave: due as it was before.
+    /// It was not sent, for example because an earlier event of its aggregate was not published. It stays due as
+    /// before.
     Behind,
 }
 
-/// What is still to leave.
+/// A summary of the unpublished events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Events that will leave by themselves.
+    /// The number of events that are still to be published.
     pub pending: u64,
-    /// Events that wait for somebody to look at them.
+    /// The number of failed events, which need an operator.
     pub failed: u64,
-    /// How long the one that waits longest has waited: since it was due, or where it was put off, since it happened. Zero if none
-    /// waits, or all are on their way.
+    /// The longest wait of any event: since it became due or, if it was postponed, since it occurred. Zero if no event
+    /// is waiting or all are in flight.
     pub oldest: Duration,
+}
+
+impl Backlog {
+    /// Creates a summary.
+    #[must_use]
+    pub const fn new(pending: u64, failed: u64, oldest: Duration) -> Self {
+        Self { pending, failed, oldest }
+    }
 }
 
 #[cfg(test)]

@@ -3,23 +3,23 @@ use std::time::Duration;
 use aftercommit_core::Destination;
 use time::OffsetDateTime;
 
-/// What became of an event so far.
+/// The status of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It leaves by itself.
+    /// Waiting to be published.
     Pending,
-    /// A relay holds it.
+    /// Leased by a relay.
     Processing,
-    /// The broker has it.
+    /// Confirmed by the broker.
     Published,
-    /// It was given up, and waits for somebody.
+    /// No longer retried; needs an operator.
     Failed,
 }
 
 impl Status {
     const ALL: [Self; 4] = [Self::Pending, Self::Processing, Self::Published, Self::Failed];
 
-    /// As the table has it.
+    /// Returns the value stored in the `status` column.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -30,58 +30,57 @@ impl Status {
         }
     }
 
-    /// The other way round.
+    /// Parses the output of [`as_str`](Self::as_str).
     #[must_use]
     pub fn of(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.as_str() == text)
     }
 }
 
-/// All that the outbox knows of an event beside its message: small, however large that is.
+/// An event's metadata, without its message.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Entry {
-    /// Its id.
+    /// The event id.
     pub id: String,
-    /// What became of it so far.
+    /// The status.
     pub status: Status,
-    /// Where it goes.
+    /// The destination.
     pub destination: Destination,
-    /// What kind of event it is.
+    /// The event type.
     pub event_type: Option<String>,
-    /// The aggregate that it speaks of.
+    /// The aggregate id.
     pub aggregate_id: Option<String>,
-    /// Its place among those of its aggregate.
+    /// The sequence number within its aggregate.
     pub sequence: Option<i64>,
-    /// When it happened, as the producing service says. `None`: in a way that cannot be read.
+    /// When it occurred, according to the producer. `None` if the stored value cannot be parsed.
     pub occurred_at: Option<OffsetDateTime>,
-    /// How often it was definitely not published.
+    /// The number of attempts that definitely failed.
     pub attempts: u32,
-    /// How often a relay took it.
+    /// The number of times a relay claimed it.
     pub claims: u32,
-    /// Why it was not published the last time.
+    /// The last publish error.
     pub last_error: Option<String>,
-    /// Not before this time does a relay take it, while it is pending.
+    /// When it is next due, while it is pending.
     pub next_attempt_at: Option<OffsetDateTime>,
-    /// Which relay's claim holds it.
+    /// The token of the claim that holds it.
     pub held_by: Option<String>,
-    /// Until when. Then another relay takes it over.
+    /// When that lease expires and another relay may take it over.
     pub held_until: Option<OffsetDateTime>,
-    /// When the broker had it.
+    /// When it was published.
     pub published_at: Option<OffsetDateTime>,
-    /// The first event of its aggregate that has not left for the same destination. Where order is strict, this one waits
-    /// for it.
+    /// The first unpublished event of its aggregate and destination. With strict order, it blocks this one.
     pub waits_for: Option<String>,
-    /// The next event of its aggregate for the same destination. Where order is strict, that one waits for this.
+    /// The next event of its aggregate and destination. With strict order, this one blocks it.
     pub holds_up: Option<String>,
-    /// The bytes of the body. `None`: there is no body, which is not the same as an empty one.
+    /// The body size in bytes. `None` if there is no body, as distinct from an empty one.
     pub size: Option<u64>,
-    /// Its place in the order of writing.
+    /// Its position in insertion order.
     pub position: i64,
 }
 
 impl Entry {
-    /// An event of which no more is known.
+    /// Creates an entry with all other fields empty or zero.
     #[must_use]
     pub fn new(id: impl Into<String>, status: Status, destination: Destination) -> Self {
         Self {
@@ -107,19 +106,34 @@ impl Entry {
     }
 }
 
-/// The events of one status for one destination.
+/// Statistics for the events of one destination and status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// Exchange or topic.
     pub destination: String,
-    /// What became of them so far.
+    /// The status.
     pub status: Status,
-    /// How many they are.
+    /// The number of events.
     pub events: u64,
-    /// How long ago the oldest of them happened.
+    /// The time since the oldest of them occurred.
     pub oldest: Duration,
-    /// The most attempts that one of them has failed in.
+    /// The highest number of failed attempts among them.
     pub attempts: u32,
-    /// How many aggregates wait for one of them, because it failed. They do where order is strict.
+    /// The number of aggregates that a failed event in this group blocks, with strict order.
     pub holds_up: u64,
+}
+
+impl Group {
+    /// Creates a group with all other fields zero.
+    #[must_use]
+    pub fn new(destination: impl Into<String>, status: Status, events: u64) -> Self {
+        Self {
+            destination: destination.into(),
+            status,
+            events,
+            oldest: Duration::ZERO,
+            attempts: 0,
+            holds_up: 0,
+        }
+    }
 }

@@ -2,36 +2,44 @@ use std::time::Duration;
 
 use super::entry::Status;
 
-/// Which events are meant. Without anything said: all that were not published.
+/// Selects events. The default selects all unpublished events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filter {
-    /// The one with this id, whatever became of it.
+    /// The event with this id, in any status.
     pub id: Option<String>,
-    /// Those that this became of. [`Status::Published`] may be very many.
+    /// Events with this status. [`Status::Published`] may match very many.
     pub status: Option<Status>,
-    /// Those for this exchange or topic.
+    /// Events for this exchange or topic.
     pub destination: Option<String>,
-    /// Those of this event type.
+    /// Events of this type.
     pub event_type: Option<String>,
-    /// Those of this aggregate.
+    /// Events of this aggregate.
     pub aggregate_id: Option<String>,
-    /// Those that happened before this much time.
+    /// Events that occurred longer ago than this.
     pub older_than: Option<Duration>,
-    /// Those that happened within this much time.
+    /// Events that occurred within this time.
     pub newer_than: Option<Duration>,
 }
 
-/// Events that are changed at once. Few enough that nobody notices their locks; the next batch goes on behind the last one's
-/// [`position`](super::Entry::position), so that what fails again is not met again.
+/// The events that one call changes. Keep batches small so that locks are short, and start each after the last
+/// [`position`](super::Entry::position) of the one before, so that an event that fails again is not revisited.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Which events are meant.
+    /// The events to select.
     pub filter: Filter,
-    /// Only those that were written behind this place; 0 for the first batch.
+    /// Selects only events after this position; 0 for the first batch.
     pub after: i64,
-    /// The most events to do it with.
+    /// The maximum number of events.
     pub most: usize,
-    /// Answer which ones they would be, and change nothing.
+    /// Returns the selected events without changing them.
     pub dry_run: bool,
+}
+
+impl Batch {
+    /// Creates a first batch of up to `most` events.
+    #[must_use]
+    pub const fn new(filter: Filter, most: usize) -> Self {
+        Self { filter, after: 0, most, dry_run: false }
+    }
 }

@@ -1,7 +1,6 @@
-//! The events of one claim on their way, and what becomes of each.
+//! Drives one claimed batch until every event has a recorded result.
 //!
-//! An answer that takes long holds up nothing but its own event: the others are written down meanwhile, and the lane goes on
-//! with its next claim.
+//! A slow confirmation delays only its own event: other results are recorded and the lane claims its next batch.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -24,7 +23,7 @@ use crate::sender::outcome::{Progress, PublishOutcome};
 use crate::sender::{SendPermit, Sender};
 use crate::store::{Claimed, OutboxStore, Token};
 
-/// How often it is written down what has an answer while others have none.
+/// How often results are recorded while other events are still in flight.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct InFlightBatch<S> {
@@ -41,8 +40,8 @@ pub(crate) struct InFlightBatch<S> {
 }
 
 impl<S: OutboxStore> InFlightBatch<S> {
-    /// Sends the events, and holds them until it is written down what became of them. No transaction is open while the broker
-    /// is waited for. `resume` is told how many have an answer when others need not wait for the rest.
+    /// Publishes the events and holds their lease until the results are recorded. No transaction is open while waiting
+    /// for the broker. `resume` receives the number of answered events once the lane may continue.
     pub(crate) async fn run(self, permit: SendPermit, resume: oneshot::Sender<usize>) {
         let runs = runs(&self.events, &self.settings.orders);
         let mut progress = Progress::new(permit.is_isolated(), self.store.stop.clone());
@@ -50,15 +49,12 @@ impl<S: OutboxStore> InFlightBatch<S> {
         let done = CancellationToken::new();
         let sending = async {
             let _done = done.clone().drop_guard();
-            join_all(
-                runs.iter().map(|run| self.sender.publish_run(run, &self.events, &self.lease, &progress)),
-            )
-            .await;
+            let publish = |run| self.sender.publish_run(run, &self.events, &self.lease, &progress);
+            join_all(runs.iter().map(publish)).await;
         };
         join(sending, self.record_until_done(&progress, &done, permit, resume)).await;
     }
 
-    /// Writes down what is said, until all is.
     async fn record_until_done(
         &self,
         progress: &Progress,
@@ -76,7 +72,7 @@ impl<S: OutboxStore> InFlightBatch<S> {
             sender.observe(is_isolated, &fresh);
             self.record_results(&fresh, is_isolated || sender.is_for_stalled()).await;
             if waiting.is_none() && fresh.iter().any(|outcome| self.unblocks(outcome)) {
-                // Lanes have looked in vain for it.
+                // Lanes have already scanned past the unblocked events.
                 self.rescan.raise();
             }
             known.extend(fresh);
@@ -85,7 +81,7 @@ impl<S: OutboxStore> InFlightBatch<S> {
             }
             let none_is_queued = progress.queued.load(Ordering::Relaxed) == 0;
             if (is_done || none_is_queued && !(is_isolated && self.needs_isolation()))
-                && let Some((_turn, resume)) = waiting.take()
+                && let Some((_permit, resume)) = waiting.take()
             {
                 // The lane may have ended.
                 let _ = resume.send(known.iter().filter(|outcome| outcome.is_answered()).count());
@@ -97,13 +93,13 @@ impl<S: OutboxStore> InFlightBatch<S> {
         }
     }
 
-    /// Whether another event can be claimed for that, or this one again.
+    /// Whether this outcome makes the event itself, or the next one in its sequence, claimable.
     fn unblocks(&self, outcome: &PublishOutcome) -> bool {
         let is_published = matches!(outcome.result, Some(Ok(())));
         !outcome.is_sent() || is_published && self.events[outcome.index].sequence.is_some()
     }
 
-    /// Nothing else is to be under way with an event that may be to blame for silence.
+    /// Whether an event may have caused the missing confirmations, and so must be the only one in flight.
     fn needs_isolation(&self) -> bool {
         let stalled = self.sender.stalled();
         self.events.iter().any(|event| !stalled.contains(&event.destination))
@@ -116,12 +112,12 @@ impl<S: OutboxStore> InFlightBatch<S> {
     }
 }
 
-/// The shipments of a lane that are under way.
+/// The tasks of a lane's batches in flight.
 #[derive(Default)]
 pub(crate) struct InFlightBatches(JoinSet<()>);
 
 impl InFlightBatches {
-    /// Sends a claim off, and waits until the next one need not wait for it. Answers how many events had an answer by then.
+    /// Spawns a batch and waits until the lane may continue. Returns the number of events answered by then.
     pub(crate) async fn send<S: OutboxStore>(
         &mut self,
         batch: InFlightBatch<S>,
@@ -129,21 +125,18 @@ impl InFlightBatches {
     ) -> usize {
         let (resume, resumed) = oneshot::channel();
         self.0.spawn(batch.run(permit, resume));
-        // Without a word it panicked, which is found when it is waited for.
+        // A closed channel means that the task panicked; `drain_to` propagates that.
         resumed.await.unwrap_or_default()
     }
 
-    /// Waits until no more than `max` are under way.
-    ///
-    /// # Panics
-    /// When one did.
+    /// Waits until at most `max` batches are in flight, and propagates a batch's panic.
     pub(crate) async fn drain_to(&mut self, max: usize) {
         loop {
             let must_wait = self.0.len() > max;
             let ended = if must_wait { self.0.join_next().await } else { self.0.try_join_next() };
             match ended {
                 Some(Err(error)) if error.is_panic() => {
-                    // What became of the others is to be written down.
+                    // Let the other batches record their results first.
                     while self.0.join_next().await.is_some() {}
                     resume_unwind(error.into_panic())
                 }

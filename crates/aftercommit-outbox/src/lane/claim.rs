@@ -9,7 +9,7 @@ use crate::lane::{Lane, LaneKind};
 use crate::store::{Claimed, Destinations, OutboxStore, Token, Wanted};
 
 impl<S: OutboxStore> Lane<S> {
-    /// Where that has changed others are wanted than before, however long they have been due.
+    /// Updates the stalled destinations. A change makes older events claimable, so it forces a full scan.
     pub(super) fn refresh_stalled(&mut self) {
         let stalled = self.sender.stalled().all();
         if stalled != self.stalled {
@@ -29,7 +29,7 @@ impl<S: OutboxStore> Lane<S> {
     ) -> Result<Vec<Claimed>, StoreError> {
         let started = Instant::now();
         let events = if self.sender.is_for_stalled() {
-            // Each has its turn, however much is due for another one.
+            // Give each destination an equal share, so that one backlog cannot starve the others.
             let limit = (limit / self.stalled.len().max(1)).max(1);
             let mut events = Vec::new();
             for place in self.stalled.chunks(1) {

@@ -1,4 +1,4 @@
-//! What a lane holds, and until when.
+//! Tracks and renews the lease on a claimed batch.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,36 +8,36 @@ use tokio::time::Instant;
 use crate::relay::retrying_store::RetryingStore;
 use crate::store::{OutboxStore, Token};
 
-/// A lease as this process knows it: by its own clock, from before the database was asked. It ends here first.
+/// The local view of a lease. It starts before the claim is sent, so it expires earlier than the database's lease.
 pub(crate) struct Lease {
     started: Instant,
     duration: Duration,
-    /// When it was last renewed, in milliseconds after it began.
+    /// The time of the last renewal, in milliseconds after `started`.
     renewed: AtomicU64,
 }
 
 impl Lease {
-    /// Before the claim.
+    /// Call before the claim.
     pub(crate) fn begin(duration: Duration) -> Self {
         Self { started: Instant::now(), duration, renewed: AtomicU64::new(0) }
     }
 
-    /// Whether it lasts for at least so long from now. A process that stood still learns here that it did.
+    /// Whether the lease lasts at least `time` longer. This also detects that the process was paused.
     pub(crate) fn covers(&self, time: Duration) -> bool {
         let renewed = Duration::from_millis(self.renewed.load(Ordering::Relaxed));
         self.started.elapsed() + time <= renewed + self.duration
     }
 
-    /// Notes a renewal that was asked for at this age.
+    /// Records a renewal that was requested `age` after the start.
     pub(crate) fn renewed_at(&self, age: Duration) {
         self.renewed.store(u64::try_from(age.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 }
 
-/// Keeps a lease from ending while there are events without an answer.
+/// Renews a lease while events are in flight.
 pub(crate) struct Renewal<'a> {
     lease: &'a Lease,
-    /// `None`: another relay has some of them.
+    /// `None` once another relay has taken over any of the events.
     due: Option<Instant>,
 }
 
@@ -46,8 +46,8 @@ impl<'a> Renewal<'a> {
         Self { lease, due: Some(lease.started + lease.duration / 3) }
     }
 
-    /// Renews the lease on these events when a third of it has passed. If that fails, or finds that another relay has them, the
-    /// lease ends.
+    /// Renews the lease on `events` each time a third of it has passed. It is not extended after an error or a
+    /// takeover.
     pub(crate) async fn renew<'e, S: OutboxStore>(
         &mut self,
         store: &RetryingStore<S>,

@@ -1,4 +1,4 @@
-//! What follows when an event was not published.
+//! Records publish results in the store: marks events as published, schedules their retry or fails them.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::store::{Claimed, OutboxStore, Unsent, Verdict};
 /// The CLI filters on this target.
 const LOG_TARGET: &str = "aftercommit_outbox::shipment";
 
-/// The longest that an event waits which had no answer though it was sent alone. Short, since usually the broker was away
-/// and is back now; not zero, since others are to be tried as well.
+/// The maximum backoff for an event that was unanswered even in isolation. Short, because the cause is usually a broker
+/// outage that has ended; not zero, so that other events are tried too.
 const MAX_UNANSWERED_DELAY: Duration = Duration::from_secs(30);
 
 impl<S: OutboxStore> InFlightBatch<S> {
@@ -57,11 +57,11 @@ impl<S: OutboxStore> InFlightBatch<S> {
         match unsent.verdict {
             Verdict::Behind => {}
             Verdict::Unanswered { .. } => {
-                tracing::debug!(target: LOG_TARGET, id, %destination, error, "no answer; it is sent again")
+                tracing::debug!(target: LOG_TARGET, id, %destination, error, "publish not confirmed; the event will be resent")
             }
             Verdict::Refused { .. } => self.sender.log_throttle().log_refusal(event, error),
             Verdict::Failed => {
-                tracing::error!(target: LOG_TARGET, id, %destination, error, "an event failed and stays in the outbox");
+                tracing::error!(target: LOG_TARGET, id, %destination, error, "event failed; it stays in the outbox until it is retried or discarded");
                 if let Some(on_failed) = self.on_failed.as_ref().filter(|_| written) {
                     call_on_failed(on_failed, event, unsent);
                 }
@@ -70,15 +70,15 @@ impl<S: OutboxStore> InFlightBatch<S> {
     }
 }
 
-/// An event that was given up: it stays in the outbox, with this error.
+/// An event that the relay stopped retrying. It stays in the outbox. See [`Relay::on_failed`](crate::Relay::on_failed).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Failed {
-    /// Its id.
+    /// The event id.
     pub event_id: String,
-    /// Where it was to go.
+    /// The intended destination.
     pub destination: Destination,
-    /// How many attempts failed.
+    /// The number of failed attempts.
     pub attempts: u32,
     /// The last error; may be long.
     pub error: String,
@@ -94,11 +94,11 @@ fn call_on_failed(on_failed: &OnFailed, event: &Claimed, unsent: &Unsent) {
         error: unsent.error.clone().unwrap_or_default(),
     };
     if catch_unwind(AssertUnwindSafe(|| on_failed(&failed))).is_err() {
-        tracing::error!("whoever is told of failed events panicked");
+        tracing::error!("on_failed callback panicked");
     }
 }
 
-/// Judges one event by its error. `is_isolated`: nothing else was under way, or nothing that could be to blame.
+/// Decides what happens to an event after an error. `is_isolated`: no other event in flight can have caused it.
 fn classify(event: &Claimed, error: &PublishError, is_isolated: bool, settings: &Settings) -> Unsent {
     let verdict = match error {
         PublishError::Unknown { .. } if is_isolated => {
@@ -111,7 +111,7 @@ fn classify(event: &Claimed, error: &PublishError, is_isolated: bool, settings: 
         }
         _ => Verdict::Failed,
     };
-    Unsent { id: event.id.clone(), verdict, error: Some(chain(error)) }
+    Unsent::new(&event.id, verdict, chain(error))
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! How much of the outbox a lane looks at.
+//! Limits how much of the outbox a claim scans.
 //!
-//! A search reads all that is due, also what must wait behind an event that is stuck. Where that is much a search takes long,
-//! and mostly for nothing. So after one in vain the next ones look at what has become due since then, and at the whole for
-//! a tenth of the time: what was committed late, held by a relay that died, or waited for an event that has left meanwhile, is
-//! found by that.
+//! A full scan reads every due event, including those blocked behind a stuck one, so it can be slow and find nothing.
+//! After an empty full scan, claims read only the events that became due since. Full scans continue for a tenth of the
+//! time, to find events that committed late, were held by a dead relay or have been unblocked.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,16 +10,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Of the time, one part in so many may go into looking at the whole.
+/// Full scans may take one part in this many of the time.
 const FULL_SCAN_RATIO: u32 = 10;
 
-/// The longest that the whole is not looked at.
 const MAX_FULL_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Events are due since their transaction began, and are seen when it has committed.
+/// An event is due from the start of its transaction but visible only after the commit, so scans look back this far.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Tells all lanes that something may be claimed that was due before.
+/// Tells all lanes that an older event has become claimable.
 #[derive(Clone, Default)]
 pub(crate) struct RescanSignal(Arc<AtomicU64>);
 
@@ -30,13 +28,11 @@ impl RescanSignal {
     }
 }
 
-/// What a lane's searches have found.
 #[derive(Default)]
 pub(crate) struct ScanWindow {
-    /// When the whole was last looked at in vain, and how long that took.
+    /// The start and duration of the last full scan, if it found nothing.
     last_empty_scan: Option<(Instant, Duration)>,
     pub(crate) rescan: RescanSignal,
-    /// How often it was told at the last search.
     rescans_seen: u64,
 }
 
@@ -45,7 +41,7 @@ impl ScanWindow {
         Self { rescan, ..Self::default() }
     }
 
-    /// Since when the events must have been due that are looked at now; `None`: all.
+    /// Returns how far back the next claim scans, or `None` for a full scan.
     pub(crate) fn newer_than(&mut self) -> Option<Duration> {
         let rescans_seen = self.rescan.0.load(Ordering::Relaxed);
         if rescans_seen != self.rescans_seen {
@@ -57,12 +53,11 @@ impl ScanWindow {
         (age < (took * FULL_SCAN_RATIO).min(MAX_FULL_SCAN_INTERVAL)).then(|| age + COMMITTED_WITHIN)
     }
 
-    /// Notes a search of the whole.
     pub(crate) fn record_full_scan(&mut self, started: Instant, has_found: bool) {
         self.last_empty_scan = (!has_found).then(|| (started, started.elapsed()));
     }
 
-    /// Others are wanted than before.
+    /// Forces a full scan.
     pub(crate) fn reset(&mut self) {
         self.last_empty_scan = None;
     }
@@ -76,7 +71,7 @@ mod tests {
     async fn full_scans_take_a_tenth_of_the_time() {
         let rescan = RescanSignal::default();
         let (mut scan, second) = (ScanWindow::new(rescan.clone()), Duration::from_secs(1));
-        assert_eq!(scan.newer_than(), None, "nothing is known");
+        assert_eq!(scan.newer_than(), None, "the first scan is full");
         let started = Instant::now();
         tokio::time::advance(second).await;
         scan.record_full_scan(started, true);
@@ -89,7 +84,7 @@ mod tests {
         scan.record_full_scan(Instant::now() - second, false);
         assert!(scan.newer_than().is_some());
         scan.reset();
-        assert_eq!(scan.newer_than(), None, "others are wanted");
+        assert_eq!(scan.newer_than(), None, "a reset forces a full scan");
         scan.record_full_scan(Instant::now() - second, false);
         assert!(scan.newer_than().is_some());
         rescan.raise();

@@ -1,4 +1,4 @@
-//! The way for events whose destination is [silent](crate::sender::stalled).
+//! The lane for [stalled destinations](crate::sender::stalled).
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use crate::lane::Lane;
 use crate::sender::Sender;
 use crate::store::OutboxStore;
 
-/// A lane over a publisher of its own, which is open while there is something for it.
+/// A lane with its own publisher, which is open only while a destination is stalled.
 pub(crate) struct StalledLane<S> {
     pub(crate) broker: Arc<dyn Broker>,
-    /// The way of all others.
+    /// The sender of the other lanes.
     pub(crate) sender: Arc<Sender>,
     pub(crate) lane: Lane<S>,
 }
@@ -29,14 +29,18 @@ impl<S: OutboxStore> StalledLane<S> {
         self.lane.finish().await;
     }
 
-    /// Where not even a connection can be had the broker itself is away, and the usual way is the one that finds it again.
+    /// Opens a publisher once a destination stalls. If that fails the whole broker is unavailable, so the events return
+    /// to the other lanes, which detect its recovery.
     async fn open(&self) -> Box<dyn Publisher> {
         loop {
             self.sender.stalled().any().await;
             match self.broker.publisher().await {
                 Ok(publisher) => return publisher,
                 Err(error) => {
-                    tracing::debug!(error = chain(&error), "there is no way for silent destinations")
+                    tracing::debug!(
+                        error = chain(&error),
+                        "failed to open a publisher for stalled destinations"
+                    )
                 }
             }
             self.sender.stalled().clear();

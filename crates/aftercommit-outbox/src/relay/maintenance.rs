@@ -1,4 +1,4 @@
-//! What nobody waits for: counting what is left, and deleting what was published long ago.
+//! Periodically measures the backlog and prunes old published events.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use aftercommit_core::StoreError;
 use crate::relay::retrying_store::RetryingStore;
 use crate::store::OutboxStore;
 
-/// Few enough that nobody notices their locks.
+/// Events deleted per statement; small, to keep locks short.
 const BATCH: usize = 1000;
 
 pub(crate) struct Maintenance<S> {
@@ -20,7 +20,7 @@ impl<S: OutboxStore> Maintenance<S> {
     pub(crate) async fn run(self) {
         let stop = self.store.stop.clone();
         while !stop.is_cancelled() {
-            // An error was noted, and the next time comes.
+            // `observe` has reported any error, and the next run retries.
             let _ = self.run_once().await;
             let _ = stop.run_until_cancelled(tokio::time::sleep(self.every)).await;
         }

@@ -1,4 +1,4 @@
-//! The database as lanes use it: with patience, and counted.
+//! Wraps the outbox store with retries, metrics and health reporting.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 use crate::metrics::Metrics;
 use crate::store::OutboxStore;
 
-/// The pauses between tries while the database is away.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -37,20 +36,20 @@ impl<S> Clone for RetryingStore<S> {
 }
 
 impl<S: OutboxStore> RetryingStore<S> {
-    /// Notes how a call ended.
+    /// Updates health and metrics from the result of a store call.
     pub(crate) fn observe<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         match &result {
             Ok(_) => self.signal.set_up(),
             Err(error) => {
                 self.metrics.fault(error.fault());
-                // It is run again, and nobody has to know.
+                // A conflict is retried and is not an outage.
                 if error.fault() != Fault::Conflict {
                     let error = chain(error);
-                    // Once, and not with each try of each lane.
+                    // Warn once per outage, not on every retry of every lane.
                     if self.signal.is_up() {
-                        tracing::warn!(error, "the outbox cannot be used now");
+                        tracing::warn!(error, "outbox database call failed; retrying");
                     } else {
-                        tracing::debug!(error, "the outbox still cannot be used");
+                        tracing::debug!(error, "outbox database call failed again; retrying");
                     }
                     self.signal.set_down(error);
                 }
@@ -59,14 +58,14 @@ impl<S: OutboxStore> RetryingStore<S> {
         result
     }
 
-    /// The pause after so many errors in a row. Ends early when the relay stops.
+    /// Sleeps for the backoff, or until the relay stops.
     pub(crate) async fn back_off(&self, consecutive_failures: u32) {
         let backoff = tokio::time::sleep(delay(consecutive_failures, INITIAL_BACKOFF, MAX_BACKOFF));
         let _ = self.stop.run_until_cancelled(backoff).await;
     }
 
-    /// Writes down what became of `events` events, again and again until the database has answered: what is not written down
-    /// is sent again. Answers whether it was.
+    /// Retries a write of the results of `events` events, because unrecorded events are resent. Gives up and returns
+    /// `false` only if the relay is stopping and a whole lease has passed.
     pub(crate) async fn retry_write<'a>(
         &self,
         events: usize,
@@ -76,11 +75,11 @@ impl<S: OutboxStore> RetryingStore<S> {
         let mut consecutive_failures = 0;
         loop {
             if let Ok(written) = self.observe(call().await) {
-                // After an error the rows may have been written before, and are not ours for that reason.
+                // After an error, a short count may mean that the earlier try committed.
                 if consecutive_failures == 0 && written < events {
                     tracing::warn!(
                         events = events - written,
-                        "events were taken over: their lease had ended"
+                        "lease expired before the results were recorded; events were taken over"
                     );
                     self.metrics.taken_over(events - written);
                 }

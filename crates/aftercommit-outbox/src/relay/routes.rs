@@ -1,7 +1,7 @@
-//! Whether events reach whom they must.
+//! Checks that events can reach the required consumers.
 //!
-//! A positive answer proves that *some* queue has the event. So the queues and bindings of consumers that somebody has named are
-//! looked at, and while one is missing nothing is sent: it would be published, and lost for that consumer.
+//! A confirmation proves only that *some* queue has the event. So publishing pauses while a required queue or binding
+//! is missing; otherwise that consumer would never get the events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) struct RouteCheck {
     pub(crate) stop: CancellationToken,
 }
 
-/// How long a look at one consumer may take.
+/// Per consumer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl RouteCheck {
@@ -29,10 +29,8 @@ impl RouteCheck {
         }
     }
 
-    /// Nothing is sent before the first time that all was seen.
-    ///
-    /// # Errors
-    /// [`BrokerError`] when a consumer cannot be looked at: as it is named, or because the broker is away.
+    /// Updates the signal, which stays down until one check has verified every consumer. Fails if a subscription is
+    /// invalid or the broker is unavailable.
     pub(crate) async fn check(&self) -> Result<(), BrokerError> {
         let (mut missing, mut unchecked) = (Vec::new(), Vec::new());
         for consumer in &self.consumers {
@@ -48,7 +46,7 @@ impl RouteCheck {
                     }
                 }
                 Ok(Err(error)) => return Err(error),
-                Err(_) => unchecked.push(format!("{name}: no answer within {CHECK_TIMEOUT:?}")),
+                Err(_) => unchecked.push(format!("{name}: check timed out after {CHECK_TIMEOUT:?}")),
             }
         }
         if !missing.is_empty() {
@@ -63,17 +61,14 @@ impl RouteCheck {
 
     fn report_missing(&self, missing: String) {
         if self.signal.reason().as_deref() != Some(&missing) {
-            tracing::error!(
-                missing,
-                "a consumer that must get the events cannot be reached: nothing is sent"
-            );
+            tracing::error!(missing, "a required consumer cannot be reached; publishing is paused");
         }
         self.signal.set_down(missing);
     }
 
-    /// What was known stays true.
+    /// Leaves the signal up or down as it was.
     pub(crate) fn report_unchecked(&self, reason: String) {
-        tracing::warn!(reason, "a consumer that must get the events cannot be looked at now");
+        tracing::warn!(reason, "failed to check a required consumer");
         if !self.signal.is_up() {
             self.signal.set_down(reason);
         }

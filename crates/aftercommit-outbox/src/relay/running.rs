@@ -1,4 +1,4 @@
-//! A relay at work, and how it ends.
+//! The handle of a running relay, and graceful shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,27 +38,28 @@ impl Running {
         Self { signals, wake, stop, ended, task }
     }
 
-    /// Whether `database` and `broker` work, and `routes` where consumers were [named](crate::Relay::reaching), each as a value that can be read at any time. An outage heals by itself.
+    /// Returns the health signals: `database`, `broker`, and `routes` if there are [required](crate::Relay::reaching)
+    /// consumers. The relay recovers from outages by itself.
     #[must_use]
     pub fn signals(&self) -> &[Signal] {
         &self.signals
     }
 
-    /// Says that something was committed, so that it leaves now and not at the next poll. A hint: without it, or if it comes
-    /// too early, the poll finds it.
+    /// Wakes the relay after a commit, so that new events are published before the next poll. Optional: the poll finds
+    /// them anyway.
     pub fn wake(&self) {
         self.wake.notify_one();
     }
 
-    /// Begins a graceful shutdown; [`ended`](Self::ended) waits for its end.
+    /// Starts a graceful shutdown. Use [`ended`](Self::ended) to wait for it.
     pub fn shut_down(&self) {
         self.stop.cancel();
     }
 
-    /// Waits until the relay has ended, by a shutdown or an error.
+    /// Waits until the relay has stopped.
     ///
     /// # Errors
-    /// [`RelayError`].
+    /// [`RelayError`] if a lane panicked or the shutdown timed out.
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.
@@ -66,16 +67,16 @@ impl Running {
         (&mut self.task).await.unwrap_or(Err(RelayError::LaneEnded))
     }
 
-    /// Waits until `until` is ready, then shuts down; or until the relay ends by itself.
+    /// Shuts down gracefully when `until` completes. Returns earlier if the relay stops by itself.
     ///
     /// # Errors
-    /// [`RelayError`].
+    /// As [`ended`](Self::ended).
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.
     pub async fn until(self, until: impl Future<Output = ()> + Send) -> Result<(), RelayError> {
         let ended = self.ended.clone();
-        // Either of the two is enough; the shutdown is a no-op for a relay that has ended.
+        // Shutting down a relay that has already stopped is a no-op.
         let _ = ended.run_until_cancelled(until).await;
         self.shut_down();
         self.ended().await
@@ -93,7 +94,7 @@ async fn supervise(
     stop: CancellationToken,
     shutdown_timeout: Duration,
 ) -> Result<(), RelayError> {
-    // Before the stop a lane ends by a panic of our own only, and the relay must not go on with fewer than it says.
+    // Before shutdown a task ends only by panicking. Stop the relay rather than run with fewer lanes.
     let mut panicked = lanes.join_next().await.is_some_and(|ended| ended.is_err());
     stop.cancel();
     let others = async {
@@ -102,7 +103,7 @@ async fn supervise(
         }
     };
     if tokio::time::timeout(shutdown_timeout, others).await.is_err() {
-        // Not cut off: what has an answer yet may still be written down.
+        // Detach instead of aborting, so that late results can still be recorded.
         lanes.detach_all();
         return Err(RelayError::ShutdownTimedOut(shutdown_timeout));
     }

@@ -1,4 +1,4 @@
-//! What a relay can be told, and what cannot work.
+//! Relay settings and their validation.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use aftercommit_core::ConfigError;
 
 use crate::order::Orders;
 
-/// Settings of a relay.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) lanes: usize,
@@ -44,27 +43,22 @@ impl Default for Settings {
     }
 }
 
-/// What is left of a lease for writing down what became of the events.
+/// The part of a lease that is reserved for recording results.
 const RECORDING_MARGIN: Duration = Duration::from_secs(10);
 
 impl Settings {
-    /// # Errors
-    /// [`ConfigError`] naming the setting that is 0, or too small for another.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         for (what, zero) in [
             ("lanes", self.lanes == 0),
-            ("the batch", self.batch == 0),
-            ("the publishes in flight", self.in_flight == 0),
-            ("the deadline for a publish", self.publish_timeout.is_zero()),
-            ("the attempts", self.attempts == 0),
+            ("batch", self.batch == 0),
+            ("in_flight", self.in_flight == 0),
+            ("publish_within", self.publish_timeout.is_zero()),
+            ("attempts", self.attempts == 0),
             ("the first delay", self.first_delay.is_zero()),
-            ("the time between polls", self.poll_every.is_zero()),
-            ("the time between checks", self.check_every.is_zero()),
-            (
-                "the time that published events are kept",
-                self.retention.is_some_and(|retention| retention.is_zero()),
-            ),
-            ("the time for shutdown", self.shutdown_timeout.is_zero()),
+            ("poll_every", self.poll_every.is_zero()),
+            ("check_every", self.check_every.is_zero()),
+            ("keep_published", self.retention.is_some_and(|retention| retention.is_zero())),
+            ("shutdown_within", self.shutdown_timeout.is_zero()),
         ] {
             if zero {
                 return Err(ConfigError::Zero { what });
@@ -76,7 +70,7 @@ impl Settings {
                 what: "the lease in seconds",
                 found: seconds(self.lease),
                 least: seconds(least),
-                because: "the deadline for a publish, and 10 s to write down its result,",
+                because: "publish_within plus 10 s to record the result",
             });
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What the log says of destinations that refuse events: at once, and then not with each event.
+//! Rate-limits the warnings about refused events, per destination.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -8,25 +8,23 @@ use tokio::time::Instant;
 
 use crate::store::Claimed;
 
-/// How often it is said while it goes on.
 const WARN_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The most destinations that are remembered: whoever writes events names them.
+/// Bounds memory, because producers choose the destination names.
 const MAX_DESTINATIONS: usize = 100;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle(Mutex<HashMap<String, Instant>>);
 
 impl LogThrottle {
-    /// Says that an event was refused and is sent again.
     pub(crate) fn log_refusal(&self, event: &Claimed, error: &str) {
         let (id, destination) = (&event.id, &event.destination);
-        // The default exchange has no name, and each key is a queue of its own.
+        // On the default exchange, the routing key names the queue.
         let name = if destination.name.is_empty() { &destination.routing_key } else { &destination.name };
         if self.is_due(name) {
-            tracing::warn!(id, %destination, error, "events are refused; they are sent again until they leave or have failed");
+            tracing::warn!(id, %destination, error, "events are refused; retrying with backoff");
         } else {
-            tracing::debug!(id, %destination, error, "an event was refused; it is sent again");
+            tracing::debug!(id, %destination, error, "event refused; retrying with backoff");
         }
     }
 
@@ -57,9 +55,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_destination_for_each_event_fills_neither_log_nor_memory() {
         let throttle = LogThrottle::default();
-        assert_eq!(
-            (0..10_000).filter(|number| throttle.is_due(&number.to_string())).count(),
-            MAX_DESTINATIONS
-        );
+        let warnings = (0..10_000).filter(|number| throttle.is_due(&number.to_string())).count();
+        assert_eq!(warnings, MAX_DESTINATIONS);
     }
 }

@@ -1,19 +1,19 @@
-//! Which of the claimed events wait for each other.
+//! Groups a batch into runs of events that must be published in order.
 
 use std::collections::HashMap;
 
 use crate::order::{Order, Orders};
 use crate::store::Claimed;
 
-/// Events that leave one after the other, by their places in the claim.
+/// Events to publish in order, as indices into the batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) events: Vec<usize>,
-    /// Whether the next one waits for the broker's answer to the one before.
+    /// Whether each event waits for the confirmation of the one before.
     pub(crate) one_by_one: bool,
 }
 
-/// Splits a claim. Runs come in the order of their first events.
+/// Splits a batch into runs, ordered by their first events.
 pub(crate) fn runs(events: &[Claimed], orders: &Orders) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::with_capacity(events.len());
     let mut known = HashMap::new();

@@ -1,4 +1,4 @@
-//! What came of events that were to be sent.
+//! The publish outcomes of a batch.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,14 +8,13 @@ use tokio_util::sync::CancellationToken;
 
 #[derive(Debug)]
 pub(crate) struct PublishOutcome {
-    /// The event's place in the claim.
+    /// The event's index in the batch.
     pub(crate) index: usize,
-    /// What the broker said; `None` if the event was not sent.
+    /// `None` if the event was not sent.
     pub(crate) result: Option<Result<(), PublishError>>,
 }
 
 impl PublishOutcome {
-    /// What came of one that was not sent.
     pub(crate) const fn not_sent(index: usize) -> Self {
         Self { index, result: None }
     }
@@ -24,12 +23,12 @@ impl PublishOutcome {
         self.result.is_some()
     }
 
-    /// Whether it was sent and the broker said something.
+    /// Whether the broker confirmed or refused the event.
     pub(crate) fn is_answered(&self) -> bool {
         self.is_sent() && self.unknown().is_none()
     }
 
-    /// The error and the destination of one that the broker may have or not.
+    /// The error and destination, if it is unknown whether the broker stored the event.
     pub(crate) fn unknown(&self) -> Option<(&PublishError, &Destination)> {
         match &self.result {
             Some(Err(error @ PublishError::Unknown { destination, .. })) => Some((error, destination)),
@@ -38,16 +37,15 @@ impl PublishOutcome {
     }
 }
 
-/// What is known of the events of a claim while they are on their way.
+/// The state that a batch's publishes share with the task that records their outcomes.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// Whether nothing else is under way with them.
     pub(crate) is_isolated: bool,
-    /// Whether they were refused before.
+    /// Whether the events were refused before.
     pub(crate) is_retry: bool,
-    /// None is sent any more once the relay stops.
+    /// No further event is sent once the relay stops.
     pub(crate) stop: CancellationToken,
-    /// How many wait for room to be sent.
+    /// How many events are waiting for a slot in the window.
     pub(crate) queued: AtomicUsize,
     outcomes: Mutex<Vec<PublishOutcome>>,
 }
@@ -61,7 +59,7 @@ impl Progress {
         self.outcomes().push(outcome);
     }
 
-    /// What was said since it was last asked for.
+    /// Takes the outcomes added since the last call.
     pub(crate) fn take(&self) -> Vec<PublishOutcome> {
         std::mem::take(&mut *self.outcomes())
     }

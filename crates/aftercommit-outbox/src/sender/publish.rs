@@ -14,8 +14,8 @@ use crate::sender::outcome::{Progress, PublishOutcome};
 use crate::store::Claimed;
 
 impl Sender {
-    /// Sends a run of events, and says what comes of each. One is not sent when one ahead of it did not leave, or when the lease
-    /// does not cover another publish.
+    /// Publishes a run and pushes each outcome to `progress`. An event is not sent if an earlier one blocks it or the
+    /// lease does not cover another publish.
     pub(crate) async fn publish_run(
         &self,
         run: &Run,
@@ -24,7 +24,7 @@ impl Sender {
         progress: &Progress,
     ) {
         let is_aborted = AtomicBool::new(false);
-        // `release_rest` is called, once, as soon as it is known that what comes behind is not to leave now.
+        // Calls `release_rest` once, as soon as it is known that the later events will not be sent now.
         let send = async |index: usize, release_rest: &(dyn Fn() + Sync)| {
             let (result, is_slow) =
                 self.publish(&events[index], lease, &is_aborted, progress, release_rest).await;
@@ -36,8 +36,8 @@ impl Sender {
             is_published && !is_slow
         };
         if !run.one_by_one {
-            // They begin in their order, which is that of room to send. A task whose budget ends among them would go on with
-            // the last one.
+            // The publishes must queue for slots in order. If tokio's cooperative budget ran out midway, polling would
+            // resume with the last one.
             unconstrained(join_all(run.events.iter().map(|index| send(*index, &|| {})))).await;
             return;
         }
@@ -52,9 +52,9 @@ impl Sender {
         }
     }
 
-    /// Sends one event when there is room and waits for the answer, if it may go and the lease lasts. If not the run is over: a lease
-    /// that is renewed later must not let the next event overtake this one. Answers too whether it was slow, in which case
-    /// `on_slow` was called.
+    /// Publishes one event once a slot is free. Returns the result, and whether it was slow and `on_slow` was called.
+    ///
+    /// Skipping an event aborts its run, so that a later lease renewal cannot let the next event overtake it.
     pub(super) async fn publish(
         &self,
         event: &Claimed,
@@ -67,7 +67,7 @@ impl Sender {
         let window = if progress.is_retry { &self.retry_window } else { &self.window };
         let slot = window.acquire().await;
         progress.queued.fetch_sub(1, Ordering::Relaxed);
-        // It came along behind another one, or others have found out meanwhile.
+        // The event was claimed along with its aggregate, or the destination stalled after the claim.
         let is_stalled = !self.is_for_stalled && self.stalled.contains(&event.destination);
         let must_isolate = !progress.is_isolated && self.isolation().remaining > 0;
         let is_late = progress.stop.is_cancelled() || !lease.covers(self.publish_timeout);
@@ -83,7 +83,7 @@ impl Sender {
             result
         } else {
             let waiting = self.stalled.wait_for(&event.destination);
-            // Others need not wait for it.
+            // Do not make other events wait for this one.
             on_slow();
             drop(slot);
             let result = publishing.await;
@@ -94,7 +94,7 @@ impl Sender {
             Ok(result) => result.map(drop),
             Err(_) => Err(PublishError::Unknown {
                 destination: event.destination.clone(),
-                reason: format!("no answer within {:?}", self.publish_timeout),
+                reason: format!("timed out after {:?}", self.publish_timeout),
                 source: None,
             }),
         };

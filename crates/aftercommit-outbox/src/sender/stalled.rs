@@ -1,7 +1,7 @@
-//! Destinations that are silent while the broker is there, such as a queue that has lost the majority of its nodes.
+//! Tracks destinations that are unresponsive while the broker is up, such as a queue that has lost its quorum.
 //!
-//! Each publish there takes its whole deadline, and a way to the broker full of those is closed for others. So the events for
-//! such a destination go on a [siding](crate::lane::stalled) until it answers.
+//! Each publish to one takes the whole timeout and would block the shared publisher, so its events use a [separate
+//! lane](crate::lane::stalled) until it recovers.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,13 +17,12 @@ use crate::store::{Claimed, Place};
 /// The CLI filters on this target.
 const LOG_TARGET: &str = "aftercommit_outbox::silent";
 
-/// The most that are remembered.
 const MAX_STALLED: usize = 100;
 
-/// Where so many routing keys of a name are silent all of them are: each event may have one of its own.
+/// This many stalled routing keys stall their whole exchange or topic, because each event may have its own key.
 const COLLAPSE_AT_KEYS: usize = 20;
 
-/// How long one is remembered after its last silence. Its events may have left by another relay, or be discarded.
+/// A stall expires after this long without a publish: another relay may have sent its events, or they were discarded.
 const EXPIRY: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -34,16 +33,15 @@ pub(crate) struct StalledDestinations {
 
 struct Stall {
     last: Instant,
-    /// How many wait for an answer from there.
+    /// How many publishes to it are in flight.
     waiting: usize,
-    /// Whether the log has it.
     is_logged: bool,
 }
 
 impl Stall {
     fn log_recovery(&self, place: &Place) {
         if self.is_logged {
-            tracing::info!(target: LOG_TARGET, destination = %place, "it answers again");
+            tracing::info!(target: LOG_TARGET, destination = %place, "destination is responding again");
         }
     }
 }
@@ -55,11 +53,11 @@ impl StalledDestinations {
         places.keys().cloned().collect()
     }
 
-    /// Has the log say which are new. For who has found that the broker is there.
+    /// Logs the new stalls. Call only when the broker itself is known to be reachable.
     pub(crate) fn log_new(&self) {
         for (place, stall) in self.places().iter_mut().filter(|(_, stall)| !stall.is_logged) {
             stall.is_logged = true;
-            tracing::info!(target: LOG_TARGET, destination = %place, "it gives no answer; its events are sent apart from all others until it does");
+            tracing::info!(target: LOG_TARGET, destination = %place, "destination is unresponsive; publishing its events separately until it recovers");
         }
     }
 
@@ -71,17 +69,14 @@ impl StalledDestinations {
         self.places().keys().any(|place| place.covers(destination))
     }
 
-    /// Waits until there is one.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
+    /// Waits until a destination is stalled. Cancel safe.
     pub(crate) async fn any(&self) {
         while self.is_empty() {
             self.changed.notified().await;
         }
     }
 
-    /// Notes that one gives no answer, and that somebody waits for it until that ends.
+    /// Marks a destination as stalled and registers a publish that is waiting for it.
     pub(crate) fn wait_for<'a>(&'a self, destination: &'a Destination) -> Waiting<'a> {
         let mut places = self.places();
         if let Some((_, stall)) = places.iter_mut().find(|(place, _)| place.covers(destination)) {
@@ -90,7 +85,7 @@ impl StalledDestinations {
         }
         let has_same_name = |place: &Place| matches!(place, Place::One(one) if one.name == destination.name);
         let (mut place, mut waiting) = (Place::One(destination.clone()), 1);
-        // The empty one is the default exchange, where each key is a queue of its own.
+        // The default exchange is never collapsed, because each routing key names a different queue.
         if !destination.name.is_empty()
             && places.keys().filter(|place| has_same_name(place)).count() + 1 >= COLLAPSE_AT_KEYS
         {
@@ -105,12 +100,12 @@ impl StalledDestinations {
         Waiting { stalled: self, destination }
     }
 
-    /// Has all of them sent with the others again.
+    /// Returns all destinations to the normal lanes.
     pub(crate) fn clear(&self) {
         self.places().clear();
     }
 
-    /// Takes out those that have answered each event, these and all others.
+    /// Removes the destinations that answered all of these events and have no other publish in flight.
     pub(crate) fn remove_recovered(&self, events: &[Claimed], outcomes: &[PublishOutcome]) {
         self.places().retain(|place, stall| {
             let was_sent_here = |outcome: &&PublishOutcome| {
@@ -131,7 +126,7 @@ impl StalledDestinations {
     }
 }
 
-/// Somebody waits for an answer.
+/// A slow publish to a stalled destination.
 pub(crate) struct Waiting<'a> {
     stalled: &'a StalledDestinations,
     destination: &'a Destination,
@@ -140,7 +135,7 @@ pub(crate) struct Waiting<'a> {
 impl Waiting<'_> {
     pub(crate) fn end(self, is_answered: bool) {
         self.stalled.places().retain(|place, stall| {
-            // It may have been forgotten, and noted again by somebody else.
+            // The stall may have been cleared and recorded again, hence the saturating subtraction.
             if !place.covers(self.destination) {
                 return true;
             }
