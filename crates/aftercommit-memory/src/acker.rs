@@ -1,4 +1,4 @@
-//! Settling.
+//! Acknowledges and releases deliveries.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ impl Acker for MemoryAcker {
 impl Drop for MemoryAcker {
     fn drop(&mut self) {
         if !self.used && self.server.lock().is(Broken::DropSettles) {
-            // Broken on purpose, and whether it was still ours makes no difference here.
+            // An injected fault; `Drop` has nobody to return an error to.
             let _ = self.server.update(|state| state.ack(&self.handle));
         }
     }
@@ -58,7 +58,7 @@ impl State {
             .is_some_and(|subscriber| subscriber.attached && subscriber.epoch == handle.epoch)
     }
 
-    /// Why a settlement cannot be made, or what it answers instead with a switch on.
+    /// Returns the result of settling a stale delivery, or `None` if the delivery is current.
     fn stale_result(&mut self, handle: &Handle) -> Option<Result<Settled, SettleError>> {
         let closed = !self.subscribers.contains_key(&handle.subscriber);
         if self.is_current(handle) {
@@ -69,7 +69,7 @@ impl State {
             return Some(Ok(Settled::Confirmed));
         }
         self.events.push(Event::Lost { queue: handle.queue.clone() });
-        let reason = if closed { "the source was closed" } else { "the connection it came over has ended" };
+        let reason = if closed { "the source was closed" } else { "its connection has ended" };
         Some(Err(SettleError::lost(reason)))
     }
 
@@ -115,7 +115,7 @@ impl State {
         std::mem::replace(&mut subscriber.unsettled, rest).into_values().collect()
     }
 
-    /// Settles what is only staged; done when the source is closed.
+    /// Applies staged acknowledgements when the source is closed.
     pub(crate) fn flush(&mut self, number: u64) {
         let Some(subscriber) = self.subscribers.get_mut(&number) else { return };
         let queue = subscriber.queue.clone();
@@ -141,7 +141,7 @@ impl State {
             Redelivery::After(wait) if wait > longest && !self.is(Broken::LongDelayShortened) => {
                 return Err(SettleError::Unsupported {
                     product: crate::broker::PRODUCT,
-                    request: format!("keep a message back for {wait:?}, the most is {longest:?}"),
+                    request: format!("delay a redelivery by {wait:?}; the maximum is {longest:?}"),
                 });
             }
             Redelivery::After(_) if self.is(Broken::AfterComesAtOnce) => Redelivery::Now,

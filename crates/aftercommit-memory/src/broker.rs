@@ -1,4 +1,4 @@
-//! The broker as a client sees it.
+//! The [`Broker`] implementation.
 
 mod control;
 
@@ -22,10 +22,10 @@ use crate::topology::{dead_letters, tier};
 
 pub(crate) const PRODUCT: &str = "memory";
 
-/// A new broker in memory, and a connection to it: what every product crate calls `connect`.
+/// Creates an in-memory broker and connects to it.
 ///
 /// # Errors
-/// None; the signature is the products'.
+/// Never fails; the signature matches the other broker crates.
 ///
 /// # Cancel safety
 /// Cancel safe: it does not wait.
@@ -33,10 +33,10 @@ pub async fn connect(settings: Settings) -> Result<MemoryBroker, BrokerError> {
     Ok(MemoryBroker::with_settings(settings))
 }
 
-/// One connection to a broker in memory.
+/// A connection to an in-memory broker.
 ///
-/// A clone is the same connection; [`connect`](Self::connect) makes another one to the same broker.
-/// The methods beside [`Broker`] act from outside, as an operator, a network or a test does.
+/// Clones share the connection; [`connect`](Self::connect) opens another. The inherent methods let a test inspect the
+/// broker and simulate operator actions and network failures.
 #[derive(Clone, Debug)]
 pub struct MemoryBroker {
     pub(crate) server: Arc<Server>,
@@ -50,13 +50,13 @@ impl Default for MemoryBroker {
 }
 
 impl MemoryBroker {
-    /// A new broker with nothing in it and default settings, and a connection to it.
+    /// Creates an empty broker with default settings and connects to it.
     #[must_use]
     pub fn new() -> Self {
         Self::with_settings(Settings::default())
     }
 
-    /// The same with settings of one's own.
+    /// Creates an empty broker with the given settings and connects to it.
     #[must_use]
     pub fn with_settings(settings: Settings) -> Self {
         let mut state = State::new(settings);
@@ -64,21 +64,21 @@ impl MemoryBroker {
         Self { server: Arc::new(Server::new(state)), connection }
     }
 
-    /// Another connection to the same broker.
+    /// Opens another connection to the same broker.
     #[must_use]
     pub fn connect(&self) -> Self {
         let connection = self.server.update(State::connect);
         Self { server: Arc::clone(&self.server), connection }
     }
 
-    /// The connection's epoch, if the broker can be reached.
+    /// Returns the connection's epoch, or an error if the broker is unavailable.
     async fn require_connection(&self) -> Result<u64, BrokerError> {
         if self.server.lock().is(Broken::OpenHangs) {
             return Ok(self.server.until(|state| state.connected(self.connection)).await);
         }
         let state = self.server.lock();
         state.connected(self.connection).ok_or_else(|| {
-            let reason = "the broker is away".to_owned();
+            let reason = "the broker is unavailable".to_owned();
             if state.is(Broken::AwayIsFinal) {
                 return BrokerError::Denied { product: PRODUCT, address: PRODUCT.to_owned(), reason };
             }
@@ -94,7 +94,7 @@ impl MemoryBroker {
                 if !state.is(Broken::OpenDeclares) {
                     return Err(BrokerError::Topology {
                         place: queue.to_owned(),
-                        reason: "it does not exist".into(),
+                        reason: "the queue does not exist".into(),
                         source: None,
                     });
                 }
@@ -132,7 +132,7 @@ impl Broker for MemoryBroker {
         self.require_connection().await?;
         let findings = self.server.lock().check(subscription);
         if self.server.lock().is(Broken::CheckDeclares) {
-            // What it cannot make stays a finding.
+            // Anything that cannot be declared is already among the findings.
             let _ = self.server.update(|state| state.declare(subscription));
         }
         Ok(findings)
@@ -150,14 +150,14 @@ impl Broker for MemoryBroker {
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
         let state = self.server.lock();
         let everybody = subscription.bindings.first().filter(|_| state.is(Broken::AgainToEverybody));
-        // The default exchange leads to every queue by its name.
+        // The default exchange routes to the queue named by the routing key.
         let to = match (state.settings.delay, everybody) {
             (_, Some(binding)) if after.is_zero() => {
                 Destination::new(&binding.from).with_routing_key(&binding.key)
             }
             _ if after.is_zero() => Destination::new("").with_routing_key(&*subscription.source),
             (Delay::Held { .. }, _) => Destination::new("").with_routing_key(tier(subscription, after)),
-            // The queue itself keeps what is given back for later.
+            // The queue delays released messages itself, so there are no tiers.
             _ => return None,
         };
         Some(Outgoing::new(to, message))

@@ -1,4 +1,4 @@
-//! What a memory broker is made with.
+//! Settings of the in-memory broker.
 
 use std::time::Duration;
 
@@ -7,26 +7,25 @@ use aftercommit_core::Delay;
 /// What moves the broker's [`Clock`](crate::Clock).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Time {
-    /// [`Clock::advance`](crate::Clock::advance) alone.
+    /// Only [`Clock::advance`](crate::Clock::advance).
     Virtual,
-    /// The world's time too, as tokio has it.
+    /// Tokio's clock as well.
     Real,
 }
 
 /// Settings of a [`MemoryBroker`](crate::MemoryBroker).
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// How messages wait that are given back for later: held by the client as with RabbitMQ and
-    /// Kafka (the default, up to 30 minutes), or natively in the queue. With the first there are tiers for longer delays,
-    /// queues of their own.
+    /// Where a message waits when it is released with a delay: natively in the queue, or in the client as with RabbitMQ
+    /// and Kafka, with retry tiers for longer delays. Default: in the client, for up to 30 minutes.
     pub delay: Delay,
-    /// The most bytes a body may have. Default: 4 MiB.
+    /// The maximum body size in bytes. Default: 4 MiB.
     pub max_size: usize,
-    /// Whose time it lives in. Default: virtual.
+    /// What moves the clock. Default: [`Time::Virtual`].
     pub time: Time,
-    /// How much of its time a publish waits for its answer. Default: 30 seconds.
+    /// The publish timeout, on the broker's clock. Default: 30 seconds.
     pub publish_deadline: Duration,
-    /// The prefetch of a subscription that does not say. Default: 100.
+    /// The prefetch of subscriptions that set none. Default: 100.
     pub prefetch: u16,
 }
 

@@ -1,16 +1,13 @@
-//! The reference broker of aftercommit: the contracts of `aftercommit-core` in memory.
+//! An in-memory reference implementation of the `aftercommit-core` broker traits, for tests and experiments. Nothing is
+//! persisted.
 //!
-//! - Time is virtual, unless [`Settings::time`] says otherwise: nothing waits for the wall clock, [`Clock::advance`]
-//!   moves it.
-//! - Everything can be seen from outside: [`MemoryBroker::depth`], [`MemoryBroker::events`].
-//! - Everything that happens to real brokers can be made to happen:
-//!   [`cut_connections`](MemoryBroker::cut_connections), [`take_down`](MemoryBroker::take_down),
-//!   [`restart`](MemoryBroker::restart), [`stall`](MemoryBroker::stall),
-//!   [`lose_answers`](MemoryBroker::lose_answers), [`abandon`](MemoryBroker::abandon).
-//! - [`Broken`] has a switch for each promise of the contracts. A conformance suite that stays
-//!   green with a switch on does not test that promise.
-//!
-//! It is a test broker and a way to try things out: nothing survives the process.
+//! - Time is virtual by default ([`Settings::time`]): only [`Clock::advance`] moves it.
+//! - [`MemoryBroker::depth`] and [`MemoryBroker::events`] expose the broker's state.
+//! - [`cut_connections`](MemoryBroker::cut_connections), [`take_down`](MemoryBroker::take_down),
+//!   [`restart`](MemoryBroker::restart), [`stall`](MemoryBroker::stall), [`lose_answers`](MemoryBroker::lose_answers)
+//!   and [`abandon`](MemoryBroker::abandon) simulate failures.
+//! - [`Broken`] injects contract violations. A conformance suite that still passes with one enabled does not test that
+//!   part of the contract.
 
 mod acker;
 mod broker;

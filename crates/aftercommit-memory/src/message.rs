@@ -1,4 +1,4 @@
-//! What of a message travels.
+//! Converts a published message into its stored form.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::server::event::Position;
 use crate::server::state::State;
 
 impl State {
-    /// The message as a queue keeps it: all but the origin and the commands, which are not sent.
+    /// Returns the message as a queue stores it, with a new origin and without commands.
     pub(crate) fn as_stored(&self, sent: &Outgoing, queue: &str, position: Position) -> Message {
         let mut message = sent.message.clone();
         let destination = if self.is(Broken::OriginIsQueue) { queue } else { &sent.destination.name };

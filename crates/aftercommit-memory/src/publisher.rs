@@ -1,20 +1,18 @@
-//! Taking messages in, and answering.
+//! Routes, stores and confirms published messages.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
 
 use async_trait::async_trait;
 
 use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 
-use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::State;
+use crate::server::{Server, yield_once};
 
-/// What the broker says to one publish.
+/// The outcome of one publish.
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Stored(Position),
@@ -36,8 +34,8 @@ impl MemoryPublisher {
         Self { server, connection, opened_in: epoch, poisoned: AtomicBool::new(false) }
     }
 
-    /// Waits while the broker answers nobody: until it does, the connection ends or the deadline
-    /// passes. The message was taken before; only the answer is missing.
+    /// Waits while the broker is stalled, until it resumes, the connection ends or the timeout expires. The message is
+    /// already stored.
     async fn wait_for_confirm(&self, outcome: Outcome) -> Outcome {
         let (epoch, deadline) = {
             let state = self.server.lock();
@@ -50,28 +48,20 @@ impl MemoryPublisher {
                     return Some(Outcome::Unknown("the connection ended"));
                 }
                 if state.now >= deadline && !state.is(Broken::PublishNeverEnds) {
-                    return Some(Outcome::Unknown("the deadline passed"));
+                    return Some(Outcome::Unknown("the publish timed out"));
                 }
                 if state.stalled { None } else { outcome.take() }
             })
             .await
     }
 
-    /// With [`Broken::AnswersSwapped`]: whoever looks first gets the newest answer.
+    /// With [`Broken::AnswersSwapped`], the first publish to resume gets the newest outcome.
     async fn swap(&self, outcome: Outcome) -> Outcome {
         if !self.server.lock().is(Broken::AnswersSwapped) {
             return outcome;
         }
         self.server.update(|state| state.pending_outcomes.push(outcome.clone()));
-        let mut waited = false;
-        poll_fn(|context| {
-            if std::mem::replace(&mut waited, true) {
-                return Poll::Ready(());
-            }
-            context.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await;
+        yield_once().await;
         self.server.lock().pending_outcomes.pop().unwrap_or(outcome)
     }
 }
@@ -102,15 +92,15 @@ impl Publisher for MemoryPublisher {
 impl State {
     fn accept(&mut self, connection: u64, sent: &Outgoing) -> Outcome {
         if self.connected(connection).is_none() {
-            return Outcome::Unknown("there is no connection");
+            return Outcome::Unknown("not connected");
         }
         let size = sent.message.body.as_ref().map_or(0, bytes::Bytes::len);
         let max = self.settings.max_size;
         if size > max {
-            return Outcome::TooLarge(format!("{size} bytes, the most is {max}"));
+            return Outcome::TooLarge(format!("{size} bytes, the maximum is {max}"));
         }
         let Some(queues) = self.route(&sent.destination) else {
-            return Outcome::Refused("there is no such exchange");
+            return Outcome::Refused("the exchange does not exist");
         };
         if queues.is_empty() {
             return Outcome::NoRoute;
@@ -124,10 +114,10 @@ impl State {
             return Outcome::Stored(position);
         }
         self.confirms_to_lose -= 1;
-        Outcome::Unknown("the answer was lost")
+        Outcome::Unknown("the confirmation was lost")
     }
 
-    /// The queues that a destination leads to; `None` when it does not exist.
+    /// Returns the queues that a destination routes to, or `None` if the exchange does not exist.
     fn route(&self, to: &Destination) -> Option<Vec<String>> {
         if to.name.is_empty() {
             let queue = self.queues.contains_key(&to.routing_key).then(|| to.routing_key.clone());
@@ -180,7 +170,7 @@ impl State {
         }
     }
 
-    /// What the switches make of an answer.
+    /// Alters an outcome according to the enabled [`Broken`] switches.
     fn apply_faults(&mut self, outcome: Outcome, connection: u64, sent: &Outgoing) -> Outcome {
         match outcome {
             Outcome::NoRoute if self.is(Broken::UnroutableSaysOk) => Outcome::Stored(0),

@@ -1,4 +1,4 @@
-//! The state behind one lock, and the bell that rings when it changed.
+//! The simulated server: its state behind one lock, and a notification of changes.
 
 pub(crate) mod broken;
 pub(crate) mod clock;
@@ -7,7 +7,9 @@ pub(crate) mod queue;
 pub(crate) mod state;
 pub(crate) mod subscriber;
 
+use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -37,12 +39,12 @@ impl Server {
         result
     }
 
-    /// Looks at each change until `poll` answers something. Looks once before it waits.
+    /// Calls `poll` now and after each change, until it returns `Some`.
     pub(crate) async fn until<T>(&self, poll: impl FnMut(&mut State) -> Option<T> + Send) -> T {
         self.until_or_at(Duration::MAX, poll).await
     }
 
-    /// The same, which looks at this time on the broker's clock too.
+    /// Like [`until`](Self::until), but also polls at `deadline` on the broker's clock.
     pub(crate) async fn until_or_at<T>(
         &self,
         deadline: Duration,
@@ -50,7 +52,7 @@ impl Server {
     ) -> T {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
-            // Registered before looking, so that no change falls between the look and the wait.
+            // Register before polling, so that no change is missed between the poll and the wait.
             changed.as_mut().enable();
             let (found, wait) = {
                 let mut state = self.lock();
@@ -59,11 +61,24 @@ impl Server {
             match (found, wait) {
                 (Some(found), _) => return found,
                 (None, None) => changed.await,
-                // Whether the time has come or something changed, it is looked at again.
+                // Poll again after either a change or the timeout.
                 (None, Some(wait)) => drop(timeout(wait, changed).await),
             }
         }
     }
+}
+
+/// Yields to the executor once, without needing tokio's runtime.
+pub(crate) async fn yield_once() {
+    let mut yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 impl std::fmt::Debug for Server {

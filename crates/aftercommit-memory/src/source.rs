@@ -1,8 +1,6 @@
-//! Handing out.
+//! Delivers messages to subscribers.
 
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
 
 use async_trait::async_trait;
 
@@ -11,13 +9,13 @@ use aftercommit_core::{
 };
 
 use crate::acker::MemoryAcker;
-use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::State;
 use crate::server::subscriber::Handle;
+use crate::server::{Server, yield_once};
 
-/// One hand-out: what the acker needs, the message, and whether it was handed out before.
+/// The server's side of one delivery.
 struct Dispatched {
     handle: Handle,
     message: Message,
@@ -99,20 +97,8 @@ impl Drop for MemorySource {
     }
 }
 
-async fn yield_once() {
-    let mut yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
 impl State {
-    /// What can be handed out now; `None` when that is nothing.
+    /// Returns the deliveries available now, or `None` if there are none.
     fn dispatch(&mut self, number: u64, max: usize) -> Result<Option<Vec<Dispatched>>, SourceError> {
         let subscriber = self.subscribers.get(&number).ok_or(SourceError::Closed)?;
         if self.connections.get(&subscriber.connection).is_none_or(|connection| !connection.alive) {

@@ -1,4 +1,4 @@
-//! Making and checking what a subscription needs.
+//! Declares and checks the queues and bindings of a subscription.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::server::state::{Route, State};
 
 const DEAD_LETTERS: &str = ".dead";
 
-/// The queue of a consumer's dead letters.
+/// The name of a consumer's dead-letter queue.
 pub(crate) fn dead_letters(subscription: &Subscription, mixed: bool) -> String {
     if mixed {
         return format!("all{DEAD_LETTERS}");
@@ -18,7 +18,7 @@ pub(crate) fn dead_letters(subscription: &Subscription, mixed: bool) -> String {
     format!("{}.{}{DEAD_LETTERS}", subscription.source, subscription.consumer)
 }
 
-/// The queue where messages of a consumer wait for so long before they come back to it.
+/// The name of a consumer's retry tier for the given delay.
 pub(crate) fn tier(subscription: &Subscription, after: Duration) -> String {
     format!("{}.{}.after.{}ms", subscription.source, subscription.consumer, after.as_millis())
 }
@@ -28,7 +28,7 @@ pub(crate) fn is_dead_letters(queue: &str) -> bool {
 }
 
 impl State {
-    /// The tiers that a subscription needs: none where the queue itself keeps what is given back for later.
+    /// The retry tiers that a subscription needs: none if the queue delays messages natively.
     fn tiers(&self, subscription: &Subscription) -> Vec<Duration> {
         match self.settings.delay {
             Delay::Held { .. } => subscription.retry.tiers(),
@@ -36,7 +36,7 @@ impl State {
         }
     }
 
-    /// Moves what has waited in tiers for long enough to the queue that they lead to.
+    /// Moves due messages from the retry tiers to `queue`.
     pub(crate) fn drain_tiers(&mut self, queue: &str) {
         let now = self.now;
         let due: Vec<_> = self.queues.values_mut().flat_map(|tier| tier.take_due(queue, now)).collect();
@@ -50,7 +50,7 @@ impl State {
         }
     }
 
-    /// The queue alone; with [`Broken::AgainToEverybody`] all that have a route from the same exchange.
+    /// Only `queue`, or with [`Broken::AgainToEverybody`] every queue bound to the same exchange.
     fn tier_targets(&self, queue: &str) -> Vec<String> {
         let mut names = vec![queue.to_owned()];
         if self.is(Broken::AgainToEverybody) {
@@ -68,7 +68,7 @@ impl State {
             if other && !self.is(Broken::DeclareAcceptsOther) {
                 return Err(BrokerError::Topology {
                     place: name.clone(),
-                    reason: "it exists with a length limit, which was not asked for".into(),
+                    reason: "the queue exists with an unexpected length limit".into(),
                     source: None,
                 });
             }
@@ -103,20 +103,20 @@ impl State {
         for (name, blind) in [(source, Broken::CheckBlindToSource), (&dead, Broken::CheckBlindToDeadLetter)] {
             match self.queues.get(name).map(|queue| queue.limit) {
                 None if !self.is(blind) => {
-                    findings.push(Finding::refuse(name, "it does not exist", "declare it"));
+                    findings.push(Finding::refuse(name, "the queue does not exist", "declare it"));
                 }
                 Some(Some(limit))
                     if limit.overflow == Overflow::DropOldest && !self.is(Broken::CheckBlindToLimit) =>
                 {
-                    let what = format!("it drops its oldest message beyond {}", limit.most);
-                    findings.push(Finding::refuse(name, what, "let it refuse new messages instead"));
+                    let what = format!("the queue drops its oldest message above {} messages", limit.most);
+                    findings.push(Finding::refuse(name, what, "make it refuse new messages instead"));
                 }
                 None | Some(_) => {}
             }
         }
         let tiers = self.tiers(subscription).into_iter().map(|after| tier(subscription, after));
         for missing in tiers.filter(|name| !self.queues.contains_key(name)) {
-            findings.push(Finding::refuse(missing, "it does not exist", "declare it"));
+            findings.push(Finding::refuse(missing, "the retry tier does not exist", "declare it"));
         }
         for binding in &subscription.bindings {
             let route = Route { key: binding.key.clone(), queue: source.clone() };
@@ -127,7 +127,7 @@ impl State {
             }
         }
         if self.is(Broken::CheckCriesWolf) {
-            findings.push(Finding::warn(source, "there are wolves", "run"));
+            findings.push(Finding::warn(source, "injected false finding", "ignore it"));
         }
         findings
     }

@@ -1,4 +1,4 @@
-//! The broker suite on memory, as tests with the trials' names.
+//! Runs the broker conformance suite against the in-memory broker.
 
 mod stage;
 

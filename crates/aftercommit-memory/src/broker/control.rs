@@ -1,4 +1,4 @@
-//! The broker from outside: what an operator, a network or a test does to it.
+//! Inspection and fault injection for tests.
 
 use crate::broker::MemoryBroker;
 use crate::server::broken::Broken;
@@ -7,33 +7,32 @@ use crate::server::event::Event;
 use crate::server::queue::{Depth, Limit};
 
 impl MemoryBroker {
-    /// The broker's clock.
+    /// Returns the broker's clock.
     #[must_use]
     pub fn clock(&self) -> Clock {
         Clock::new(std::sync::Arc::clone(&self.server))
     }
 
-    /// What happened so far, in order.
+    /// Returns the events recorded so far, in order.
     #[must_use]
     pub fn events(&self) -> Vec<Event> {
         self.server.lock().events.clone()
     }
 
-    /// What is in a queue; `None` if there is no such queue.
+    /// Returns the message counts of a queue, or `None` if it does not exist.
     #[must_use]
     pub fn depth(&self, queue: &str) -> Option<Depth> {
         self.server.lock().queues.get(queue).map(crate::server::queue::Queue::depth)
     }
 
-    /// Breaks a promise from now on.
+    /// Enables a contract violation.
     #[must_use]
     pub fn with_broken(self, fault: Broken) -> Self {
         self.server.update(|state| state.broken.insert(fault));
         self
     }
 
-    /// Makes a queue, with a limit if one is given. One that exists keeps its messages and gets the
-    /// limit.
+    /// Creates a queue with an optional limit. An existing queue keeps its messages and gets the new limit.
     pub fn make_queue(&self, name: &str, limit: Option<Limit>) {
         self.server.update(|state| {
             state.queues.entry(name.to_owned()).or_default().limit = limit;
@@ -41,19 +40,19 @@ impl MemoryBroker {
         });
     }
 
-    /// Deletes a queue with all that is in it. Its subscriptions wait until it is made again.
+    /// Deletes a queue and its messages. Its subscriptions wait until it is recreated.
     pub fn delete_queue(&self, name: &str) {
         self.server.update(|state| state.delete_queue(name));
     }
 
-    /// Makes an exchange without routes, if it is not there.
+    /// Creates an exchange without bindings, unless it exists.
     pub fn make_exchange(&self, name: &str) {
         self.server.update(|state| {
             state.exchanges.entry(name.to_owned()).or_default();
         });
     }
 
-    /// Removes the routes of an exchange that lead into a queue.
+    /// Removes the bindings from an exchange to a queue.
     pub fn unbind(&self, exchange: &str, queue: &str) {
         self.server.update(|state| {
             if let Some(routes) = state.exchanges.get_mut(exchange) {
@@ -62,14 +61,13 @@ impl MemoryBroker {
         });
     }
 
-    /// Cuts every connection. What is unsettled returns to its queue, ackers that are out answer
-    /// `Lost`, sources subscribe again at once.
+    /// Cuts every connection. Unsettled messages are requeued, their ackers return `Lost`, and sources resubscribe
+    /// immediately.
     pub fn cut_connections(&self) {
         self.server.update(|state| state.cut(None));
     }
 
-    /// Ends this connection as the death of its process would: it never comes back, its sources
-    /// deliver nothing more, its publishers send nothing more.
+    /// Ends this connection permanently, as if its process had died. Its sources and publishers stop working.
     pub fn abandon(&self) {
         self.server.update(|state| {
             if let Some(connection) = state.connections.get_mut(&self.connection) {
@@ -95,7 +93,7 @@ impl MemoryBroker {
         });
     }
 
-    /// Takes the broker down and up. Its queues survive, as durable ones do.
+    /// Restarts the broker. Queues are durable and keep their messages.
     pub fn restart(&self) {
         self.take_down();
         self.server.update(|state| {
@@ -108,18 +106,17 @@ impl MemoryBroker {
         self.bring_up();
     }
 
-    /// From now on the broker takes messages and answers no publisher, until
-    /// [`go_on`](Self::go_on).
+    /// Stores published messages but withholds their confirmations until [`go_on`](Self::go_on).
     pub fn stall(&self) {
         self.server.update(|state| state.stalled = true);
     }
 
-    /// Ends [`stall`](Self::stall): the answers that are still waited for arrive.
+    /// Ends a [`stall`](Self::stall) and sends the confirmations that are still awaited.
     pub fn go_on(&self) {
         self.server.update(|state| state.stalled = false);
     }
 
-    /// Loses the answers to the next publishes whose message is kept: they end as `Unknown`.
+    /// Loses the next `count` confirmations: the messages are stored, but the publishes return `Unknown`.
     pub fn lose_answers(&self, count: usize) {
         self.server.update(|state| state.confirms_to_lose = count);
     }

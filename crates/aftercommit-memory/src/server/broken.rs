@@ -1,9 +1,9 @@
-//! One switch for each promise of the contracts that a product could break.
+//! Fault switches, one for each way in which a broker could violate the contracts.
 
-/// Writes the enum and the list of all its variants from one text, so that none is forgotten.
+/// Generates the enum and `ALL` from one list, so that they cannot diverge.
 macro_rules! switches {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A promise to break. Each names the fault, not the promise.
+        /// A contract violation to inject with [`MemoryBroker::with_broken`](crate::MemoryBroker::with_broken).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum Broken {
@@ -19,103 +19,103 @@ macro_rules! switches {
 
 switches! {
     // Acker
-    /// `ack` answers `Confirmed` and tells nobody.
+    /// `ack` returns `Confirmed` without acknowledging.
     AckForgets,
     /// `ack` settles everything up to its tag.
     AckTakesAllBefore,
-    /// `ack` answers `Confirmed` and only remembers it until the source is closed.
+    /// `ack` returns `Confirmed` but is only staged until the source is closed.
     AckOnlyStaged,
-    /// The capabilities say less than `ack` claims.
+    /// `ack` returns a stronger result than the capabilities declare.
     AckClaimsMore,
-    /// `give_back` gives back everything up to its tag.
+    /// `give_back` releases everything up to its tag.
     GiveBackTakesAllBefore,
     /// `give_back` removes the message.
     GiveBackLoses,
-    /// `give_back` leaves the message out and a copy in the queue.
+    /// `give_back` returns `Confirmed` without releasing the message.
     GiveBackForgets,
-    /// `give_back(After(d))` comes at once.
+    /// `give_back(After(d))` redelivers immediately.
     AfterComesAtOnce,
-    /// `give_back(After(d))` never comes.
+    /// `give_back(After(d))` never redelivers.
     AfterNeverComes,
     /// A delay that is too long is shortened instead of refused.
     LongDelayShortened,
-    /// A dropped acker settles.
+    /// Dropping an acker acknowledges the message.
     DropSettles,
-    /// `give_back` spends a limit: after twenty the broker drops the message.
+    /// `give_back` counts against a delivery limit: the broker drops the message after twenty.
     GiveBackSpendsLimit,
-    /// After the connection ended, the acker settles whatever has its tag now.
+    /// After the connection ended, `ack` settles whichever message now has its tag.
     StaleAckSettles,
-    /// After the connection ended, `give_back` gives back whatever has its tag now.
+    /// After the connection ended, `give_back` releases whichever message now has its tag.
     StaleGiveBackActs,
-    /// After the connection ended, the acker answers `Confirmed`.
+    /// After the connection ended, the acker returns `Confirmed`.
     StaleSaysConfirmed,
-    /// After its source was closed, the acker answers `Confirmed`.
+    /// After its source was closed, the acker returns `Confirmed`.
     ClosedSaysConfirmed,
-    /// `is_lost` is true although the delivery is ours.
+    /// `is_lost` returns `true` for a current delivery.
     IsLostLies,
 
     // Source
-    /// What was unsettled when the connection was cut is gone.
+    /// Unsettled messages are lost when the connection is cut.
     CutLosesUnsettled,
-    /// What was unsettled when the source was dropped or closed is gone.
+    /// Unsettled messages are lost when the source is dropped or closed.
     CloseLosesUnsettled,
-    /// What was held back for later when the source was closed is gone.
+    /// Messages held for a delay are lost when the source is closed.
     CloseLosesHeld,
     /// Acks are staged, and `close` does not flush them.
     CloseForgetsStaged,
     /// `close` waits until every acker is used.
     CloseWaitsForAckers,
-    /// There is no bound on what is out.
+    /// The number of unsettled deliveries is unlimited.
     PrefetchUnbounded,
-    /// The client pulls in the whole queue, though it hands out no more than the bound.
+    /// The client buffers the whole queue, although its deliveries respect the prefetch.
     ClientBuffersAll,
-    /// What is held back for later does not count for the bound.
+    /// Messages held for a delay do not count towards the prefetch.
     HeldNotCounted,
-    /// The capabilities name another bound.
+    /// The capabilities report the wrong prefetch.
     PrefetchFigureWrong,
-    /// A dropped `recv` has taken a delivery.
+    /// Cancelling `recv` loses a delivery.
     RecvNotCancelSafe,
-    /// `recv` hands out more than was asked for.
+    /// `recv` returns more than `max` deliveries.
     RecvIgnoresMax,
-    /// `recv` waits until it has as many as were asked for.
+    /// `recv` waits until it has `max` deliveries.
     RecvWaitsToFill,
     /// `recv(0)` waits for ever.
     RecvZeroHangs,
-    /// The newest comes first.
+    /// The newest message is delivered first.
     OrderReversed,
-    /// A message that comes again says that it was never handed out.
+    /// A redelivery is reported as a first delivery.
     AgainSaysFirst,
-    /// A message that comes first says that it was handed out before.
+    /// A first delivery is reported as a redelivery.
     FirstSaysAgain,
     /// A cut connection ends the source.
     CutEndsSource,
-    /// A cut connection is never made again.
+    /// The source does not reconnect.
     NoReconnect,
-    /// Health stays up while the broker is away.
+    /// Health stays up while the broker is unavailable.
     HealthUpWhileDown,
     /// Health stays down although the source is subscribed again.
     HealthStaysDown,
-    /// A queue that is deleted and made again is not read again.
+    /// The source does not resubscribe to a recreated queue.
     RecreatedNotRead,
     /// Every process of a consumer gets every message.
     EveryProcessGetsAll,
-    /// A message that two subscriptions want goes to one of them.
+    /// A message routed to two subscriptions reaches only one.
     OneCopyForAll,
 
     // Message
-    /// An empty body comes out absent.
+    /// An empty body is delivered as absent.
     EmptyBecomesAbsent,
-    /// An absent body comes out empty.
+    /// An absent body is delivered as empty.
     AbsentBecomesEmpty,
     /// A body is treated as UTF-8 text.
     BodyIsText,
-    /// A body is cut after 64 KiB.
+    /// A body is truncated to 64 KiB.
     BodyIsCut,
-    /// All whole numbers in headers become 64 bits wide.
+    /// All integer headers are widened to 64 bits.
     HeaderWidthLost,
-    /// A header that is not a plain value is dropped.
+    /// List and table headers are dropped.
     NestedHeaderDropped,
-    /// Of several headers of one name the last one is kept.
+    /// Only the last value of a repeated header is kept.
     RepeatedHeaderLost,
     /// The key is treated as UTF-8 text.
     KeyIsText,
@@ -129,9 +129,9 @@ switches! {
     IdInvented,
     /// Native properties are dropped.
     NativeLost,
-    /// Fields that command a broker are sent.
+    /// `Message::commands` are sent to the broker.
     CommandsSent,
-    /// The origin names the queue instead of what was published to.
+    /// The origin names the queue instead of the publish destination.
     OriginIsQueue,
 
     // Publisher
@@ -139,68 +139,68 @@ switches! {
     UnroutableSaysOk,
     /// A message that was refused is confirmed.
     RefusedSaysOk,
-    /// A refusal that may pass is called final.
+    /// A temporary refusal is reported as permanent.
     RefusedForGood,
     /// A message that is too large is confirmed.
     TooLargeSaysOk,
-    /// A message that is too large gets an answer that asks to try again.
+    /// A message that is too large gets a retryable error.
     TooLargeSaysUnknown,
-    /// With several publishes in flight each gets the answer of another.
+    /// Concurrent publishes get each other's results.
     AnswersSwapped,
     /// After one refused publish all others fail.
     BadPublishBreaksPublisher,
-    /// A publish waits for its answer without a bound.
+    /// A publish has no timeout.
     PublishNeverEnds,
-    /// A publish whose answer did not come is confirmed.
+    /// An unconfirmed publish is reported as confirmed.
     UnknownSaysOk,
-    /// A publish whose answer did not come is sent again.
+    /// An unconfirmed publish is resent.
     HiddenRetry,
-    /// Each publish is kept twice.
+    /// Each message is stored twice.
     PublishTwice,
-    /// A publish is confirmed and the message forgotten.
+    /// A message is confirmed but not stored.
     PublishForgets,
-    /// What was confirmed is forgotten when the broker restarts.
+    /// Confirmed messages are lost when the broker restarts.
     RestartForgets,
     /// A cut connection ends the publisher.
     CutEndsPublisher,
 
     // Tiers
-    /// A tier lets its messages go at once.
+    /// A retry tier applies no delay.
     TierComesAtOnce,
-    /// What comes again goes the way it came at first: to all consumers.
+    /// A retry follows the original route and reaches all consumers.
     AgainToEverybody,
 
     // Broker
-    /// The source calls the product by another name than the broker.
+    /// The source and the broker report different `product` names.
     NamesDiffer,
-    /// Opening waits for a broker that is away instead of saying so.
+    /// Opening waits for an unavailable broker instead of failing.
     OpenHangs,
-    /// A broker that is away is called a setting that somebody must change.
+    /// An unavailable broker is reported as a non-retryable error.
     AwayIsFinal,
     /// Opening a source settles the first message.
     OpenSettles,
-    /// Opening a source makes its queue.
+    /// Opening a source creates its queue.
     OpenDeclares,
     /// Declaring again empties the queue.
     DeclareEmpties,
-    /// Declaring over other settings is accepted.
+    /// Declaring accepts an existing queue with different settings.
     DeclareAcceptsOther,
-    /// A check makes what is missing.
+    /// `check` creates missing topology.
     CheckDeclares,
-    /// A check finds something although all is well.
+    /// `check` reports a finding for a correct topology.
     CheckCriesWolf,
-    /// A check does not see that the source is missing.
+    /// `check` does not report a missing source.
     CheckBlindToSource,
-    /// A check does not see that the dead-letter destination is missing.
+    /// `check` does not report a missing dead-letter destination.
     CheckBlindToDeadLetter,
-    /// A check does not see that a route is missing.
+    /// `check` does not report a missing binding.
     CheckBlindToRoute,
-    /// A check does not see a limit that drops messages.
+    /// `check` does not report a limit that drops messages.
     CheckBlindToLimit,
-    /// The dead-letter destination takes messages and keeps none.
+    /// The dead-letter destination confirms messages without storing them.
     DeadLettersVanish,
-    /// All consumers have one dead-letter destination.
+    /// All consumers share one dead-letter destination.
     DeadLettersMixed,
-    /// Handing out a dead letter removes it.
+    /// Delivering a dead letter removes it.
     DeadLettersLeave,
 }

@@ -1,11 +1,11 @@
-//! The broker's time.
+//! The broker's clock.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::server::Server;
 
-/// The broker's clock. With [`Time::Virtual`](crate::Time::Virtual) it stands still until somebody moves it.
+/// The broker's clock. With [`Time::Virtual`](crate::Time::Virtual), only [`advance`](Self::advance) moves it.
 #[derive(Clone, Debug)]
 pub struct Clock {
     server: Arc<Server>,
@@ -16,13 +16,13 @@ impl Clock {
         Self { server }
     }
 
-    /// How much time has passed since the broker was made.
+    /// Returns the time since the broker was created.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.server.lock().now
     }
 
-    /// Moves the clock and wakes everybody for whom something became due.
+    /// Advances the clock and wakes any task whose wait has ended.
     pub fn advance(&self, by: Duration) {
         self.server.update(|state| state.now += by);
     }

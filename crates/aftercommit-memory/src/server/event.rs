@@ -1,65 +1,64 @@
-//! What happened, in order, so that a test can check publish → confirm → settle.
+//! The broker's event log, from which a test can check the order of publish, confirm and settle.
 
 use bytes::Bytes;
 
 use aftercommit_core::{Destination, Redelivery};
 
-/// Names one message inside the broker: ascending in the order of publishing. Copies in several
-/// queues have the same position.
+/// Identifies a message within the broker, ascending in publish order. Copies in different queues share a position.
 pub type Position = u64;
 
-/// One thing that happened.
+/// An entry in the broker's event log.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Event {
-    /// A message was kept in these queues.
+    /// A message was stored.
     Published {
         /// Where it was sent.
         destination: Destination,
         /// The message's native id.
         id: Option<Bytes>,
-        /// Which message.
+        /// The message's position.
         position: Position,
-        /// The queues that keep it.
+        /// The queues that store it.
         queues: Vec<String>,
     },
-    /// Its publisher was told so.
+    /// A publish was confirmed.
     Confirmed {
-        /// Which message.
+        /// The message's position.
         position: Position,
     },
-    /// A message was handed out.
+    /// A message was delivered.
     Delivered {
-        /// From which queue.
+        /// The queue.
         queue: String,
         /// The message's native id.
         id: Option<Bytes>,
-        /// Which message.
+        /// The message's position.
         position: Position,
-        /// Whether it had been handed out before.
+        /// Whether this is a redelivery.
         again: bool,
     },
     /// A message was acknowledged and removed.
     Settled {
-        /// From which queue.
+        /// The queue.
         queue: String,
         /// The message's native id.
         id: Option<Bytes>,
-        /// Which message.
+        /// The message's position.
         position: Position,
     },
-    /// A message was given back.
+    /// A message was released for redelivery.
     GivenBack {
-        /// To which queue.
+        /// The queue.
         queue: String,
         /// The message's native id.
         id: Option<Bytes>,
-        /// Which message.
+        /// The message's position.
         position: Position,
-        /// For when.
+        /// When it is to be redelivered.
         when: Redelivery,
     },
-    /// An acker was used whose delivery was no longer its own.
+    /// A stale acker was used.
     Lost {
         /// The queue it came from.
         queue: String,
@@ -68,7 +67,7 @@ pub enum Event {
     Cut,
     /// A subscription was closed.
     Closed {
-        /// Of which queue.
+        /// The queue.
         queue: String,
     },
 }

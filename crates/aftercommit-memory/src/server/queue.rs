@@ -1,4 +1,4 @@
-//! One queue: what is in it and what may be handed out.
+//! A queue and its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,12 +7,12 @@ use aftercommit_core::Message;
 
 use crate::server::event::Position;
 
-/// How many messages a queue may hold, and what happens to the next one.
+/// A queue's length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// The most messages, settled ones not counted.
+    /// The maximum number of messages, ready or unsettled.
     pub most: usize,
-    /// What happens beyond.
+    /// What happens when the limit is reached.
     pub overflow: Overflow,
 }
 
@@ -21,23 +21,23 @@ pub struct Limit {
 pub enum Overflow {
     /// It refuses the new message.
     Refuse,
-    /// It drops the oldest message: a setting that breaks the promise.
+    /// It drops the oldest message, which breaks the delivery guarantee.
     DropOldest,
 }
 
-/// What is in a queue, as seen from outside.
+/// The message counts of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Depth {
-    /// Waiting to be handed out.
+    /// Ready for delivery.
     pub ready: usize,
-    /// Handed out and not settled, those that a client holds back included.
+    /// Delivered but not settled, including those that a client holds for a delay.
     pub unsettled: usize,
-    /// Kept by the broker until they are due.
+    /// Delayed by the broker until they are due.
     pub waiting: usize,
 }
 
 impl Depth {
-    /// All messages that are not settled.
+    /// Returns the total number of messages in the queue.
     #[must_use]
     pub const fn total(self) -> usize {
         self.ready + self.unsettled + self.waiting
@@ -47,13 +47,13 @@ impl Depth {
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) message: Message,
-    /// Whether it was handed out before.
+    /// Whether it was delivered before.
     pub(crate) again: bool,
-    /// How often it was given back. Decides nothing, except with a switch on.
+    /// How often it was released. Used only by `Broken::GiveBackSpendsLimit`.
     pub(crate) given_back: u32,
 }
 
-/// What makes a queue a tier: its messages wait, and then go on to another queue.
+/// Marks a queue as a retry tier: its messages move to `to` after a delay.
 #[derive(Clone, Debug)]
 pub(crate) struct Tier {
     pub(crate) after: Duration,
@@ -74,7 +74,7 @@ impl Queue {
         Self { tier: Some(Tier { after, to }), ..Self::default() }
     }
 
-    /// What has waited long enough, where this is a tier that leads to `queue`.
+    /// Removes the messages that are due, if this is a tier that leads to `queue`.
     pub(crate) fn take_due(&mut self, queue: &str, now: Duration) -> Vec<Message> {
         let mut due = Vec::new();
         while self.tier.as_ref().is_some_and(|tier| tier.to == queue)
@@ -105,7 +105,7 @@ impl Queue {
         if newest { self.ready.pop_last() } else { self.ready.pop_first() }
     }
 
-    /// Back to its place. A message that is gone stays gone.
+    /// Requeues a message at its original position, unless it was removed.
     pub(crate) fn put_back(&mut self, position: Position) {
         if self.entries.contains_key(&position) {
             self.ready.insert(position);
@@ -118,7 +118,7 @@ impl Queue {
         }
     }
 
-    /// What is kept until it is due.
+    /// The delayed messages, with their due times.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &(Duration, Position)> {
         self.waiting.iter()
     }

@@ -1,4 +1,4 @@
-//! What the broker knows: queues, routes, connections, subscribers.
+//! The server's queues, routes, connections and subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) struct Route {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) alive: bool,
-    /// Raised by each cut: who waits for an answer from before will not get it.
+    /// Incremented by each cut, which fails the publishes that still await a confirmation.
     pub(crate) epoch: u64,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct State {
     pub(crate) settings: Settings,
     pub(crate) broken: BTreeSet<Broken>,
     pub(crate) now: Duration,
-    /// When the world's clock was last looked at; [`Time::Virtual`] never does.
+    /// When `now` was last synchronised with the real clock. `None` with [`Time::Virtual`].
     last_sync: Option<Instant>,
     pub(crate) queues: BTreeMap<String, Queue>,
     pub(crate) exchanges: BTreeMap<String, Vec<Route>>,
@@ -40,7 +40,7 @@ pub(crate) struct State {
     pub(crate) reachable: bool,
     pub(crate) stalled: bool,
     pub(crate) confirms_to_lose: usize,
-    /// Answers in flight, for [`Broken::AnswersSwapped`] alone.
+    /// Used only by [`Broken::AnswersSwapped`].
     pub(crate) pending_outcomes: Vec<crate::publisher::Outcome>,
     pub(crate) events: Vec<Event>,
     last: u64,
@@ -75,7 +75,8 @@ impl State {
         }
     }
 
-    /// How long until something becomes due, the deadline with it. What is due already waits for a change, not for time.
+    /// Returns the real time until the next due message or `deadline`. Past due times are ignored: they wait for a
+    /// change.
     pub(crate) fn real_time_until_next(&self, deadline: Duration) -> Option<Duration> {
         self.last_sync?;
         let held = self.subscribers.values().flat_map(|subscriber| subscriber.held.iter());
@@ -101,7 +102,7 @@ impl State {
         number
     }
 
-    /// The connection's epoch while it works; `None` while it does not.
+    /// Returns the connection's epoch, or `None` while it is down.
     pub(crate) fn connected(&self, connection: u64) -> Option<u64> {
         let connection = self.connections.get(&connection).filter(|connection| connection.alive)?;
         self.reachable.then_some(connection.epoch)
@@ -114,7 +115,7 @@ impl State {
         number
     }
 
-    /// Subscribes everyone whose queue and connection are there, and cuts off everyone else.
+    /// Attaches each subscriber whose queue and connection are available, and detaches the rest.
     pub(crate) fn attach_all(&mut self) {
         let numbers: Vec<_> = self.subscribers.keys().copied().collect();
         for number in numbers {
@@ -125,7 +126,7 @@ impl State {
                 && !(again && self.is(Broken::NoReconnect));
             match (attached, possible) {
                 (false, true) => self.attach(number, again),
-                (true, false) => self.detach(number, "the broker or the queue is away"),
+                (true, false) => self.detach(number, "the broker or the queue is unavailable"),
                 (true, true) | (false, false) => {}
             }
         }
@@ -162,7 +163,7 @@ impl State {
         }
     }
 
-    /// Cuts every connection, or one. What is unsettled returns; who can subscribes again at once.
+    /// Cuts one connection, or all. Unsettled messages are requeued, and subscribers reattach immediately if they can.
     pub(crate) fn cut(&mut self, only: Option<u64>) {
         self.events.push(Event::Cut);
         for (number, connection) in &mut self.connections {
@@ -184,7 +185,7 @@ impl State {
         self.attach_all();
     }
 
-    /// Ends a subscription: what is unsettled goes back.
+    /// Ends a subscription and requeues its unsettled messages.
     pub(crate) fn unsubscribe(&mut self, number: u64) {
         let Some(mut subscriber) = self.subscribers.remove(&number) else { return };
         if self.is(Broken::CloseLosesHeld)

@@ -1,4 +1,4 @@
-//! One open subscription as the broker sees it: tags, what is out, what is held back.
+//! The server's view of one subscription: delivery tags, and unsettled and held messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -7,8 +7,8 @@ use aftercommit_core::Signal;
 
 use crate::server::event::Position;
 
-/// Names one delivery on the wire. Tags begin anew with each epoch, as a real broker's do with each
-/// channel: an acker that outlives its epoch has a tag that means another message, or none.
+/// Identifies one delivery. Tags restart with each epoch, as a real broker's do with each channel, so a stale acker's
+/// tag may refer to another message.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     pub(crate) subscriber: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Subscriber {
     pub(crate) unsettled: BTreeMap<u64, Position>,
     pub(crate) held: BTreeSet<(Duration, Position)>,
     pub(crate) staged: Vec<Position>,
-    /// In the client and not handed out: empty, except with a switch on.
+    /// Buffered in the client but not delivered. Used only by `Broken::ClientBuffersAll`.
     pub(crate) buffered: VecDeque<Position>,
     next_tag: u64,
 }
@@ -65,7 +65,7 @@ impl Subscriber {
         self.held.pop_first().map(|(_, position)| position)
     }
 
-    /// Ends the epoch and answers what was unsettled in it.
+    /// Ends the epoch and returns its unsettled messages.
     pub(crate) fn end_epoch(&mut self) -> Vec<Position> {
         self.epoch += 1;
         self.next_tag = 1;

@@ -1,5 +1,5 @@
-//! A small consumer that applies messages to a set and parks those that it cannot apply, crashed
-//! before and after every call over a seam: one effect per id, nothing lost.
+//! Crashes a minimal consumer before and after every broker call, and checks that each id is applied once or
+//! dead-lettered, and that nothing is lost.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -70,7 +70,7 @@ fn is_whole(server: &MemoryBroker, applied: &Applied) {
     assert!((1..=2).contains(&parked), "{parked} copies of one dead letter");
 }
 
-/// A run with a fault, and then a new process that finishes.
+/// Runs a consumer with a fault, then a new one that finishes the work.
 async fn run_with(number: usize, fault: Fault) {
     let (server, applied) = (server().await, Applied::default());
     let script = Script::record().with(number, fault);

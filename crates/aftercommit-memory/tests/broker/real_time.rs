@@ -1,4 +1,4 @@
-//! A broker that lives in the world's time. Tokio's clock is paused, so nothing waits here either.
+//! A broker with `Time::Real`. Tokio's clock is paused, so these tests do not sleep.
 
 use std::time::Duration;
 

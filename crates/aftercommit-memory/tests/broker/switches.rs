@@ -1,6 +1,6 @@
-//! Every switch turns exactly its trials red, and every trial is turned red by some switch.
+//! Each switch must fail exactly the tests listed in `switches.txt`, and each test must fail under some switch.
 //!
-//! `switches.txt` says which. A change there says that a trial began or ceased to see a fault.
+//! A change to that file means that a test started or stopped detecting a fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};

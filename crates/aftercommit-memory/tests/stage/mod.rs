@@ -1,4 +1,4 @@
-//! Memory as the suite sees it: a broker of its own for each trial, virtual time throughout.
+//! The conformance `Stage` for the in-memory broker: one broker per test, in virtual time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use aftercommit_memory::{Broken, Limit, MemoryBroker, Overflow, Settings};
 pub(crate) struct Fixture {
     pub(crate) settings: Settings,
     pub(crate) broken: Option<Broken>,
-    /// Whether everything goes through the fault decorators, without a fault.
+    /// Whether calls pass through the fault decorators, with no fault enabled.
     pub(crate) decorated: bool,
-    /// How long trials wait for what must come. Databases take their time on a busy machine, however quick this broker is.
+    /// How long tests wait for an expected result. A database on a busy machine is slow, however fast this broker is.
     pub(crate) patience: Duration,
 }
 
-/// Enough where time is virtual, and short: with a switch on, trials wait in vain.
+/// Enough in virtual time, and short because tests time out when a switch is on.
 impl Default for Fixture {
     fn default() -> Self {
         let patience = Duration::from_secs(3);
@@ -28,7 +28,7 @@ impl Default for Fixture {
     }
 }
 
-/// tokio's own time is paused: a wait for what never comes ends at once.
+/// Tokio's clock is paused, so a timeout expires immediately.
 pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()
 }
@@ -97,7 +97,7 @@ impl Stage for MemoryStage {
         self.fixture.patience
     }
 
-    /// Beside a database its clock runs several times faster than the world's.
+    /// With a real database, the broker's clock runs several times faster than real time.
     fn delay(&self) -> Duration {
         Duration::from_secs(60)
     }
