@@ -2,10 +2,10 @@
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
+use crate::harness::Stage;
 use crate::order::Order;
 use crate::plan::{Crash, CrashAt};
 use crate::role::{Consume, Method, Part};
-use crate::stage::Stage;
 use crate::tally::Tally;
 use crate::{Counter, Experiment, LabError, Report, Watch};
 

@@ -2,7 +2,7 @@
 //! one text.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod ledger;
+mod common;
 #[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "sqlite")]
@@ -17,9 +17,9 @@ use aftercommit_diagnostics::database_kind;
 use async_trait::async_trait;
 
 use crate::LabError;
-use crate::belonging::Belonging;
+use crate::context::Site;
+use crate::resource::Belonging;
 use crate::role::{Holder, Journal};
-use crate::site::Site;
 
 /// A run's database: the inbox, and the effects, whose table has no unique key: it would hide an inbox that does not
 /// work.

@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use serde::Serialize;
 
+use crate::harness::{Places, Stage};
 use crate::plan::twice;
 use crate::plan::{Crash, CrashAt, Plan};
 use crate::role::{Consume, Method, Part};
-use crate::stage::{Places, Stage};
 use crate::tally::Tally;
 use crate::{LabError, Program, Watch};
 

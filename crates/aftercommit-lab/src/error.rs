@@ -76,7 +76,7 @@ impl LabError {
     fn advice(&self) -> Option<Advice> {
         let source = std::error::Error::source(self);
         #[cfg(feature = "pulsar")]
-        if let Some(error) = source.and_then(|source| source.downcast_ref::<crate::product::PulsarError>()) {
+        if let Some(error) = source.and_then(|source| source.downcast_ref::<crate::broker::PulsarError>()) {
             return Some(error.advice());
         }
         match self {

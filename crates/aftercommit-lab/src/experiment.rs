@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use aftercommit_diagnostics::database_kind;
 
+use crate::broker;
 use crate::card::{Card, Components, ExitCodes};
-use crate::product;
+use crate::harness::{Places, Stage};
 use crate::program::Component;
 use crate::role::{now, snapshot};
-use crate::stage::{Places, Stage};
 use crate::tally::Tally;
 use crate::{Assertion, Counter, LabError, LogLine, Program, Watch};
 
@@ -102,9 +102,9 @@ impl Experiment {
         let name = database_kind(&self.database)?;
         Ok(Components {
             program,
-            broker_client: product::client(&stage.site.product),
+            broker_client: broker::client(&stage.site.product),
             broker,
-            database_client: product::client(name),
+            database_client: broker::client(name),
             database: Component::server(name, &stage.ledger()?.version().await?),
         })
     }

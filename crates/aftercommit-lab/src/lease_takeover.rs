@@ -6,9 +6,9 @@ use aftercommit::inbox::admin::{Entry, Filter};
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
+use crate::harness::Stage;
 use crate::order::Order;
 use crate::role::{Consume, Method, Part};
-use crate::stage::Stage;
 use crate::tally::Tally;
 use crate::{Experiment, LabError, Report, Watch};
 

@@ -105,8 +105,8 @@ impl Process {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::context::Site;
     use crate::role::{Consume, Method, Part};
-    use crate::site::Site;
 
     /// One that ends before it has read what it is told ended like any other, and is asked for its exit code.
     #[tokio::test]

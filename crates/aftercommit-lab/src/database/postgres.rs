@@ -9,13 +9,13 @@ use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_conformance::faults::{FaultyHandler, Script};
 use tokio::time::timeout;
 
-use super::ledger::ledger;
+use super::common::ledger;
 use crate::LabError;
-use crate::belonging::{Belonging, word};
+use crate::context::{CONSUMER, Site};
 use crate::error::timed_out;
 use crate::order::id_of;
+use crate::resource::{Belonging, word};
 use crate::role::Journal;
-use crate::site::{CONSUMER, Site};
 
 /// How long a connection may take to open.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);

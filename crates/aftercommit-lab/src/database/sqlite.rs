@@ -5,11 +5,11 @@ use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_conformance::faults::{FaultyHandler, Script};
 
-use super::ledger::ledger;
+use super::common::ledger;
 use crate::LabError;
+use crate::context::{CONSUMER, Site};
 use crate::order::id_of;
 use crate::role::Journal;
-use crate::site::{CONSUMER, Site};
 
 pub(super) struct Sqlite {
     store: SqliteInbox,
@@ -36,7 +36,7 @@ impl Sqlite {
     }
 
     /// The file goes with the run's folder.
-    const fn place(_: &Self) -> Vec<crate::belonging::Belonging> {
+    const fn place(_: &Self) -> Vec<crate::resource::Belonging> {
         Vec::new()
     }
 }

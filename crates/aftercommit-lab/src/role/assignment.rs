@@ -1,8 +1,8 @@
 use serde::{Deserialize, Serialize};
 
+use crate::context::Site;
 use crate::order::Order;
 use crate::plan::Crash;
-use crate::site::Site;
 
 /// What one process is told. It travels over the process's input, since command lines and environments can be read by
 /// others.

@@ -7,8 +7,8 @@ use super::assignment::{Consume, Method};
 use super::broker::LabBroker;
 use super::journal::Journal;
 use super::{HALTED, naive};
+use crate::context::Site;
 use crate::plan::{Crash, CrashAt};
-use crate::site::Site;
 use crate::{LabError, database};
 
 /// Consumes until it is told to stop, or until the point where it dies.

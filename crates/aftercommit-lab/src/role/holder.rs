@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use super::journal::Journal;
 use crate::LabError;
+use crate::context::Site;
 use crate::database::{self, Ledger};
-use crate::site::Site;
 
 const LEASE: Duration = Duration::from_secs(2);
 

@@ -10,9 +10,9 @@ use aftercommit::{Lease, Message};
 use time::OffsetDateTime;
 
 use crate::LogLine;
+use crate::context::{CONSUMER, PRODUCER, Site};
 use crate::database::Ledger;
 use crate::order::id_of;
-use crate::site::{CONSUMER, PRODUCER, Site};
 
 /// Writes the lines of one process. Clones write for the same one.
 #[derive(Clone)]

@@ -5,8 +5,8 @@ use futures_util::StreamExt;
 
 use super::journal::Journal;
 use crate::LabError;
+use crate::context::Site;
 use crate::order::Order;
-use crate::site::Site;
 
 /// Publishes orders in their order and waits for every answer.
 pub(super) async fn run(

@@ -1,6 +1,6 @@
 //! A queue of RabbitMQ over an AMQP connection of the lab's own.
 
-mod greeting;
+mod handshake;
 mod server;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,9 +15,9 @@ use tokio::time::timeout;
 use self::server::Server;
 use super::{Outside, Sight};
 use crate::LabError;
-use crate::belonging::{Belonging, word};
+use crate::context::{CONSUMER, Site};
 use crate::error::timed_out;
-use crate::site::{CONSUMER, Site};
+use crate::resource::{Belonging, word};
 
 /// How long the server may take for one answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -88,7 +88,7 @@ async fn within<T>(what: &str, call: impl Future<Output = lapin::Result<T>>) -> 
 impl Outside for Rabbit {
     async fn version(&self) -> String {
         let told = match self.server.plain() {
-            Some(place) => timeout(PATIENCE, greeting::version(place)).await.ok().flatten(),
+            Some(place) => timeout(PATIENCE, handshake::version(place)).await.ok().flatten(),
             None => None,
         };
         told.unwrap_or_else(|| "unknown".to_owned())

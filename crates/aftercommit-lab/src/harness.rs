@@ -1,9 +1,9 @@
 //! The places of one run: made before it, looked at during it, removed after it.
 
-mod act;
+mod cleanup;
 mod files;
-mod pulse;
-mod removal;
+mod progress;
+mod steps;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use std::time::Duration;
 use aftercommit::{Broker, connect};
 use tokio::time::timeout;
 
+use self::cleanup::Made;
 use self::files::Files;
-use self::pulse::Pulse;
-use self::removal::Made;
+use self::progress::Pulse;
+use crate::broker::{self, Outside};
+use crate::context::Site;
 use crate::database::{self, Ledger};
 use crate::error::timed_out;
-use crate::product::{self, Outside};
-use crate::site::Site;
 use crate::{Experiment, LabError, Program, Watch, urls};
 
 /// How long making queue and tables may take.
@@ -93,7 +93,7 @@ impl<'a> Stage<'a> {
 
     /// Opens everything. Nothing is made yet.
     async fn connect(&mut self) -> Result<Arc<dyn Broker>, LabError> {
-        self.outside = Some(product::outside(&self.site).await?);
+        self.outside = Some(broker::outside(&self.site).await?);
         let broker = connect(&self.site.broker).await;
         let broker = broker.map_err(LabError::doing("the broker cannot be used"))?;
         self.ledger = Some(database::open(&self.site).await?);

@@ -15,9 +15,9 @@ pub(crate) use pulsar::Error as PulsarError;
 use async_trait::async_trait;
 
 use crate::LabError;
-use crate::belonging::Belonging;
+use crate::context::Site;
 use crate::program::Component;
-use crate::site::Site;
+use crate::resource::Belonging;
 
 /// A run's queue, looked at by nobody who consumes.
 #[async_trait]

@@ -23,7 +23,7 @@ macro_rules! ledger {
                 self.remove_place().await
             }
 
-            fn belongings(&self) -> Vec<crate::belonging::Belonging> {
+            fn belongings(&self) -> Vec<crate::resource::Belonging> {
                 Self::place(self)
             }
 

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 
 use super::{Outside, Sight};
 use crate::LabError;
-use crate::belonging::Belonging;
-use crate::site::Site;
+use crate::context::Site;
+use crate::resource::Belonging;
 
 pub(super) struct File {
     queue: SqlQueue,

@@ -1,6 +1,6 @@
 //! A topic of Kafka, looked at with clients of the lab's own: they join no group and read no message.
 
-mod greeting;
+mod handshake;
 mod server;
 
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use tokio::time::{sleep, timeout};
 use self::server::Server;
 use super::{Outside, Sight};
 use crate::LabError;
-use crate::belonging::{Belonging, word};
-use crate::site::{CONSUMER, Site};
+use crate::context::{CONSUMER, Site};
+use crate::resource::{Belonging, word};
 
 /// How long the server may take for one answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -145,7 +145,7 @@ fn lag(client: &BaseConsumer, topic: &str) -> KafkaResult<u64> {
 impl Outside for Kafka {
     async fn version(&self) -> String {
         let told = match self.server.plain() {
-            Some(place) => timeout(PATIENCE, greeting::levels(place)).await.ok().flatten(),
+            Some(place) => timeout(PATIENCE, handshake::levels(place)).await.ok().flatten(),
             None => None,
         };
         let unknown = "of an unknown version: its protocol does not tell it";

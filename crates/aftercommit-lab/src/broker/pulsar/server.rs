@@ -10,7 +10,7 @@ use ureq::{Agent, Body};
 
 use super::PATIENCE;
 use crate::LabError;
-use crate::belonging::word;
+use crate::resource::word;
 
 const MOST_HOPS: usize = 5;
 const LONGEST_VERSION: usize = 64;

@@ -14,8 +14,8 @@ pub(crate) use self::server::Error;
 use self::server::Server;
 use super::{Outside, Sight};
 use crate::LabError;
-use crate::belonging::{Belonging, word};
-use crate::site::{CONSUMER, Site};
+use crate::context::{CONSUMER, Site};
+use crate::resource::{Belonging, word};
 
 /// How long the server may take for one answer.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -6,9 +6,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Stage;
 use crate::LabError;
+use crate::broker::Sight;
 use crate::plan::Crash;
 use crate::process::{PATIENCE, Process};
-use crate::product::Sight;
 use crate::role::{Assignment, Consume, HALTED, Part};
 use crate::tally::{Tally, is_at_work};
 
