@@ -50,7 +50,7 @@ impl Archive {
             );
             LabError::doing::<std::io::Error>(what)(error)
         };
-        fs::create_dir_all(&group).and_then(|()| try_to_write(&group)).map_err(failed)?;
+        fs::create_dir_all(&group).and_then(|()| check_writable(&group)).map_err(failed)?;
         Ok(Self { group })
     }
 
@@ -88,7 +88,7 @@ impl Archive {
 }
 
 /// As much as a run writes, and nothing of it stays.
-fn try_to_write(folder: &Path) -> std::io::Result<()> {
+fn check_writable(folder: &Path) -> std::io::Result<()> {
     let mut file = tempfile::Builder::new().prefix(".try-").tempfile_in(folder)?;
     file.write_all(&[b' '; 16 << 10])?;
     file.as_file().sync_all()?;

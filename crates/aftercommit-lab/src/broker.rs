@@ -15,18 +15,18 @@ pub(crate) use pulsar::Error as PulsarError;
 use async_trait::async_trait;
 
 use crate::LabError;
-use crate::context::Site;
+use crate::context::RunContext;
 use crate::program::Component;
-use crate::resource::Belonging;
+use crate::resource::Resource;
 
 /// A run's queue, looked at by nobody who consumes.
 #[async_trait]
-pub(crate) trait Outside: Send + Sync {
+pub(crate) trait BrokerAdmin: Send + Sync {
     /// What the server says it is.
     async fn version(&self) -> String;
 
     /// What is in the queue.
-    async fn look(&self) -> Result<Sight, LabError>;
+    async fn inspect(&self) -> Result<QueueState, LabError>;
 
     /// Whether other processes can write, which a frozen client can prevent only on a queue file.
     async fn is_writable(&self) -> bool {
@@ -37,12 +37,12 @@ pub(crate) trait Outside: Send + Sync {
     async fn remove(&self) -> Result<(), LabError>;
 
     /// What the run made.
-    fn belongings(&self) -> Vec<Belonging>;
+    fn resources(&self) -> Vec<Resource>;
 }
 
 /// What is in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sight {
+pub(crate) struct QueueState {
     /// Waits for a consumer.
     pub(crate) ready: u64,
     /// Whether somebody may hold more, also one who died and of whose death the broker has not heard.
@@ -65,16 +65,16 @@ pub(crate) fn client(product: &str) -> Component {
 }
 
 /// Opens the view from outside.
-pub(crate) async fn outside(site: &Site) -> Result<Box<dyn Outside>, LabError> {
-    match site.product.as_str() {
+pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabError> {
+    match ctx.product.as_str() {
         #[cfg(feature = "rabbitmq")]
-        "rabbitmq" => Ok(Box::new(rabbitmq::Rabbit::open(site).await?)),
+        "rabbitmq" => Ok(Box::new(rabbitmq::Rabbit::open(ctx).await?)),
         #[cfg(feature = "kafka")]
-        "kafka" => Ok(Box::new(kafka::Kafka::open(site).await?)),
+        "kafka" => Ok(Box::new(kafka::Kafka::open(ctx).await?)),
         #[cfg(feature = "pulsar")]
-        "pulsar" => Ok(Box::new(pulsar::Pulsar::open(site).await?)),
+        "pulsar" => Ok(Box::new(pulsar::Pulsar::open(ctx).await?)),
         #[cfg(feature = "sqlqueue")]
-        "sqlqueue" => Ok(Box::new(sqlqueue::File::open(site).await?)),
+        "sqlqueue" => Ok(Box::new(sqlqueue::File::open(ctx).await?)),
         other => Err(LabError::Usage(format!("the lab does not know the product {other:?}"))),
     }
 }

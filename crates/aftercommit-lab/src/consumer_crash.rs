@@ -2,10 +2,10 @@
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
-use crate::harness::Stage;
+use crate::harness::Harness;
 use crate::order::Order;
 use crate::plan::{Crash, CrashAt};
-use crate::role::{Consume, Method, Part};
+use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
 use crate::{Counter, Experiment, LabError, Report, Watch};
 
@@ -28,7 +28,7 @@ impl Experiment {
         let method = self.counter.map_or(Method::Inbox, Counter::method);
         self.run(
             (Self::CONSUMER_CRASH, "orders.crash"),
-            async |stage| steps(stage, method).await,
+            async |harness| steps(harness, method).await,
             watch,
             interrupted,
         )
@@ -36,18 +36,18 @@ impl Experiment {
     }
 }
 
-async fn steps(stage: &Stage<'_>, method: Method) -> Result<Findings, LabError> {
+async fn steps(harness: &Harness<'_>, method: Method) -> Result<Findings, LabError> {
     let mut tally = Tally::default();
     let sends = (1..=3).map(Order).collect();
-    let producer = stage.publish(Part::Producer { sends, at_once: 1 }, &mut tally).await?;
-    let part = Consume { method, prefetch: 1, crash: None, spared: Vec::new() };
+    let producer = harness.publish(Role::Producer { sends, at_once: 1 }, &mut tally).await?;
+    let role = Consume { method, prefetch: 1, crash: None, spared: Vec::new() };
     let crash = Crash { at: CrashAt::BeforeConfirm, nth: 0 };
-    let crashed = stage.crash(part.clone(), crash, &mut tally).await?;
-    stage.at_rest().await?;
-    let after_crash = take_snapshot(stage, &mut tally).await?.len();
-    let drained = stage.drain(part, &mut tally).await?;
-    let depth = stage.at_rest().await?.ready;
-    let rows = take_snapshot(stage, &mut tally).await?;
+    let crashed = harness.crash(role.clone(), crash, &mut tally).await?;
+    harness.wait_until_idle().await?;
+    let after_crash = take_snapshot(harness, &mut tally).await?.len();
+    let drained = harness.drain(role, &mut tally).await?;
+    let depth = harness.wait_until_idle().await?.ready;
+    let rows = take_snapshot(harness, &mut tally).await?;
     let mut once: Vec<_> = rows.iter().map(|(message_id, _)| message_id).collect();
     once.dedup();
     let figures = vec![
@@ -59,7 +59,7 @@ async fn steps(stage: &Stage<'_>, method: Method) -> Result<Findings, LabError> 
         ("duplicatesApplied", 0, number(rows.len() - once.len())),
         ("uniqueMessageIds", 3, number(tally.received_ids.len())),
         ("business_rows", 3, number(rows.len())),
-        ("processed_rows", 3, number(stage.ledger()?.processed().await?)),
+        ("processed_rows", 3, number(harness.db()?.processed().await?)),
         ("queueDepthAfter", 0, number(depth)),
         ("consumerExitCode", 0, i64::from(drained)),
     ];

@@ -16,7 +16,7 @@ pub(crate) const PRODUCER: &str = "order-service";
 /// What every process of a run knows. Holds URLs, which may have passwords in them: no `Debug`, and never on a command
 /// line.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Site {
+pub(crate) struct RunContext {
     /// The experiment's name.
     pub(crate) lab: String,
     /// The broker's product.
@@ -31,7 +31,7 @@ pub(crate) struct Site {
     pub(crate) run: String,
 }
 
-impl Site {
+impl RunContext {
     /// The name of exchange and queue, or of the topic, at the broker.
     pub(crate) fn queue(&self) -> String {
         format!("{}.{}", self.destination, self.run)

@@ -17,14 +17,14 @@ use aftercommit_diagnostics::database_kind;
 use async_trait::async_trait;
 
 use crate::LabError;
-use crate::context::Site;
-use crate::resource::Belonging;
+use crate::context::RunContext;
+use crate::resource::Resource;
 use crate::role::{Holder, Journal};
 
 /// A run's database: the inbox, and the effects, whose table has no unique key: it would hide an inbox that does not
 /// work.
 #[async_trait]
-pub(crate) trait Ledger: Send + Sync {
+pub(crate) trait RunDatabase: Send + Sync {
     /// What the server says it is.
     async fn version(&self) -> Result<String, LabError>;
 
@@ -35,7 +35,7 @@ pub(crate) trait Ledger: Send + Sync {
     async fn remove(&self) -> Result<(), LabError>;
 
     /// What the run made, where that is not in the run's folder.
-    fn belongings(&self) -> Vec<Belonging>;
+    fn resources(&self) -> Vec<Resource>;
 
     /// Message id and order of every effect, by message.
     async fn effects(&self) -> Result<Vec<(String, String)>, LabError>;
@@ -82,12 +82,12 @@ pub(crate) trait Ledger: Send + Sync {
 }
 
 /// Opens it. Nothing is made yet.
-pub(crate) async fn open(site: &Site) -> Result<Arc<dyn Ledger>, LabError> {
-    match database_kind(&site.database)? {
+pub(crate) async fn open(ctx: &RunContext) -> Result<Arc<dyn RunDatabase>, LabError> {
+    match database_kind(&ctx.database)? {
         #[cfg(feature = "postgres")]
-        "postgres" => Ok(Arc::new(postgres::open(site).await?)),
+        "postgres" => Ok(Arc::new(postgres::open(ctx).await?)),
         #[cfg(feature = "sqlite")]
-        "sqlite" => Ok(Arc::new(sqlite::open(site).await?)),
+        "sqlite" => Ok(Arc::new(sqlite::open(ctx).await?)),
         other => Err(LabError::Usage(format!("the lab does not know the database {other:?}"))),
     }
 }

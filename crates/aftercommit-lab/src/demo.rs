@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use serde::Serialize;
 
-use crate::harness::{Places, Stage};
+use crate::harness::{Harness, HarnessConfig};
 use crate::plan::twice;
 use crate::plan::{Crash, CrashAt, Plan};
-use crate::role::{Consume, Method, Part};
+use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
 use crate::{LabError, Program, Watch};
 
@@ -108,38 +108,38 @@ impl Demo {
     /// each time it is ready is an interruption: the first ends the run and removes what it made, a second one during that
     /// names what is left and ends at once.
     pub async fn run(&self, watch: &dyn Watch, interrupted: impl AsyncFnMut()) -> Result<Figures, LabError> {
-        let places = Places {
+        let config = HarnessConfig {
             lab: "demo",
             destination: "orders.demo",
             partitions: 3,
             broker: self.broker.clone(),
             database: self.database.clone(),
         };
-        let stage = Stage::new(places, self.program.clone(), watch)?;
-        stage.run(async |stage| self.act(stage).await, interrupted).await
+        let harness = Harness::new(config, self.program.clone(), watch)?;
+        harness.run(async |harness| self.execute(harness).await, interrupted).await
     }
 
-    async fn act(&self, stage: &Stage<'_>) -> Result<Figures, LabError> {
+    async fn execute(&self, harness: &Harness<'_>) -> Result<Figures, LabError> {
         let start = Instant::now();
         let mut tally = Tally::default();
         let Plan { sends, crashes } = Plan::of_seed(self.seed);
         let spared = twice(&sends);
-        let (product, messages) = (&stage.site.product, sends.len());
-        stage.watch.step(&format!("publishing {messages} messages to {product}"));
-        stage.publish(Part::Producer { sends, at_once: 50 }, &mut tally).await?;
+        let (product, messages) = (&harness.ctx.product, sends.len());
+        harness.watch.step(&format!("publishing {messages} messages to {product}"));
+        harness.publish(Role::Producer { sends, at_once: 50 }, &mut tally).await?;
         let twice = tally.published - length(tally.published_ids.len());
-        stage.watch.step(&format!("published {}, {twice} of them for the second time", tally.published));
+        harness.watch.step(&format!("published {}, {twice} of them for the second time", tally.published));
         let method = if self.confirm_first { Method::ConfirmFirst } else { Method::Inbox };
-        let part = Consume { method, prefetch: 10, crash: None, spared };
+        let role = Consume { method, prefetch: 10, crash: None, spared };
         for (number, crash) in crashes.iter().enumerate() {
-            let code = stage.crash(part.clone(), *crash, &mut tally).await?;
-            let at = self.place(*crash);
-            stage.watch.step(&format!("crash {}: {at}, exit code {code}; started again", number + 1));
+            let code = harness.crash(role.clone(), *crash, &mut tally).await?;
+            let at = self.crash_point(*crash);
+            harness.watch.step(&format!("crash {}: {at}, exit code {code}; started again", number + 1));
         }
-        stage.drain_in_good_order(part, &mut tally).await?;
-        let depth = stage.at_rest().await?.ready;
-        stage.watch.step(&format!("drained: {} deliveries in all", tally.received));
-        let rows = stage.ledger()?.effects().await?;
+        harness.drain_cleanly(role, &mut tally).await?;
+        let depth = harness.wait_until_idle().await?.ready;
+        harness.watch.step(&format!("drained: {} deliveries in all", tally.received));
+        let rows = harness.db()?.effects().await?;
         let with_effect: BTreeSet<&String> = rows.iter().map(|(message_id, _)| message_id).collect();
         let lost = tally.published_ids.iter().filter(|id| !with_effect.contains(id)).count();
         Ok(Figures {
@@ -155,11 +155,11 @@ impl Demo {
             crashes: length(crashes.len()),
             seed: self.seed,
             duration_ms: u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX),
-            product: stage.site.product.clone(),
+            product: harness.ctx.product.clone(),
         })
     }
 
-    const fn place(&self, crash: Crash) -> &'static str {
+    const fn crash_point(&self, crash: Crash) -> &'static str {
         match (self.confirm_first, crash.at) {
             (true, _) => "between confirm and commit",
             (false, CrashAt::BeforeConfirm) => "between commit and confirm",

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_helps_only_where_nothing_must_be_changed() {
+    fn only_transient_errors_are_retryable() {
         let refused = |kind: io::ErrorKind| LabError::doing("trying")(io::Error::from(kind)).is_retryable();
         assert!(LabError::Interrupted.is_retryable() && refused(io::ErrorKind::TimedOut));
         assert!(!refused(io::ErrorKind::PermissionDenied) && !LabError::Usage(String::new()).is_retryable());
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_asked_for_what_is_missing_is_told_all_of_it() {
+    fn all_missing_features_are_named() {
         let missing = LabError::NotCompiled(vec!["rabbitmq", "postgres"]);
         assert_eq!(missing.to_string(), "rabbitmq and postgres are not in this build");
         assert!(missing.remedy().unwrap().contains("--features rabbitmq,postgres"));

@@ -6,7 +6,7 @@ use aftercommit_diagnostics::database_kind;
 
 use crate::broker;
 use crate::card::{Card, Components, ExitCodes};
-use crate::harness::{Places, Stage};
+use crate::harness::{Harness, HarnessConfig};
 use crate::program::Component;
 use crate::role::{now, snapshot};
 use crate::tally::Tally;
@@ -58,13 +58,13 @@ impl Experiment {
     pub(crate) async fn run(
         &self,
         (name, destination): (&'static str, &'static str),
-        steps: impl AsyncFnOnce(&Stage<'_>) -> Result<Findings, LabError>,
+        steps: impl AsyncFnOnce(&Harness<'_>) -> Result<Findings, LabError>,
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
     ) -> Result<Report, LabError> {
         Counter::check(self.counter, name)?;
         let start = Instant::now();
-        let places = Places {
+        let config = HarnessConfig {
             lab: name,
             destination,
             // One, so that there is one order.
@@ -72,10 +72,12 @@ impl Experiment {
             broker: self.broker.clone(),
             database: self.database.clone(),
         };
-        let stage = Stage::new(places, self.program.clone(), watch)?;
-        let product = stage.site.product.clone();
-        let act = async |stage: &Stage<'_>| Ok((self.components(stage).await?, steps(stage).await?));
-        let (components, Findings { tally, exit_codes, figures }) = stage.run(act, interrupted).await?;
+        let harness = Harness::new(config, self.program.clone(), watch)?;
+        let product = harness.ctx.product.clone();
+        let all_steps =
+            async |harness: &Harness<'_>| Ok((self.components(harness).await?, steps(harness).await?));
+        let (components, Findings { tally, exit_codes, figures }) =
+            harness.run(all_steps, interrupted).await?;
         let card = Card {
             experiment: name,
             product,
@@ -93,33 +95,33 @@ impl Experiment {
         Ok(Report { lines: tally.lines, card })
     }
 
-    async fn components(&self, stage: &Stage<'_>) -> Result<Components, LabError> {
+    async fn components(&self, harness: &Harness<'_>) -> Result<Components, LabError> {
         let program = Component {
             version: concat!("aftercommit ", env!("CARGO_PKG_VERSION")).to_owned(),
             sha256: Some(self.program.digest()?),
         };
-        let broker = Component::server(&stage.site.product, &stage.outside()?.version().await);
+        let broker = Component::server(&harness.ctx.product, &harness.admin()?.version().await);
         let name = database_kind(&self.database)?;
         Ok(Components {
             program,
-            broker_client: broker::client(&stage.site.product),
+            broker_client: broker::client(&harness.ctx.product),
             broker,
             database_client: broker::client(name),
-            database: Component::server(name, &stage.ledger()?.version().await?),
+            database: Component::server(name, &harness.db()?.version().await?),
         })
     }
 }
 
 /// Reads the effects, and logs a line for each.
 pub(crate) async fn take_snapshot(
-    stage: &Stage<'_>,
+    harness: &Harness<'_>,
     tally: &mut Tally,
 ) -> Result<Vec<(String, String)>, LabError> {
     let since = Instant::now();
-    let rows = stage.ledger()?.effects().await?;
+    let rows = harness.db()?.effects().await?;
     for (message_id, order) in &rows {
-        let line = snapshot(&stage.site, message_id, order, since);
-        stage.watch.line(&line);
+        let line = snapshot(&harness.ctx, message_id, order, since);
+        harness.watch.line(&line);
         tally.add(line);
     }
     Ok(rows)

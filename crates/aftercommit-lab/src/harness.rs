@@ -13,34 +13,34 @@ use std::time::Duration;
 use aftercommit::{Broker, connect};
 use tokio::time::timeout;
 
-use self::cleanup::Made;
+use self::cleanup::Created;
 use self::files::Files;
-use self::progress::Pulse;
-use crate::broker::{self, Outside};
-use crate::context::Site;
-use crate::database::{self, Ledger};
+use self::progress::Progress;
+use crate::broker::{self, BrokerAdmin};
+use crate::context::RunContext;
+use crate::database::{self, RunDatabase};
 use crate::error::timed_out;
 use crate::{Experiment, LabError, Program, Watch, urls};
 
 /// How long making queue and tables may take.
-const MAKING: Duration = Duration::from_secs(30);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One run.
-pub(crate) struct Stage<'a> {
-    pub(crate) site: Site,
+pub(crate) struct Harness<'a> {
+    pub(crate) ctx: RunContext,
     pub(crate) program: Program,
     pub(crate) watch: &'a dyn Watch,
     files: Files,
-    outside: Option<Box<dyn Outside>>,
-    ledger: Option<Arc<dyn Ledger>>,
-    made: Made,
-    pulse: Pulse,
+    admin: Option<Box<dyn BrokerAdmin>>,
+    db: Option<Arc<dyn RunDatabase>>,
+    created: Created,
+    progress: Progress,
     /// Somebody interrupted the making twice.
-    in_a_hurry: AtomicBool,
+    skip_cleanup: AtomicBool,
 }
 
 /// What a run is made of.
-pub(crate) struct Places {
+pub(crate) struct HarnessConfig {
     pub(crate) lab: &'static str,
     pub(crate) destination: &'static str,
     /// Into how many parts a queue is divided, where the product has such.
@@ -49,77 +49,81 @@ pub(crate) struct Places {
     pub(crate) database: String,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Harness<'a> {
     /// Chooses names. Nothing is made yet but a folder for files, if there are any.
-    pub(crate) fn new(places: Places, program: Program, watch: &'a dyn Watch) -> Result<Self, LabError> {
-        let product = urls::broker_of(&places.broker)?;
+    pub(crate) fn new(
+        config: HarnessConfig,
+        program: Program,
+        watch: &'a dyn Watch,
+    ) -> Result<Self, LabError> {
+        let product = urls::broker_of(&config.broker)?;
         let mut files = Files::default();
-        let database = match urls::database_of(&places.database)? {
+        let database = match urls::database_of(&config.database)? {
             "sqlite" => format!("sqlite:{}", files.in_url("inventory.db")?),
-            _ => places.database,
+            _ => config.database,
         };
         let broker = match product {
             // What a dead consumer held comes again after so many seconds.
             "sqlqueue" => format!("sqlqueue:{}?visibility=1", files.in_url("queue.db")?),
             // Its consumers overlap, and static members with one id would fence each other.
-            "kafka" if places.lab == Experiment::LEASE_TAKEOVER => {
-                urls::kafka_of_a_run(&places.broker, places.partitions)
+            "kafka" if config.lab == Experiment::LEASE_TAKEOVER => {
+                urls::kafka_run_url(&config.broker, config.partitions)
             }
-            "kafka" => urls::kafka_of_a_run(&places.broker, places.partitions) + urls::STATIC_MEMBER,
-            "pulsar" => urls::pulsar_of_a_run(&places.broker, places.partitions),
-            _ => places.broker,
+            "kafka" => urls::kafka_run_url(&config.broker, config.partitions) + urls::STATIC_MEMBER,
+            "pulsar" => urls::pulsar_run_url(&config.broker, config.partitions),
+            _ => config.broker,
         };
-        let site = Site {
-            lab: places.lab.to_owned(),
+        let ctx = RunContext {
+            lab: config.lab.to_owned(),
             product: product.to_owned(),
             broker,
             database,
-            destination: places.destination.to_owned(),
+            destination: config.destination.to_owned(),
             routes: urls::has_routes(product),
             run: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
         };
         Ok(Self {
-            site,
+            ctx,
             program,
             watch,
             files,
-            outside: None,
-            ledger: None,
-            made: Made::default(),
-            pulse: Pulse::default(),
-            in_a_hurry: AtomicBool::new(false),
+            admin: None,
+            db: None,
+            created: Created::default(),
+            progress: Progress::default(),
+            skip_cleanup: AtomicBool::new(false),
         })
     }
 
     /// Opens everything. Nothing is made yet.
     async fn connect(&mut self) -> Result<Arc<dyn Broker>, LabError> {
-        self.outside = Some(broker::outside(&self.site).await?);
-        let broker = connect(&self.site.broker).await;
+        self.admin = Some(broker::admin(&self.ctx).await?);
+        let broker = connect(&self.ctx.broker).await;
         let broker = broker.map_err(LabError::doing("the broker cannot be used"))?;
-        self.ledger = Some(database::open(&self.site).await?);
+        self.db = Some(database::open(&self.ctx).await?);
         Ok(broker)
     }
 
     /// Makes queue and tables.
-    async fn make(&self, broker: Arc<dyn Broker>) -> Result<(), LabError> {
-        let making = async {
-            let subscription = self.site.subscription().map_err(LabError::doing("naming the queue"))?;
-            self.made.queue.store(true, Ordering::Relaxed);
+    async fn create(&self, broker: Arc<dyn Broker>) -> Result<(), LabError> {
+        let creating = async {
+            let subscription = self.ctx.subscription().map_err(LabError::doing("naming the queue"))?;
+            self.created.queue.store(true, Ordering::Relaxed);
             let declared = broker.declare(&subscription).await;
-            declared.map_err(LabError::doing(format!("making the queue {}", self.site.queue())))?;
-            self.made.tables.store(true, Ordering::Relaxed);
-            self.ledger()?.create().await
+            declared.map_err(LabError::doing(format!("making the queue {}", self.ctx.queue())))?;
+            self.created.tables.store(true, Ordering::Relaxed);
+            self.db()?.create().await
         };
-        let late = format!("queue and tables were not made within {MAKING:?}");
-        timeout(MAKING, making).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
+        let late = format!("queue and tables were not made within {SETUP_TIMEOUT:?}");
+        timeout(SETUP_TIMEOUT, creating).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
     }
 
-    pub(crate) fn outside(&self) -> Result<&dyn Outside, LabError> {
-        self.outside.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
+    pub(crate) fn admin(&self) -> Result<&dyn BrokerAdmin, LabError> {
+        self.admin.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
     }
 
-    pub(crate) fn ledger(&self) -> Result<&dyn Ledger, LabError> {
-        self.ledger.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
+    pub(crate) fn db(&self) -> Result<&dyn RunDatabase, LabError> {
+        self.db.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
     }
 
     /// Runs what is to be done here, unless somebody interrupts it, and removes everything afterwards, whatever came of
@@ -127,44 +131,44 @@ impl<'a> Stage<'a> {
     /// removing.
     pub(crate) async fn run<T>(
         mut self,
-        act: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
+        steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
         mut interrupted: impl AsyncFnMut(),
     ) -> Result<T, LabError> {
-        let mut acted = self.play(act, &mut interrupted).await;
+        let mut outcome = self.execute(steps, &mut interrupted).await;
         let mut removed = Err(LabError::Interrupted);
-        if !self.in_a_hurry.load(Ordering::Relaxed) {
-            self.pulse.doing("removing what the run made");
-            let mut removing = pin!(self.pulse.beside(self.watch, self.tear_down()));
-            removed = unless(&mut interrupted, &mut removing).await;
+        if !self.skip_cleanup.load(Ordering::Relaxed) {
+            self.progress.set_activity("removing what the run made");
+            let mut removing = pin!(self.progress.report_during(self.watch, self.tear_down()));
+            removed = interruptible(&mut interrupted, &mut removing).await;
             // One that comes only now is the first: what it asks for is being done.
-            if is_interrupted(&removed) && !is_interrupted(&acted) {
-                acted = Err(LabError::Interrupted);
-                removed = unless(&mut interrupted, removing).await;
+            if is_interrupted(&removed) && !is_interrupted(&outcome) {
+                outcome = Err(LabError::Interrupted);
+                removed = interruptible(&mut interrupted, removing).await;
             }
         }
-        self.tell_what_is_left(removed.as_ref().err());
+        self.report_leftovers(removed.as_ref().err());
         let files = self.remove_files();
-        acted.and_then(|acted| removed.and(files).map(|()| acted))
+        outcome.and_then(|outcome| removed.and(files).map(|()| outcome))
     }
 
-    async fn play<T>(
+    async fn execute<T>(
         &mut self,
-        act: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
+        steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
         interrupted: &mut impl AsyncFnMut(),
     ) -> Result<T, LabError> {
-        let broker = unless(interrupted, self.connect()).await?;
+        let broker = interruptible(interrupted, self.connect()).await?;
         // Not left half made at the first interruption: what a server has been asked to make and has not made yet cannot
         // be removed.
-        let mut making = pin!(self.make(broker));
-        match unless(interrupted, &mut making).await {
+        let mut creating = pin!(self.create(broker));
+        match interruptible(interrupted, &mut creating).await {
             Err(LabError::Interrupted) => {
-                let made = unless(interrupted, making).await;
-                self.in_a_hurry.store(is_interrupted(&made), Ordering::Relaxed);
+                let created = interruptible(interrupted, creating).await;
+                self.skip_cleanup.store(is_interrupted(&created), Ordering::Relaxed);
                 return Err(LabError::Interrupted);
             }
-            made => made?,
+            created => created?,
         }
-        unless(interrupted, self.pulse.beside(self.watch, act(self))).await
+        interruptible(interrupted, self.progress.report_during(self.watch, steps(self))).await
     }
 }
 
@@ -173,13 +177,13 @@ const fn is_interrupted<T>(done: &Result<T, LabError>) -> bool {
 }
 
 /// Does it to its end, or to the next interruption.
-async fn unless<T>(
+async fn interruptible<T>(
     interrupted: &mut impl AsyncFnMut(),
-    doing: impl Future<Output = Result<T, LabError>>,
+    task: impl Future<Output = Result<T, LabError>>,
 ) -> Result<T, LabError> {
     tokio::select! {
         biased;
         () = interrupted() => Err(LabError::Interrupted),
-        done = doing => done,
+        done = task => done,
     }
 }

@@ -6,9 +6,9 @@ use aftercommit::inbox::admin::{Entry, Filter};
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
-use crate::harness::Stage;
+use crate::harness::Harness;
 use crate::order::Order;
-use crate::role::{Consume, Method, Part};
+use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
 use crate::{Experiment, LabError, Report, Watch};
 
@@ -26,10 +26,10 @@ impl Experiment {
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
     ) -> Result<Report, LabError> {
-        let holder = Part::Holder { is_fenced: self.counter.is_none() };
+        let holder = Role::Holder { is_fenced: self.counter.is_none() };
         self.run(
             (Self::LEASE_TAKEOVER, "orders.lease"),
-            async |stage| steps(stage, holder).await,
+            async |harness| steps(harness, holder).await,
             watch,
             interrupted,
         )
@@ -37,34 +37,34 @@ impl Experiment {
     }
 }
 
-async fn steps(stage: &Stage<'_>, holder: Part) -> Result<Findings, LabError> {
+async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, LabError> {
     let mut tally = Tally::default();
-    let publish = |copies| Part::Producer { sends: vec![Order(1); copies], at_once: 1 };
-    stage.publish(publish(1), &mut tally).await?;
-    let stale = stage.start_holder(holder.clone(), &mut tally).await?;
-    stage.freeze(&stale).await?;
-    let frozen = entry(stage).await?;
+    let publish = |copies| Role::Producer { sends: vec![Order(1); copies], at_once: 1 };
+    harness.publish(publish(1), &mut tally).await?;
+    let stale = harness.start_holder(holder.clone(), &mut tally).await?;
+    harness.freeze(&stale).await?;
+    let frozen = entry(harness).await?;
 
     // Some brokers need a minute to notice a frozen client, so the successor gets a copy, as from a producer that resends.
-    let producer = stage.publish(publish(COPIES), &mut tally).await?;
-    let successor = stage.start_holder(holder, &mut tally).await?;
-    let taken_over = entry(stage).await?;
+    let producer = harness.publish(publish(COPIES), &mut tally).await?;
+    let successor = harness.start_holder(holder, &mut tally).await?;
+    let taken_over = entry(harness).await?;
 
-    let crashed = stage.stop_holder(stale, &mut tally).await?;
-    let was_told = tally.lines.iter().any(|line| line.get("status") == "lease_lost");
-    let after_waking = entry(stage).await?;
-    let stale_changes = number(take_snapshot(stage, &mut tally).await?.len())
-        + number(stage.ledger()?.processed().await?)
+    let crashed = harness.stop_holder(stale, &mut tally).await?;
+    let saw_loss = tally.lines.iter().any(|line| line.get("status") == "lease_lost");
+    let after_waking = entry(harness).await?;
+    let stale_changes = number(take_snapshot(harness, &mut tally).await?.len())
+        + number(harness.db()?.processed().await?)
         + i64::from((&after_waking.holder, after_waking.failures) != (&taken_over.holder, 0));
 
-    let completed = stage.stop_holder(successor, &mut tally).await?;
-    let rows_at_completion = stage.ledger()?.effects().await?.len();
+    let completed = harness.stop_holder(successor, &mut tally).await?;
+    let rows_at_completion = harness.db()?.effects().await?.len();
     // A transactional consumer acknowledges the remaining copies, which shows that both modes share the inbox record.
-    stage.at_rest().await?;
+    harness.wait_until_idle().await?;
     let drain = Consume { method: Method::Inbox, prefetch: 1, crash: None, spared: Vec::new() };
-    let drained = stage.drain(drain, &mut tally).await?.max(completed);
-    let depth = stage.at_rest().await?.ready;
-    let rows = take_snapshot(stage, &mut tally).await?.len();
+    let drained = harness.drain(drain, &mut tally).await?.max(completed);
+    let depth = harness.wait_until_idle().await?.ready;
+    let rows = take_snapshot(harness, &mut tally).await?.len();
 
     let is_call = |status| matches!(status, "effect_started" | "effect_repeated");
     let calls: Vec<_> = tally.lines.iter().filter(|line| is_call(line.get("status"))).collect();
@@ -79,11 +79,11 @@ async fn steps(stage: &Stage<'_>, holder: Part) -> Result<Findings, LabError> {
             1,
             number(calls.iter().filter(|line| line.get("status") == "effect_repeated").count()),
         ),
-        ("staleHolderToldOfLoss", 1, i64::from(was_told)),
+        ("staleHolderToldOfLoss", 1, i64::from(saw_loss)),
         ("staleHolderChanges", 0, stale_changes),
         ("rowsAtCompletion", 1, number(rows_at_completion)),
         ("business_rows", 1, number(rows)),
-        ("processed_rows", 1, number(stage.ledger()?.processed().await?)),
+        ("processed_rows", 1, number(harness.db()?.processed().await?)),
         ("queueDepthAfter", 0, number(depth)),
         ("consumerExitCode", 0, i64::from(drained)),
     ];
@@ -94,8 +94,8 @@ async fn steps(stage: &Stage<'_>, holder: Part) -> Result<Findings, LabError> {
 const COPIES: usize = 2;
 
 /// The inbox's entry for the order.
-async fn entry(stage: &Stage<'_>) -> Result<Entry, LabError> {
-    let entries = stage.ledger()?.inbox().list(&Filter::default(), 1).await;
+async fn entry(harness: &Harness<'_>) -> Result<Entry, LabError> {
+    let entries = harness.db()?.inbox().list(&Filter::default(), 1).await;
     entries
         .map_err(LabError::doing("reading the lease"))?
         .pop()

@@ -33,7 +33,7 @@ const ABSENT: &str = "-";
 /// One event of a run, as the producer, a consumer or the lab itself tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
-    who: String,
+    origin: String,
     /// In the order of [`KEYS`].
     values: [String; KEYS.len()],
 }
@@ -41,15 +41,15 @@ pub struct LogLine {
 impl LogLine {
     /// A line of somebody, without any value.
     #[must_use]
-    pub fn of(who: &str) -> Self {
-        Self { who: who.to_owned(), values: [(); KEYS.len()].map(|()| ABSENT.to_owned()) }
+    pub fn of(origin: &str) -> Self {
+        Self { origin: origin.to_owned(), values: [(); KEYS.len()].map(|()| ABSENT.to_owned()) }
     }
 
     /// The same with a value. What would break the line is quoted; an empty value is absent.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl AsRef<str>) -> Self {
         if let Some(at) = KEYS.iter().position(|known| *known == key) {
-            self.values[at] = plain(value.as_ref());
+            self.values[at] = escape(value.as_ref());
         }
         self
     }
@@ -68,7 +68,7 @@ impl LogLine {
     }
 }
 
-fn plain(value: &str) -> String {
+fn escape(value: &str) -> String {
     let breaks = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '"' | '=');
     match value {
         "" => ABSENT.to_owned(),
@@ -79,7 +79,7 @@ fn plain(value: &str) -> String {
 
 impl fmt::Display for LogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[{}]", self.who)?;
+        write!(f, "[{}]", self.origin)?;
         KEYS.iter().zip(&self.values).try_for_each(|(key, value)| write!(f, " {key}={value}"))
     }
 }
@@ -88,16 +88,16 @@ impl FromStr for LogLine {
     type Err = LabError;
 
     fn from_str(text: &str) -> Result<Self, LabError> {
-        let wrong = || LabError::failed(format!("not a log line: {text:?}"));
+        let invalid = || LabError::failed(format!("not a log line: {text:?}"));
         let mut words = text.split(' ');
-        let who =
-            words.next().and_then(|word| word.strip_prefix('[')?.strip_suffix(']')).ok_or_else(wrong)?;
-        let mut line = Self::of(who);
+        let origin =
+            words.next().and_then(|word| word.strip_prefix('[')?.strip_suffix(']')).ok_or_else(invalid)?;
+        let mut line = Self::of(origin);
         for (value, key) in line.values.iter_mut().zip(KEYS) {
             let word = words.next().and_then(|word| word.strip_prefix(key)?.strip_prefix('='));
-            word.ok_or_else(wrong)?.clone_into(value);
+            word.ok_or_else(invalid)?.clone_into(value);
         }
-        if words.next().is_some() { Err(wrong()) } else { Ok(line) }
+        if words.next().is_some() { Err(invalid()) } else { Ok(line) }
     }
 }
 
@@ -121,8 +121,8 @@ mod tests {
         let line = LogLine::of("consumer").with("messageId", "a b=\"c\"\n").with("aggregateId", "-");
         assert_eq!(line.to_string().split(' ').count(), 1 + KEYS.len());
         assert_eq!(line.to_string().parse::<LogLine>().unwrap(), line);
-        for wrong in ["", "[x]", "producer timestamp=1", &format!("{line} more=1")] {
-            assert!(wrong.parse::<LogLine>().is_err(), "{wrong}");
+        for invalid in ["", "[x]", "producer timestamp=1", &format!("{line} more=1")] {
+            assert!(invalid.parse::<LogLine>().is_err(), "{invalid}");
         }
     }
 

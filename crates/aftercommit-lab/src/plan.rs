@@ -32,24 +32,24 @@ pub(crate) struct Plan {
 /// How many orders the demonstration has.
 pub(crate) const ORDERS: u32 = 1000;
 /// How many of them are sent twice.
-pub(crate) const TWICE: usize = 200;
+pub(crate) const DUPLICATES: usize = 200;
 
 impl Plan {
     pub(crate) fn of_seed(seed: u64) -> Self {
-        let mut dice = Dice(seed);
+        let mut rng = SplitMix64(seed);
         let mut sends: Vec<Order> = (1..=ORDERS).map(Order).collect();
-        dice.shuffle(&mut sends);
-        let twice: Vec<Order> = sends[..TWICE].to_vec();
-        dice.shuffle(&mut sends);
+        rng.shuffle(&mut sends);
+        let twice: Vec<Order> = sends[..DUPLICATES].to_vec();
+        rng.shuffle(&mut sends);
         for order in twice {
-            let at = dice.below(sends.len() + 1);
+            let at = rng.below(sends.len() + 1);
             sends.insert(at, order);
         }
         let mut kinds =
             [CrashAt::BeforeConfirm, CrashAt::BeforeConfirm, CrashAt::BeforeConfirm, CrashAt::InHandler];
-        dice.shuffle(&mut kinds);
+        rng.shuffle(&mut kinds);
         // Together fewer than there are orders, so that each point is reached.
-        let crashes = kinds.map(|at| Crash { at, nth: 20 + dice.below(180) }).to_vec();
+        let crashes = kinds.map(|at| Crash { at, nth: 20 + rng.below(180) }).to_vec();
         Self { sends, crashes }
     }
 }
@@ -62,9 +62,9 @@ pub(crate) fn twice(sends: &[Order]) -> Vec<Order> {
 }
 
 /// `SplitMix64`: written here so that a seed means the same for ever.
-struct Dice(u64);
+struct SplitMix64(u64);
 
-impl Dice {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -109,9 +109,9 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_is_a_plan() {
+    fn a_seed_determines_the_plan() {
         assert_eq!(Plan::of_seed(7), Plan::of_seed(7));
         assert_ne!(Plan::of_seed(7), Plan::of_seed(8));
-        assert_eq!(Dice(0).next(), 0xe220_a839_7b1d_cdaf, "the published first number of the seed 0");
+        assert_eq!(SplitMix64(0).next(), 0xe220_a839_7b1d_cdaf, "the published first number of the seed 0");
     }
 }

@@ -13,7 +13,7 @@ use crate::role::Assignment;
 use crate::{LabError, LogLine, Program};
 
 /// How long a process may say nothing before it counts as stuck.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running process. It is killed when this is dropped, and ends by itself when the lab is gone.
 pub(crate) struct Process {
@@ -57,9 +57,9 @@ impl Process {
     }
 
     /// As [`line`](Self::line), with an end to the patience.
-    pub(crate) async fn line_in_time(&mut self) -> Result<Option<LogLine>, LabError> {
-        let late = |_| LabError::failed(format!("a process said nothing for {PATIENCE:?}: it was ended"));
-        timeout(PATIENCE, self.line()).await.map_err(late)?
+    pub(crate) async fn line_or_timeout(&mut self) -> Result<Option<LogLine>, LabError> {
+        let late = |_| LabError::failed(format!("a process said nothing for {TIMEOUT:?}: it was ended"));
+        timeout(TIMEOUT, self.line()).await.map_err(late)?
     }
 
     /// Asks it to shut down gracefully.
@@ -95,8 +95,8 @@ impl Process {
     /// Its exit code once it has ended; a signal counts from 128, as shells do.
     pub(crate) async fn exit_code(mut self) -> Result<i32, LabError> {
         use std::os::unix::process::ExitStatusExt;
-        let late = |_| LabError::failed(format!("a process did not end within {PATIENCE:?}: it was ended"));
-        let ended = timeout(PATIENCE, self.child.wait()).await.map_err(late)?;
+        let late = |_| LabError::failed(format!("a process did not end within {TIMEOUT:?}: it was ended"));
+        let ended = timeout(TIMEOUT, self.child.wait()).await.map_err(late)?;
         let status = ended.map_err(LabError::doing("waiting for a process"))?;
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
     }
@@ -105,15 +105,15 @@ impl Process {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::Site;
-    use crate::role::{Consume, Method, Part};
+    use crate::context::RunContext;
+    use crate::role::{Consume, Method, Role};
 
     /// One that ends before it has read what it is told ended like any other, and is asked for its exit code.
     #[tokio::test]
-    async fn a_process_that_ends_before_it_was_told_anything_has_an_exit_code() {
+    async fn a_process_that_exits_before_reading_its_input_has_an_exit_code() {
         let program = Program::at("/bin/false".into(), "role");
         let text = |text: &str| text.to_owned();
-        let site = Site {
+        let ctx = RunContext {
             lab: text("consumer-crash"),
             product: text("sqlqueue"),
             // More than a pipe holds: the writing waits for a reader, and there will be none.
@@ -124,7 +124,7 @@ mod tests {
             run: text("1"),
         };
         let consume = Consume { method: Method::Inbox, prefetch: 1, crash: None, spared: Vec::new() };
-        let assignment = Assignment { site, part: Part::Consumer(consume) };
+        let assignment = Assignment { ctx, role: Role::Consumer(consume) };
         let mut process = Process::start(&program, &assignment).await.unwrap();
         assert!(process.line().await.unwrap().is_none());
         assert_eq!(process.exit_code().await.unwrap(), 1);

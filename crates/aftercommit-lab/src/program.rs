@@ -41,11 +41,11 @@ impl Program {
     pub(crate) fn digest(&self) -> Result<String, LabError> {
         let reading = || LabError::doing(format!("reading {}", self.path.display()));
         let mut file = File::open(&self.path).map_err(reading())?;
-        let (mut digest, mut part) = (Sha256::new(), vec![0; 1 << 16]);
+        let (mut digest, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
         loop {
-            match file.read(&mut part).map_err(reading())? {
+            match file.read(&mut buffer).map_err(reading())? {
                 0 => break,
-                length => digest.update(&part[..length]),
+                length => digest.update(&buffer[..length]),
             }
         }
         Ok(digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect())

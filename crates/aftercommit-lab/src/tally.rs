@@ -31,8 +31,8 @@ impl Tally {
                 self.received += 1;
                 let again = !self.received_ids.insert(id);
                 // Where the broker has no flag, the second receipt of an id counts.
-                let told = line.get("redelivered");
-                self.redelivered += u64::from(told == "true" || (told == "unknown" && again));
+                let flag = line.get("redelivered");
+                self.redelivered += u64::from(flag == "true" || (flag == "unknown" && again));
             }
             "duplicate_skipped" => self.duplicates += 1,
             "done" => self.done += 1,
@@ -44,7 +44,7 @@ impl Tally {
 }
 
 /// Whether a consumer that wrote these lines has received what it has not finished.
-pub(crate) fn is_at_work(lines: &[LogLine]) -> bool {
+pub(crate) fn has_unfinished(lines: &[LogLine]) -> bool {
     let mut open = BTreeSet::new();
     for line in lines {
         match line.get("status") {
@@ -61,17 +61,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_consumer_is_at_work_until_it_has_finished_all_that_it_received() {
-        let said =
+    fn a_delivery_is_unfinished_until_it_is_done() {
+        let events =
             [("a", "received"), ("b", "received"), ("a", "business_committed"), ("a", "done"), ("b", "done")];
         let lines =
-            said.map(|(id, status)| LogLine::of("consumer").with("messageId", id).with("status", status));
-        let at_work = [0, 1, 4, 5].map(|count| is_at_work(&lines[..count]));
-        assert_eq!(at_work, [false, true, true, false]);
+            events.map(|(id, status)| LogLine::of("consumer").with("messageId", id).with("status", status));
+        let unfinished = [0, 1, 4, 5].map(|count| has_unfinished(&lines[..count]));
+        assert_eq!(unfinished, [false, true, true, false]);
     }
 
     #[test]
-    fn a_product_without_a_flag_has_its_second_receipts_counted() {
+    fn repeated_ids_count_as_redeliveries_without_a_broker_flag() {
         let mut tally = Tally::default();
         for (id, flag) in [("a", "false"), ("a", "true"), ("b", "unknown"), ("b", "unknown"), ("b", "false")]
         {

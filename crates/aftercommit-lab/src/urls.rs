@@ -12,10 +12,10 @@ use crate::LabError;
 /// [`LabError::Usage`] and [`LabError::NotCompiled`]; never with a password.
 pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
     if cfg!(feature = "sqlqueue") && url.starts_with("sqlqueue:") {
-        return nothing_behind(url, "sqlqueue:").map(|()| "sqlqueue");
+        return expect_bare_scheme(url, "sqlqueue:").map(|()| "sqlqueue");
     }
     let product = lasting_broker_of(url)?;
-    ours_are_free(url, ours(product))?;
+    check_reserved_keys(url, reserved_keys(product))?;
     Ok(product)
 }
 
@@ -29,7 +29,7 @@ pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
 
 /// What a run decides itself: which topic it makes, and who reads it from where. Each run has a topic and a group or
 /// subscription of its own.
-fn ours(product: &str) -> &'static [&'static str] {
+fn reserved_keys(product: &str) -> &'static [&'static str] {
     match product {
         "kafka" => &["group", "group_instance_id", "partitions", "start"],
         "pulsar" => &["subscription", "partitions"],
@@ -37,8 +37,8 @@ fn ours(product: &str) -> &'static [&'static str] {
     }
 }
 
-fn ours_are_free(url: &str, ours: &[&str]) -> Result<(), LabError> {
-    match ours.iter().find(|name| has_key(url, name)) {
+fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {
+    match keys.iter().find(|name| has_key(url, name)) {
         Some(name) => Err(LabError::Usage(format!("each run decides about {name} itself: leave it out"))),
         None => Ok(()),
     }
@@ -50,7 +50,7 @@ fn has_key(url: &str, name: &str) -> bool {
 }
 
 /// The default session timeout is the shortest that brokers accept, because a group cannot be deleted before it passes.
-pub(crate) fn kafka_of_a_run(url: &str, partitions: u32) -> String {
+pub(crate) fn kafka_run_url(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
     let session = if has_key(url, "session_timeout") { "" } else { "session_timeout=6000&" };
     format!("{url}{first}{session}partitions={partitions}")
@@ -60,7 +60,7 @@ pub(crate) fn kafka_of_a_run(url: &str, partitions: u32) -> String {
 pub(crate) const STATIC_MEMBER: &str = "&group_instance_id=aftercommit-lab";
 
 /// A topic that is not divided is Pulsar's own default.
-pub(crate) fn pulsar_of_a_run(url: &str, partitions: u32) -> String {
+pub(crate) fn pulsar_run_url(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
     if partitions > 1 { format!("{url}{first}partitions={partitions}") } else { url.to_owned() }
 }
@@ -76,13 +76,13 @@ pub(crate) fn has_routes(name: &str) -> bool {
 /// [`LabError::Usage`] and [`LabError::NotCompiled`]; never with a password.
 pub fn database_of(url: &str) -> Result<&'static str, LabError> {
     match database_kind(url)? {
-        "sqlite" => nothing_behind(url, "sqlite:").map(|()| "sqlite"),
+        "sqlite" => expect_bare_scheme(url, "sqlite:").map(|()| "sqlite"),
         _ => Ok(check_database_url(url)?),
     }
 }
 
 /// A run makes a file of its own: one of somebody's would be left with what the run wrote.
-fn nothing_behind(url: &str, scheme: &str) -> Result<(), LabError> {
+fn expect_bare_scheme(url: &str, scheme: &str) -> Result<(), LabError> {
     if url == scheme {
         return Ok(());
     }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_scheme_is_not_repeated() {
+    fn a_url_without_a_scheme_is_not_echoed() {
         let text = broker_of("secret").unwrap_err().to_string();
         assert!(text.contains("amqp") && !text.contains("secret"), "{text}");
         assert!(broker_of("memory:").unwrap_err().to_string().contains("cannot be shared between processes"));
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn a_run_on_kafka_adds_what_it_decides() {
+    fn a_kafka_run_adds_its_own_settings() {
         for (url, sent) in [
             ("kafka://a,b", "kafka://a,b?session_timeout=6000&"),
             ("kafka://a/?drain=5", "kafka://a/?drain=5&session_timeout=6000&"),
             ("kafka://a?session_timeout=9", "kafka://a?session_timeout=9&"),
         ] {
-            let ours = "partitions=3&group_instance_id=aftercommit-lab";
-            assert_eq!(kafka_of_a_run(url, 3) + STATIC_MEMBER, format!("{sent}{ours}"));
+            let added = "partitions=3&group_instance_id=aftercommit-lab";
+            assert_eq!(kafka_run_url(url, 3) + STATIC_MEMBER, format!("{sent}{added}"));
         }
         assert!(has_routes("rabbitmq") && has_routes("sqlqueue"));
         assert!(!has_routes("kafka") && !has_routes("pulsar"));
@@ -120,8 +120,8 @@ mod tests {
 
     #[cfg(feature = "kafka")]
     #[test]
-    fn what_a_run_decides_about_kafka_is_refused_by_its_name() {
-        for name in ours("kafka") {
+    fn reserved_kafka_keys_are_rejected_by_name() {
+        for name in reserved_keys("kafka") {
             let text = broker_of(&format!("kafka://u:secret@h?drain=5&{name}=1")).unwrap_err().to_string();
             assert!(text.contains(name) && !text.contains("secret"), "{text}");
         }
@@ -129,16 +129,16 @@ mod tests {
     }
 
     #[test]
-    fn a_run_on_pulsar_divides_its_topic_where_there_is_something_to_divide() {
-        assert_eq!(pulsar_of_a_run("pulsar://a", 1), "pulsar://a");
-        assert_eq!(pulsar_of_a_run("pulsar://a", 3), "pulsar://a?partitions=3");
-        assert_eq!(pulsar_of_a_run("pulsar://a/?probe=5", 3), "pulsar://a/?probe=5&partitions=3");
+    fn a_pulsar_topic_is_partitioned_only_above_one_partition() {
+        assert_eq!(pulsar_run_url("pulsar://a", 1), "pulsar://a");
+        assert_eq!(pulsar_run_url("pulsar://a", 3), "pulsar://a?partitions=3");
+        assert_eq!(pulsar_run_url("pulsar://a/?probe=5", 3), "pulsar://a/?probe=5&partitions=3");
     }
 
     #[cfg(feature = "pulsar")]
     #[test]
-    fn what_a_run_decides_about_pulsar_is_refused_by_its_name() {
-        for name in ours("pulsar") {
+    fn reserved_pulsar_keys_are_rejected_by_name() {
+        for name in reserved_keys("pulsar") {
             let text = broker_of(&format!("pulsar://h?token=secret&{name}=1")).unwrap_err().to_string();
             assert!(text.contains(name) && !text.contains("secret"), "{text}");
         }

@@ -17,22 +17,22 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use self::server::Server;
-use super::{Outside, Sight};
+use super::{BrokerAdmin, QueueState};
 use crate::LabError;
-use crate::context::{CONSUMER, Site};
-use crate::resource::{Belonging, word};
+use crate::context::{CONSUMER, RunContext};
+use crate::resource::{Resource, word};
 
 /// How long the server may take for one answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two tries to delete a group whose last member the broker still waits for.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Kafka {
     server: Server,
     clients: Arc<Clients>,
     topic: String,
     /// Which of topic and dead letters are known to be removed.
-    gone: [AtomicBool; 2],
+    is_removed: [AtomicBool; 2],
 }
 
 struct Clients {
@@ -49,12 +49,12 @@ impl Drop for Kafka {
 }
 
 impl Kafka {
-    pub(super) async fn open(site: &Site) -> Result<Self, LabError> {
-        let server = Server::of_url(&site.broker)?;
-        server.is_reached(PATIENCE).await?;
-        let topic = site.queue();
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
+        let server = Server::of_url(&ctx.broker)?;
+        server.check_reachable(TIMEOUT).await?;
+        let topic = ctx.queue();
         let clients = Arc::new(clients(&server, &topic).map_err(LabError::doing("making clients of Kafka"))?);
-        Ok(Self { server, clients, topic, gone: Default::default() })
+        Ok(Self { server, clients, topic, is_removed: Default::default() })
     }
 
     fn dead_letters(&self) -> String {
@@ -73,7 +73,7 @@ impl Kafka {
                     continue;
                 }
             };
-            self.gone[usize::from(name == dead)].store(true, Ordering::Relaxed);
+            self.is_removed[usize::from(name == dead)].store(true, Ordering::Relaxed);
         }
         failed
     }
@@ -92,7 +92,7 @@ impl Kafka {
                     | Code::NotCoordinator
                     | Code::CoordinatorNotAvailable
                     | Code::CoordinatorLoadInProgress,
-                )) => sleep(PAUSE).await,
+                )) => sleep(RETRY_INTERVAL).await,
                 Some((_, code)) => return Err(KafkaError::AdminOp(code)),
             }
         }
@@ -111,27 +111,27 @@ fn group(topic: &str) -> String {
 }
 
 fn options() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+    AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT))
 }
 
 /// How many messages the group has not confirmed. The ends are read after what is committed: what is published in between
 /// counts as not confirmed, and nothing counts as confirmed that is not.
 fn lag(client: &BaseConsumer, topic: &str) -> KafkaResult<u64> {
-    let metadata = client.fetch_metadata(Some(topic), PATIENCE)?;
+    let metadata = client.fetch_metadata(Some(topic), TIMEOUT)?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let partitions = found.map_or_else(Vec::new, |found| found.partitions().iter().map(|p| p.id()).collect());
     if partitions.is_empty() {
         return Err(KafkaError::MetadataFetch(Code::UnknownTopicOrPartition));
     }
-    let mut asked = TopicPartitionList::new();
+    let mut list = TopicPartitionList::new();
     for partition in partitions {
-        asked.add_partition(topic, partition);
+        list.add_partition(topic, partition);
     }
     let mut lag = 0;
-    for place in client.committed_offsets(asked, PATIENCE)?.elements() {
-        place.error()?;
-        let (first, end) = client.fetch_watermarks(topic, place.partition(), PATIENCE)?;
-        let next = match place.offset() {
+    for entry in client.committed_offsets(list, TIMEOUT)?.elements() {
+        entry.error()?;
+        let (first, end) = client.fetch_watermarks(topic, entry.partition(), TIMEOUT)?;
+        let next = match entry.offset() {
             Offset::Offset(next) => next,
             // Nothing was committed yet.
             _ => first,
@@ -142,23 +142,23 @@ fn lag(client: &BaseConsumer, topic: &str) -> KafkaResult<u64> {
 }
 
 #[async_trait]
-impl Outside for Kafka {
+impl BrokerAdmin for Kafka {
     async fn version(&self) -> String {
-        let told = match self.server.plain() {
-            Some(place) => timeout(PATIENCE, handshake::levels(place)).await.ok().flatten(),
+        let levels = match self.server.plaintext_address() {
+            Some(address) => timeout(TIMEOUT, handshake::levels(address)).await.ok().flatten(),
             None => None,
         };
         let unknown = "of an unknown version: its protocol does not tell it";
-        told.map_or_else(|| unknown.to_owned(), |levels| format!("{unknown}; {levels}"))
+        levels.map_or_else(|| unknown.to_owned(), |levels| format!("{unknown}; {levels}"))
     }
 
-    async fn look(&self) -> Result<Sight, LabError> {
+    async fn inspect(&self) -> Result<QueueState, LabError> {
         let what = format!("asking Kafka how far {} is in {}", group(&self.topic), self.topic);
         let (clients, topic) = (Arc::clone(&self.clients), self.topic.clone());
-        let asked = spawn_blocking(move || lag(&clients.consumer, &topic));
-        let lag = asked.await.map_err(LabError::doing(what.clone()))?.map_err(LabError::doing(what))?;
+        let task = spawn_blocking(move || lag(&clients.consumer, &topic));
+        let lag = task.await.map_err(LabError::doing(what.clone()))?.map_err(LabError::doing(what))?;
         // What a dead member had is at its group's offset as it was: nobody has to give it back.
-        Ok(Sight { ready: lag, held: false })
+        Ok(QueueState { ready: lag, held: false })
     }
 
     async fn remove(&self) -> Result<(), LabError> {
@@ -169,19 +169,20 @@ impl Outside for Kafka {
         topics.and(self.remove_group().await.map_err(LabError::doing(what)))
     }
 
-    fn belongings(&self) -> Vec<Belonging> {
-        let (at, access) = (self.server.address(), self.server.access());
-        let belonging = |kind: &str, program: &str, name: &str| Belonging {
+    fn resources(&self) -> Vec<Resource> {
+        let (at, cli_auth_args) = (self.server.address(), self.server.cli_auth_args());
+        let resource = |kind: &str, program: &str, name: &str| Resource {
             what: format!("the {kind} {name} on Kafka at {at}"),
             command: format!(
-                "{program} --bootstrap-server {}{access} --delete --{kind} {}",
+                "{program} --bootstrap-server {}{cli_auth_args} --delete --{kind} {}",
                 word(&at),
                 word(name)
             ),
         };
         let topics = [self.topic.clone(), self.dead_letters()];
-        let topics = topics.iter().zip(&self.gone).filter(|(_, gone)| !gone.load(Ordering::Relaxed));
-        let topics = topics.map(|(topic, _)| belonging("topic", "kafka-topics.sh", topic));
-        topics.chain([belonging("group", "kafka-consumer-groups.sh", &group(&self.topic))]).collect()
+        let topics =
+            topics.iter().zip(&self.is_removed).filter(|(_, is_removed)| !is_removed.load(Ordering::Relaxed));
+        let topics = topics.map(|(topic, _)| resource("topic", "kafka-topics.sh", topic));
+        topics.chain([resource("group", "kafka-consumer-groups.sh", &group(&self.topic))]).collect()
     }
 }

@@ -4,10 +4,10 @@ use aftercommit::sqlqueue::{Config, SqlQueue};
 use aftercommit::{Broker as _, Subscription};
 use async_trait::async_trait;
 
-use super::{Outside, Sight};
+use super::{BrokerAdmin, QueueState};
 use crate::LabError;
-use crate::context::Site;
-use crate::resource::Belonging;
+use crate::context::RunContext;
+use crate::resource::Resource;
 
 pub(super) struct File {
     queue: SqlQueue,
@@ -15,24 +15,24 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) async fn open(site: &Site) -> Result<Self, LabError> {
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
         let what = "opening the queue's file for the view from outside";
-        let config = Config::new(&site.broker).map_err(LabError::doing(what))?;
+        let config = Config::new(&ctx.broker).map_err(LabError::doing(what))?;
         let queue = SqlQueue::connect(config).await.map_err(LabError::doing(what))?;
-        Ok(Self { queue, subscription: site.subscription()? })
+        Ok(Self { queue, subscription: ctx.subscription()? })
     }
 }
 
 #[async_trait]
-impl Outside for File {
+impl BrokerAdmin for File {
     async fn version(&self) -> String {
         format!("{}, in this program", env!("CARGO_PKG_VERSION"))
     }
 
-    async fn look(&self) -> Result<Sight, LabError> {
+    async fn inspect(&self) -> Result<QueueState, LabError> {
         let what = format!("asking the queue's file how many messages are in {}", self.subscription.source);
         let depth = self.queue.depth(&self.subscription.source).await.map_err(LabError::doing(what))?;
-        Ok(Sight { ready: depth.ready, held: depth.waiting + depth.unsettled > 0 })
+        Ok(QueueState { ready: depth.ready, held: depth.waiting + depth.unsettled > 0 })
     }
 
     async fn is_writable(&self) -> bool {
@@ -44,7 +44,7 @@ impl Outside for File {
     }
 
     /// The file goes with the run's folder.
-    fn belongings(&self) -> Vec<Belonging> {
+    fn resources(&self) -> Vec<Resource> {
         Vec::new()
     }
 }

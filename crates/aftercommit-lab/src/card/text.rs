@@ -12,11 +12,11 @@ impl fmt::Display for Card {
         }
         row("product", &self.product)?;
         row("database", self.database)?;
-        row("program", &told(&self.components.program))?;
-        row("broker client", &told(&self.components.broker_client))?;
-        row("broker", &told(&self.components.broker))?;
-        row("database client", &told(&self.components.database_client))?;
-        row("database server", &told(&self.components.database))?;
+        row("program", &describe(&self.components.program))?;
+        row("broker client", &describe(&self.components.broker_client))?;
+        row("broker", &describe(&self.components.broker))?;
+        row("database client", &describe(&self.components.database_client))?;
+        row("database server", &describe(&self.components.database))?;
         row("captured at", &self.captured_at)?;
         row("duration", &format!("{} ms", self.duration_ms))?;
         let codes = self.exit_codes;
@@ -31,7 +31,7 @@ impl fmt::Display for Card {
     }
 }
 
-fn told(component: &Component) -> String {
+fn describe(component: &Component) -> String {
     let digest = component.sha256.as_ref().map(|digest| format!(", sha256 {digest}"));
     format!("{}{}", component.version, digest.unwrap_or_default())
 }

@@ -1,30 +1,30 @@
 //! The SQL of a run, once for both databases.
 
-/// Implements [`Ledger`](super::Ledger) for a type with a `store`, whose `make_place`, `remove_place`, `place` and `VERSION` are its own
+/// Implements [`RunDatabase`](super::Ledger) for a type with a `store`, whose `create_storage`, `remove_storage`, `storage_resources` and `VERSION` are its own
 /// inherent functions.
-macro_rules! ledger {
-    ($ledger:ty, $store:ty, $connection:ty) => {
+macro_rules! impl_run_database {
+    ($database:ty, $store:ty, $connection:ty) => {
         #[async_trait::async_trait]
-        impl super::Ledger for $ledger {
+        impl super::RunDatabase for $database {
             async fn version(&self) -> Result<String, LabError> {
                 let version = sqlx::query_scalar(Self::VERSION).fetch_one(self.store.pool()).await;
                 version.map_err(LabError::doing("asking the database for its version"))
             }
 
             async fn create(&self) -> Result<(), LabError> {
-                self.make_place().await?;
+                self.create_storage().await?;
                 self.store.migrate().await.map_err(LabError::doing("making the inbox's tables"))?;
                 let sql = "CREATE TABLE effects (message_id text NOT NULL, order_id text NOT NULL)";
-                let made = sqlx::query(sql).execute(self.store.pool()).await;
-                made.map(drop).map_err(LabError::doing("making the table of effects"))
+                let created = sqlx::query(sql).execute(self.store.pool()).await;
+                created.map(drop).map_err(LabError::doing("making the table of effects"))
             }
 
             async fn remove(&self) -> Result<(), LabError> {
-                self.remove_place().await
+                self.remove_storage().await
             }
 
-            fn belongings(&self) -> Vec<crate::resource::Belonging> {
-                Self::place(self)
+            fn resources(&self) -> Vec<crate::resource::Resource> {
+                Self::storage_resources(self)
             }
 
             async fn effects(&self) -> Result<Vec<(String, String)>, LabError> {
@@ -157,4 +157,4 @@ macro_rules! ledger {
     };
 }
 
-pub(super) use ledger;
+pub(super) use impl_run_database;

@@ -9,63 +9,66 @@ use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_conformance::faults::{FaultyHandler, Script};
 use tokio::time::timeout;
 
-use super::common::ledger;
+use super::common::impl_run_database;
 use crate::LabError;
-use crate::context::{CONSUMER, Site};
+use crate::context::{CONSUMER, RunContext};
 use crate::error::timed_out;
 use crate::order::id_of;
-use crate::resource::{Belonging, word};
+use crate::resource::{Resource, word};
 use crate::role::Journal;
 
 /// How long a connection may take to open.
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Postgres {
     store: PgInbox,
     schema: String,
     server: PgConnectOptions,
-    place: String,
+    location: String,
 }
 
-pub(super) async fn open(site: &Site) -> Result<Postgres, LabError> {
-    let schema = site.schema();
-    let server = postgres_server(&site.database)?;
+pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
+    let schema = ctx.schema();
+    let server = postgres_server(&ctx.database)?;
     let server = server.application_name("aftercommit-lab").options([("search_path", &schema)]);
-    let place = format!("PostgreSQL at {}", address(&server));
+    let location = format!("PostgreSQL at {}", address(&server));
     // A pool would try again and again, and in the end say only that it timed out.
-    let late = format!("{place} does not answer within {CONNECT_WITHIN:?}");
-    let first = timeout(CONNECT_WITHIN, PgConnection::connect_with(&server)).await;
-    let first = first.map_err(|_| LabError::doing(late)(timed_out()))?.map_err(|error| match error {
-        sqlx::Error::Database(said) => LabError::doing(format!("{place} refused access"))(said.into_error()),
-        error => LabError::doing(format!("{place} cannot be reached"))(error),
-    })?;
-    first.close().await.map_err(LabError::doing(format!("leaving {place}")))?;
-    let pool = PgPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_WITHIN);
+    let timeout_message = format!("{location} does not answer within {CONNECT_TIMEOUT:?}");
+    let first = timeout(CONNECT_TIMEOUT, PgConnection::connect_with(&server)).await;
+    let first =
+        first.map_err(|_| LabError::doing(timeout_message)(timed_out()))?.map_err(|error| match error {
+            sqlx::Error::Database(error) => {
+                LabError::doing(format!("{location} refused access"))(error.into_error())
+            }
+            error => LabError::doing(format!("{location} cannot be reached"))(error),
+        })?;
+    first.close().await.map_err(LabError::doing(format!("leaving {location}")))?;
+    let pool = PgPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_TIMEOUT);
     let options = PgInboxOptions::default().schema(&*schema);
     let options = options.map_err(LabError::doing("naming the schema"))?;
     let store = PgInbox::with_options(pool.connect_lazy_with(server.clone()), options);
-    Ok(Postgres { store, schema, server, place })
+    Ok(Postgres { store, schema, server, location })
 }
 
 impl Postgres {
     const VERSION: &str = "SHOW server_version";
 
-    async fn make_place(&self) -> Result<(), LabError> {
+    async fn create_storage(&self) -> Result<(), LabError> {
         let sql = format!("CREATE SCHEMA {}", self.schema);
-        let made = sqlx::query(AssertSqlSafe(sql)).execute(self.store.pool()).await;
-        let what = format!("making the schema {} on {}", self.schema, self.place);
-        made.map(drop).map_err(LabError::doing(what))
+        let created = sqlx::query(AssertSqlSafe(sql)).execute(self.store.pool()).await;
+        let what = format!("making the schema {} on {}", self.schema, self.location);
+        created.map(drop).map_err(LabError::doing(what))
     }
 
-    async fn remove_place(&self) -> Result<(), LabError> {
+    async fn remove_storage(&self) -> Result<(), LabError> {
         let sql = format!("DROP SCHEMA IF EXISTS {} CASCADE", self.schema);
         let removed = sqlx::query(AssertSqlSafe(sql)).execute(self.store.pool()).await;
         self.store.pool().close().await;
-        let what = format!("removing the schema {} from {}", self.schema, self.place);
+        let what = format!("removing the schema {} from {}", self.schema, self.location);
         removed.map(drop).map_err(LabError::doing(what))
     }
 
-    fn place(&self) -> Vec<Belonging> {
+    fn storage_resources(&self) -> Vec<Resource> {
         let (server, schema) = (&self.server, &self.schema);
         let host =
             server.get_socket().map_or_else(|| server.get_host().into(), |path| path.to_string_lossy());
@@ -75,7 +78,7 @@ impl Postgres {
             command.push_str(&format!(" -d {}", word(database)));
         }
         command.push_str(&format!(" -c 'DROP SCHEMA {schema} CASCADE'"));
-        vec![Belonging { what: format!("the schema {schema} on {}", self.place), command }]
+        vec![Resource { what: format!("the schema {schema} on {}", self.location), command }]
     }
 }
 
@@ -85,4 +88,4 @@ fn address(server: &PgConnectOptions) -> String {
     socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()))
 }
 
-ledger!(Postgres, PgInbox, PgConnection);
+impl_run_database!(Postgres, PgInbox, PgConnection);

@@ -5,9 +5,9 @@ use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_conformance::faults::{FaultyHandler, Script};
 
-use super::common::ledger;
+use super::common::impl_run_database;
 use crate::LabError;
-use crate::context::{CONSUMER, Site};
+use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
 use crate::role::Journal;
 
@@ -15,8 +15,8 @@ pub(super) struct Sqlite {
     store: SqliteInbox,
 }
 
-pub(super) async fn open(site: &Site) -> Result<Sqlite, LabError> {
-    let path = sqlite_file(&site.database).map_err(LabError::doing("finding the run's SQLite file"))?;
+pub(super) async fn open(ctx: &RunContext) -> Result<Sqlite, LabError> {
+    let path = sqlite_file(&ctx.database).map_err(LabError::doing("finding the run's SQLite file"))?;
     let store = SqliteInbox::open(&path, SqliteInboxOptions::default()).await;
     let what = format!("opening the SQLite file {}", path.display());
     Ok(Sqlite { store: store.map_err(LabError::doing(what))? })
@@ -26,19 +26,19 @@ impl Sqlite {
     const VERSION: &str = "SELECT sqlite_version()";
 
     /// The run's folder is made by whoever chose the file.
-    async fn make_place(&self) -> Result<(), LabError> {
+    async fn create_storage(&self) -> Result<(), LabError> {
         Ok(())
     }
 
-    async fn remove_place(&self) -> Result<(), LabError> {
+    async fn remove_storage(&self) -> Result<(), LabError> {
         self.store.pool().close().await;
         Ok(())
     }
 
     /// The file goes with the run's folder.
-    const fn place(_: &Self) -> Vec<crate::resource::Belonging> {
+    const fn storage_resources(_: &Self) -> Vec<crate::resource::Resource> {
         Vec::new()
     }
 }
 
-ledger!(Sqlite, SqliteInbox, SqliteConnection);
+impl_run_database!(Sqlite, SqliteInbox, SqliteConnection);

@@ -5,32 +5,32 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::Stage;
+use super::Harness;
 use crate::LabError;
 use crate::error::timed_out;
 
 /// How long one server may take to remove what is on it.
-const REMOVAL: Duration = Duration::from_secs(15);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether there may be something.
 #[derive(Default)]
-pub(super) struct Made {
+pub(super) struct Created {
     pub(super) queue: AtomicBool,
     pub(super) tables: AtomicBool,
 }
 
-impl Stage<'_> {
+impl Harness<'_> {
     /// Removes it all, at both servers at once: that one of them does not answer must not keep the other one's.
     pub(super) async fn tear_down(&self) -> Result<(), LabError> {
         let broker = async {
-            match &self.outside {
-                Some(outside) => gone(outside.remove(), &self.made.queue).await,
+            match &self.admin {
+                Some(admin) => remove_if_created(admin.remove(), &self.created.queue).await,
                 None => Ok(()),
             }
         };
         let database = async {
-            match &self.ledger {
-                Some(ledger) => gone(ledger.remove(), &self.made.tables).await,
+            match &self.db {
+                Some(db) => remove_if_created(db.remove(), &self.created.tables).await,
                 None => Ok(()),
             }
         };
@@ -39,7 +39,7 @@ impl Stage<'_> {
     }
 
     /// Says why something may be left, what, and how a person removes it.
-    pub(super) fn tell_what_is_left(&self, error: Option<&LabError>) {
+    pub(super) fn report_leftovers(&self, error: Option<&LabError>) {
         let Some(error) = error else {
             return;
         };
@@ -47,12 +47,12 @@ impl Stage<'_> {
             self.watch.step(&format!("not removed: {}", aftercommit_diagnostics::describe(error)));
         }
         let left = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
-        let queues = self.outside.as_ref().filter(|_| left(&self.made.queue));
-        let tables = self.ledger.as_ref().filter(|_| left(&self.made.tables));
-        let queues = queues.map(|outside| outside.belongings()).unwrap_or_default();
-        let tables = tables.map(|ledger| ledger.belongings()).unwrap_or_default();
-        for belonging in queues.into_iter().chain(tables) {
-            self.watch.step(&format!("left behind: {belonging}"));
+        let queues = self.admin.as_ref().filter(|_| left(&self.created.queue));
+        let tables = self.db.as_ref().filter(|_| left(&self.created.tables));
+        let queues = queues.map(|admin| admin.resources()).unwrap_or_default();
+        let tables = tables.map(|db| db.resources()).unwrap_or_default();
+        for resource in queues.into_iter().chain(tables) {
+            self.watch.step(&format!("left behind: {resource}"));
         }
     }
 
@@ -69,15 +69,15 @@ impl Stage<'_> {
 }
 
 /// Removes, and notes that nothing is there any more.
-async fn gone(
+async fn remove_if_created(
     removing: impl Future<Output = Result<(), LabError>>,
-    made: &AtomicBool,
+    created: &AtomicBool,
 ) -> Result<(), LabError> {
-    if !made.load(Ordering::Relaxed) {
+    if !created.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let what = || format!("removing what the run made took over {REMOVAL:?}");
-    timeout(REMOVAL, removing).await.unwrap_or_else(|_| Err(LabError::doing(what())(timed_out())))?;
-    made.store(false, Ordering::Relaxed);
+    let what = || format!("removing what the run made took over {CLEANUP_TIMEOUT:?}");
+    timeout(CLEANUP_TIMEOUT, removing).await.unwrap_or_else(|_| Err(LabError::doing(what())(timed_out())))?;
+    created.store(false, Ordering::Relaxed);
     Ok(())
 }

@@ -15,7 +15,7 @@ impl Files {
     pub(super) fn in_url(&mut self, name: &str) -> Result<String, LabError> {
         let folder = match &self.0 {
             Some(folder) => folder.path(),
-            None => self.0.insert(make()?).path(),
+            None => self.0.insert(create()?).path(),
         };
         let path = folder.join(name);
         let path = path.to_str().ok_or_else(|| {
@@ -37,7 +37,7 @@ impl Files {
 }
 
 /// An empty variable counts as none.
-fn make() -> Result<TempDir, LabError> {
+fn create() -> Result<TempDir, LabError> {
     let named = std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).map(PathBuf::from);
     let (parent, why) = match named {
         Some(path) => (path, "which TMPDIR names"),

@@ -9,19 +9,19 @@ use tokio::time::{Instant, interval_at};
 use crate::Watch;
 
 /// How long a run says nothing at most.
-const EVERY: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a run is doing now.
+/// What a run is task now.
 #[derive(Default)]
-pub(super) struct Pulse {
-    doing: Mutex<&'static str>,
+pub(super) struct Progress {
+    activity: Mutex<&'static str>,
     deliveries: AtomicU64,
 }
 
-impl Pulse {
+impl Progress {
     /// What is done from now on.
-    pub(super) fn doing(&self, what: &'static str) {
-        *self.doing.lock().unwrap_or_else(PoisonError::into_inner) = what;
+    pub(super) fn set_activity(&self, what: &'static str) {
+        *self.activity.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
     /// How many deliveries there were so far.
@@ -31,17 +31,17 @@ impl Pulse {
 
     /// Does it to its end, and says every few seconds that it goes on.
     ///
-    /// Cancel safe where `doing` is.
-    pub(super) async fn beside<T>(&self, watch: &dyn Watch, doing: impl Future<Output = T>) -> T {
-        let mut doing = std::pin::pin!(doing);
+    /// Cancel safe where `task` is.
+    pub(super) async fn report_during<T>(&self, watch: &dyn Watch, task: impl Future<Output = T>) -> T {
+        let mut task = std::pin::pin!(task);
         let start = Instant::now();
-        let mut beats = interval_at(start + EVERY, EVERY);
+        let mut ticks = interval_at(start + INTERVAL, INTERVAL);
         loop {
             tokio::select! {
                 biased;
-                done = &mut doing => return done,
-                _ = beats.tick() => {
-                    let what = *self.doing.lock().unwrap_or_else(PoisonError::into_inner);
+                done = &mut task => return done,
+                _ = ticks.tick() => {
+                    let what = *self.activity.lock().unwrap_or_else(PoisonError::into_inner);
                     let (deliveries, seconds) = (self.deliveries.load(Ordering::Relaxed), start.elapsed().as_secs());
                     watch.step(&format!("still {what} after {seconds} s, {deliveries} deliveries so far"));
                 }

@@ -20,7 +20,7 @@ impl Acker for LabAcker {
     )]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, receipt, journal, script } = *self;
-        let _turn = journal.turn().await;
+        let _guard = journal.settle_lock().await;
         // Only what this process committed counts as a place to die: a duplicate has nothing to lose.
         let inner: Box<dyn Acker> =
             if journal.settling(&receipt) { Box::new(FaultyAcker::new(inner, script)) } else { inner };

@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use crate::context::Site;
+use crate::context::RunContext;
 use crate::order::Order;
 use crate::plan::Crash;
 
@@ -8,13 +8,15 @@ use crate::plan::Crash;
 /// others.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Assignment {
-    pub(crate) site: Site,
-    pub(crate) part: Part,
+    #[serde(rename = "site")]
+    pub(crate) ctx: RunContext,
+    #[serde(rename = "part")]
+    pub(crate) role: Role,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Part {
+pub(crate) enum Role {
     /// Publishes these, so many at once.
     Producer { sends: Vec<Order>, at_once: usize },
     /// Consumes until it is told to stop, or dies.

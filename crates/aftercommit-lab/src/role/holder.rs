@@ -9,23 +9,22 @@ use tokio::sync::watch;
 
 use super::journal::Journal;
 use crate::LabError;
-use crate::context::Site;
-use crate::database::{self, Ledger};
+use crate::context::RunContext;
+use crate::database::{self, RunDatabase};
 
 const LEASE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(
-    site: &Site,
+    ctx: &RunContext,
     is_fenced: bool,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), LabError> {
-    let ledger = database::open(site).await?;
-    let broker = connect(&site.broker).await.map_err(LabError::doing("connecting the consumer"))?;
-    let subscription = site.subscription()?.with_prefetch(1)?;
+    let db = database::open(ctx).await?;
+    let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting the consumer"))?;
+    let subscription = ctx.subscription()?.with_prefetch(1)?;
     let (respond, response) = watch::channel(false);
-    let holder =
-        Holder { journal: Journal::new(site, None), ledger: Arc::clone(&ledger), response, is_fenced };
-    let running = ledger
+    let holder = Holder { journal: Journal::new(ctx, None), db: Arc::clone(&db), response, is_fenced };
+    let running = db
         .start_holder(broker, subscription, holder)
         .await
         .map_err(LabError::doing("starting the consumer"))?;
@@ -39,7 +38,7 @@ pub(super) async fn run(
 /// The handler's part that does not depend on the database.
 pub(crate) struct Holder {
     journal: Journal,
-    ledger: Arc<dyn Ledger>,
+    db: Arc<dyn RunDatabase>,
     response: watch::Receiver<bool>,
     is_fenced: bool,
 }
@@ -65,7 +64,7 @@ impl Holder {
             self.journal.leased(lease, "warn", "lease_lost");
         }
         if !self.is_fenced {
-            self.ledger.write_effect(lease.message()).await?;
+            self.db.write_effect(lease.message()).await?;
         }
         Ok(self.is_fenced)
     }

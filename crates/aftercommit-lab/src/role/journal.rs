@@ -10,8 +10,8 @@ use aftercommit::{Lease, Message};
 use time::OffsetDateTime;
 
 use crate::LogLine;
-use crate::context::{CONSUMER, PRODUCER, Site};
-use crate::database::Ledger;
+use crate::context::{CONSUMER, PRODUCER, RunContext};
+use crate::database::RunDatabase;
 use crate::order::id_of;
 
 /// Writes the lines of one process. Clones write for the same one.
@@ -19,8 +19,8 @@ use crate::order::id_of;
 pub(crate) struct Journal(Arc<Shared>);
 
 struct Shared {
-    site: Site,
-    ledger: Option<Arc<dyn Ledger>>,
+    ctx: RunContext,
+    db: Option<Arc<dyn RunDatabase>>,
     /// What was received and is not settled.
     open: Mutex<HashMap<String, Receipt>>,
     /// What the handler has done and nobody confirmed.
@@ -29,7 +29,7 @@ struct Shared {
     current: Mutex<Option<Receipt>>,
     /// Held while the broker is told, and while what it sends then is written down: the line of a confirm never comes
     /// after the line of what the confirm made room for.
-    turn: tokio::sync::Mutex<()>,
+    settle_lock: tokio::sync::Mutex<()>,
 }
 
 /// One delivery, as its lines show it.
@@ -42,24 +42,24 @@ pub(crate) struct Receipt {
 }
 
 impl Journal {
-    pub(crate) fn new(site: &Site, ledger: Option<Arc<dyn Ledger>>) -> Self {
+    pub(crate) fn new(ctx: &RunContext, db: Option<Arc<dyn RunDatabase>>) -> Self {
         Self(Arc::new(Shared {
-            site: site.clone(),
-            ledger,
+            ctx: ctx.clone(),
+            db,
             open: Mutex::default(),
             handled: Mutex::default(),
             current: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            settle_lock: tokio::sync::Mutex::default(),
         }))
     }
 
-    pub(crate) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.0.turn.lock().await
+    pub(crate) async fn settle_lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.settle_lock.lock().await
     }
 
     /// The producer has the broker's positive answer.
     pub(crate) fn confirmed(&self, message: &Message, since: Instant) {
-        let line = of_message(self.line("producer", PRODUCER, since, "confirmed"), message);
+        let line = with_message(self.line("producer", PRODUCER, since, "confirmed"), message);
         write(&line.with("level", "info"));
     }
 
@@ -70,8 +70,8 @@ impl Journal {
         redelivered: Redelivered,
         hint: Hint,
     ) -> Receipt {
-        let attempt = match &self.0.ledger {
-            Some(ledger) => ledger.attempt(&id_of(message)).await.ok(),
+        let attempt = match &self.0.db {
+            Some(db) => db.attempt(&id_of(message)).await.ok(),
             None => None,
         };
         let redelivered = match redelivered {
@@ -87,7 +87,7 @@ impl Journal {
 
     pub(crate) fn received(&self, receipt: &Receipt) {
         lock(&self.0.open).insert(id_of(&receipt.message), receipt.clone());
-        self.say(receipt, "info", "received");
+        self.log(receipt, "info", "received");
     }
 
     /// The handler is called.
@@ -106,20 +106,20 @@ impl Journal {
         *lock(&self.0.current) = Some(receipt.clone());
         let fresh = lock(&self.0.handled).remove(&id_of(&receipt.message));
         if fresh {
-            self.say(receipt, "info", "business_committed");
+            self.log(receipt, "info", "business_committed");
         } else {
-            self.say(receipt, "warn", "duplicate_skipped");
+            self.log(receipt, "warn", "duplicate_skipped");
         }
         fresh
     }
 
     pub(crate) fn done(&self, receipt: &Receipt) {
-        self.say(receipt, "info", "done");
+        self.log(receipt, "info", "done");
     }
 
     /// An event of a lease handler. Its message id is the idempotency key.
     pub(crate) fn leased(&self, lease: &Lease, level: &str, status: &str) {
-        let line = of_message(self.line("consumer", CONSUMER, Instant::now(), status), lease.message());
+        let line = with_message(self.line("consumer", CONSUMER, Instant::now(), status), lease.message());
         let line =
             line.with("messageId", lease.idempotency_key()).with("attempt", lease.attempt().to_string());
         write(&line.with("level", level).with("consumer", CONSUMER));
@@ -128,18 +128,18 @@ impl Journal {
     /// The last line of a process that dies.
     pub(crate) fn crashing(&self) {
         if let Some(receipt) = lock(&self.0.current).take() {
-            self.say(&receipt, "error", "crash_injected");
+            self.log(&receipt, "error", "crash_injected");
         }
     }
 
-    fn say(&self, receipt: &Receipt, level: &str, status: &str) {
-        let line = of_message(self.line("consumer", CONSUMER, receipt.since, status), &receipt.message);
+    fn log(&self, receipt: &Receipt, level: &str, status: &str) {
+        let line = with_message(self.line("consumer", CONSUMER, receipt.since, status), &receipt.message);
         let line = line.with("level", level).with("consumer", CONSUMER).with("attempt", &receipt.attempt);
         write(&line.with("redelivered", receipt.redelivered));
     }
 
     fn line(&self, who: &str, service: &str, since: Instant, status: &str) -> LogLine {
-        of_site(LogLine::of(who), &self.0.site)
+        with_context(LogLine::of(who), &self.0.ctx)
             .with("service", service)
             .with("durationMs", since.elapsed().as_millis().to_string())
             .with("status", status)
@@ -147,8 +147,8 @@ impl Journal {
 }
 
 /// The line by which the lab says that an effect is in the database.
-pub(crate) fn snapshot(site: &Site, message_id: &str, order: &str, since: Instant) -> LogLine {
-    of_site(LogLine::of("lab"), site)
+pub(crate) fn snapshot(ctx: &RunContext, message_id: &str, order: &str, since: Instant) -> LogLine {
+    with_context(LogLine::of("lab"), ctx)
         .with("level", "info")
         .with("service", "aftercommit-lab")
         .with("messageId", message_id)
@@ -158,15 +158,15 @@ pub(crate) fn snapshot(site: &Site, message_id: &str, order: &str, since: Instan
         .with("status", "snapshot")
 }
 
-fn of_site(line: LogLine, site: &Site) -> LogLine {
+fn with_context(line: LogLine, ctx: &RunContext) -> LogLine {
     line.with("timestamp", now())
-        .with("product", &site.product)
-        .with("lab", &site.lab)
-        .with("destination", &site.destination)
-        .with("routingKey", site.routing_key())
+        .with("product", &ctx.product)
+        .with("lab", &ctx.lab)
+        .with("destination", &ctx.destination)
+        .with("routingKey", ctx.routing_key())
 }
 
-fn of_message(line: LogLine, message: &Message) -> LogLine {
+fn with_message(line: LogLine, message: &Message) -> LogLine {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     line.with("messageId", id_of(message))
         .with("eventType", text(&message.event_type))

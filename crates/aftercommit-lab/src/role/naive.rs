@@ -9,19 +9,19 @@ use aftercommit::core::{Acker, Delivery, Settled, Source};
 use tokio::time::timeout;
 
 use super::assignment::Method;
-use super::consumer::die;
+use super::consumer::crash_now;
 use super::journal::{Journal, Receipt};
 use crate::LabError;
-use crate::database::Ledger;
+use crate::database::RunDatabase;
 use crate::order::{Order, id_of};
 use crate::plan::Crash;
 
 /// How long the next message may take, which there always is: no process dies at the end of a queue. Less than the lab waits
 /// for a line.
-const NEXT: Duration = Duration::from_secs(20);
+const NEXT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Naive {
-    pub(super) ledger: Arc<dyn Ledger>,
+    pub(super) db: Arc<dyn RunDatabase>,
     pub(super) journal: Journal,
     pub(super) method: Method,
     pub(super) crash: Option<Crash>,
@@ -70,14 +70,14 @@ impl Naive {
         receipt: &Receipt,
         acker: Box<dyn Acker>,
     ) -> Result<(), LabError> {
-        let settled = confirm(acker).await?;
+        let settled = acknowledge(acker).await?;
         // What the broker has not been told comes again, and nothing would be lost here: then it is the next one.
-        if self.dies_here(receipt) && settled != Settled::Staged {
+        if self.should_crash(receipt) && settled != Settled::Staged {
             // The broker sends the next message for the confirm. With it in hand each run leaves the same behind.
-            let _ = timeout(NEXT, source.recv(1)).await;
-            die(&self.journal);
+            let _ = timeout(NEXT_MESSAGE_TIMEOUT, source.recv(1)).await;
+            crash_now(&self.journal);
         }
-        if self.ledger.write_both(&receipt.message).await? {
+        if self.db.write_both(&receipt.message).await? {
             self.journal.handled(&receipt.message);
         }
         self.journal.settling(receipt);
@@ -86,32 +86,32 @@ impl Naive {
 
     async fn two_transactions(&mut self, receipt: &Receipt, acker: Box<dyn Acker>) -> Result<(), LabError> {
         let id = id_of(&receipt.message);
-        if self.ledger.is_recorded(&id).await? {
+        if self.db.is_recorded(&id).await? {
             self.journal.settling(receipt);
-            return confirm(acker).await.map(drop);
+            return acknowledge(acker).await.map(drop);
         }
         self.effect(receipt).await?;
-        self.ledger.write_record(&id).await?;
-        confirm(acker).await.map(drop)
+        self.db.write_record(&id).await?;
+        acknowledge(acker).await.map(drop)
     }
 
     async fn no_inbox(&mut self, receipt: &Receipt, acker: Box<dyn Acker>) -> Result<(), LabError> {
         self.effect(receipt).await?;
-        confirm(acker).await.map(drop)
+        acknowledge(acker).await.map(drop)
     }
 
     async fn effect(&mut self, receipt: &Receipt) -> Result<(), LabError> {
-        self.ledger.write_effect(&receipt.message).await?;
+        self.db.write_effect(&receipt.message).await?;
         self.journal.handled(&receipt.message);
         self.journal.settling(receipt);
-        if self.dies_here(receipt) {
-            die(&self.journal);
+        if self.should_crash(receipt) {
+            crash_now(&self.journal);
         }
         Ok(())
     }
 
     /// Whether this is the point where the process dies: between the two things that belong together.
-    fn dies_here(&mut self, receipt: &Receipt) -> bool {
+    fn should_crash(&mut self, receipt: &Receipt) -> bool {
         let id = id_of(&receipt.message);
         match &mut self.crash {
             Some(Crash { nth: 0, .. }) => self.spared.iter().all(|order| order.message_id() != id),
@@ -125,6 +125,6 @@ impl Naive {
 }
 
 #[expect(clippy::disallowed_methods, reason = "to confirm without evidence is what these are here for")]
-async fn confirm(acker: Box<dyn Acker>) -> Result<Settled, LabError> {
+async fn acknowledge(acker: Box<dyn Acker>) -> Result<Settled, LabError> {
     acker.ack().await.map_err(LabError::doing("confirming"))
 }

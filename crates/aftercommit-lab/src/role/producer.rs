@@ -5,39 +5,39 @@ use futures_util::StreamExt;
 
 use super::journal::Journal;
 use crate::LabError;
-use crate::context::Site;
+use crate::context::RunContext;
 use crate::order::Order;
 
 /// Publishes orders in their order and waits for every answer.
 pub(super) async fn run(
-    site: &Site,
+    ctx: &RunContext,
     sends: Vec<Order>,
     at_once: usize,
     stop: impl Future<Output = ()>,
 ) -> Result<(), LabError> {
-    let broker = connect(&site.broker).await.map_err(LabError::doing("connecting the producer"))?;
+    let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting the producer"))?;
     tokio::select! {
-        published = publish(&*broker, site, sends, at_once) => published,
+        published = publish(&*broker, ctx, sends, at_once) => published,
         () = stop => Err(LabError::Interrupted),
     }
 }
 
 async fn publish(
     broker: &dyn Broker,
-    site: &Site,
+    ctx: &RunContext,
     sends: Vec<Order>,
     at_once: usize,
 ) -> Result<(), LabError> {
-    let journal = Journal::new(site, None);
+    let journal = Journal::new(ctx, None);
     let publisher = broker.publisher().await.map_err(LabError::doing("opening a publisher"))?;
     let send = |order: Order| {
         let (message, since) = (order.message(), Instant::now());
-        let sending = publisher.publish(Outgoing::new(site.route(), message.clone()));
+        let sending = publisher.publish(Outgoing::new(ctx.route(), message.clone()));
         async move { sending.await.map(|_| (message, since)) }
     };
-    let mut answers = futures_util::stream::iter(sends).map(send).buffered(at_once.max(1));
-    while let Some(answer) = answers.next().await {
-        let (message, since) = answer.map_err(LabError::doing("publishing an order"))?;
+    let mut confirms = futures_util::stream::iter(sends).map(send).buffered(at_once.max(1));
+    while let Some(confirm) = confirms.next().await {
+        let (message, since) = confirm.map_err(LabError::doing("publishing an order"))?;
         journal.confirmed(&message, since);
     }
     Ok(())

@@ -11,15 +11,15 @@ pub(super) struct LabSource {
     journal: Journal,
     script: Script,
     /// Received, but not written down yet: kept for the next call, so that a dropped future loses nothing.
-    kept: Option<Vec<Delivery>>,
+    pending: Option<Vec<Delivery>>,
 }
 
 impl LabSource {
     pub(super) fn new(inner: Box<dyn Source>, journal: Journal, script: Script) -> Self {
-        Self { inner, journal, script, kept: None }
+        Self { inner, journal, script, pending: None }
     }
 
-    fn hand_out(&self, delivery: Delivery, receipt: Receipt) -> Delivery {
+    fn instrument(&self, delivery: Delivery, receipt: Receipt) -> Delivery {
         self.journal.received(&receipt);
         let (journal, script) = (self.journal.clone(), self.script.clone());
         delivery.map_acker(|inner| Box::new(LabAcker { inner, receipt, journal, script }))
@@ -37,19 +37,19 @@ impl Source for LabSource {
     }
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
-        if self.kept.is_none() {
-            self.kept = Some(self.inner.recv(max).await?.into_vec());
+        if self.pending.is_none() {
+            self.pending = Some(self.inner.recv(max).await?.into_vec());
         }
         let (mut receipts, hint) = (Vec::new(), self.inner.capabilities().hint);
-        for delivery in self.kept.as_deref().unwrap_or_default() {
+        for delivery in self.pending.as_deref().unwrap_or_default() {
             receipts.push(self.journal.receipt(&delivery.message, delivery.redelivered, hint).await);
         }
         let journal = self.journal.clone();
-        let _turn = journal.turn().await;
-        let deliveries = self.kept.take().unwrap_or_default();
+        let _guard = journal.settle_lock().await;
+        let deliveries = self.pending.take().unwrap_or_default();
         let both = deliveries.into_iter().zip(receipts);
-        let handed_out = both.map(|(delivery, receipt)| self.hand_out(delivery, receipt));
-        Batch::new(handed_out.collect()).ok_or(SourceError::Closed)
+        let instrumented = both.map(|(delivery, receipt)| self.instrument(delivery, receipt));
+        Batch::new(instrumented.collect()).ok_or(SourceError::Closed)
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {

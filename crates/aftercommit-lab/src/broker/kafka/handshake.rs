@@ -4,21 +4,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// `ApiVersions` (18) in version 3, from a client called `lab`.
-const QUESTION: &[u8] = b"\0\x12\0\x03\0\0\0\0\0\x03lab\0\x04lab\x021\0";
+const REQUEST: &[u8] = b"\0\x12\0\x03\0\0\0\0\0\x03lab\0\x04lab\x021\0";
 /// The feature whose level grows with each release.
 const METADATA: &[u8] = b"metadata.version";
 
 /// The level of the cluster's metadata that is in use, and the highest that the broker knows, asked at a host's port that
 /// needs no TLS.
-pub(super) async fn levels(place: (&str, u16)) -> Option<String> {
-    let mut server = TcpStream::connect(place).await.ok()?;
-    let length = u32::try_from(QUESTION.len()).ok()?;
+pub(super) async fn levels(address: (&str, u16)) -> Option<String> {
+    let mut server = TcpStream::connect(address).await.ok()?;
+    let length = u32::try_from(REQUEST.len()).ok()?;
     server.write_all(&length.to_be_bytes()).await.ok()?;
-    server.write_all(QUESTION).await.ok()?;
+    server.write_all(REQUEST).await.ok()?;
     let length = server.read_u32().await.ok()?.min(1 << 16);
-    let mut answer = vec![0; usize::try_from(length).ok()?];
-    server.read_exact(&mut answer).await.ok()?;
-    let (known, used) = Cursor(&answer).features()?;
+    let mut response = vec![0; usize::try_from(length).ok()?];
+    server.read_exact(&mut response).await.ok()?;
+    let (known, used) = Cursor(&response).features()?;
     Some(format!("metadata.version {used} in use, up to {known} known"))
 }
 
@@ -108,14 +108,14 @@ mod tests {
 
     #[test]
     fn levels_are_found_behind_the_versions_of_requests() {
-        let mut answer = b"\0\0\0\0\0\0\x02\0\x12\0\0\0\x04\0\0\0\0\0\x02".to_vec();
-        answer.extend(b"\0\x17\x02\x11metadata.version\0\x07\0\x1e\0");
-        answer.extend(b"\x02\x17\x02\x11metadata.version\0\x1d\0\x07\0");
-        assert_eq!(Cursor(&answer).features(), Some((30, 29)));
-        for length in 0..answer.len() {
-            assert_eq!(Cursor(&answer[..length]).features(), None, "cut off at {length}");
+        let mut response = b"\0\0\0\0\0\0\x02\0\x12\0\0\0\x04\0\0\0\0\0\x02".to_vec();
+        response.extend(b"\0\x17\x02\x11metadata.version\0\x07\0\x1e\0");
+        response.extend(b"\x02\x17\x02\x11metadata.version\0\x1d\0\x07\0");
+        assert_eq!(Cursor(&response).features(), Some((30, 29)));
+        for length in 0..response.len() {
+            assert_eq!(Cursor(&response[..length]).features(), None, "cut off at {length}");
         }
-        answer[5] = 35;
-        assert_eq!(Cursor(&answer).features(), None, "it does not know the question");
+        response[5] = 35;
+        assert_eq!(Cursor(&response).features(), None, "it does not know the question");
     }
 }

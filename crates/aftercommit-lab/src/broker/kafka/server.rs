@@ -84,17 +84,17 @@ impl Server {
 
     /// Whether one of the hosts takes a connection: the client's library says of all that goes wrong before it talks to a
     /// server that it failed.
-    pub(super) async fn is_reached(&self, patience: Duration) -> Result<(), LabError> {
-        let tries = self.hosts.iter().map(|place| Box::pin(TcpStream::connect(bare(place))));
-        let tried = timeout(patience, select_ok(tries)).await;
+    pub(super) async fn check_reachable(&self, limit: Duration) -> Result<(), LabError> {
+        let tries = self.hosts.iter().map(|address| Box::pin(TcpStream::connect(without_brackets(address))));
+        let tried = timeout(limit, select_ok(tries)).await;
         let tried = tried.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let what = format!("Kafka at {} cannot be reached", self.address());
         tried.map(drop).map_err(LabError::advised(what, Advice::UNKNOWN_HOST.text))
     }
 
     /// Without TLS: host and port of the first.
-    pub(super) fn plain(&self) -> Option<(&str, u16)> {
-        self.hosts.first().filter(|_| !self.tls).map(bare)
+    pub(super) fn plaintext_address(&self) -> Option<(&str, u16)> {
+        self.hosts.first().filter(|_| !self.tls).map(without_brackets)
     }
 
     /// Hosts and ports, as Kafka's own programs take them too.
@@ -104,7 +104,7 @@ impl Server {
     }
 
     /// What Kafka's own programs need beside the address: a file that says how to log in.
-    pub(super) const fn access(&self) -> &'static str {
+    pub(super) const fn cli_auth_args(&self) -> &'static str {
         if self.tls || self.login.is_some() { " --command-config client.properties" } else { "" }
     }
 }
@@ -120,7 +120,7 @@ fn host(text: &str) -> (String, u16) {
 const PORT: u16 = 9092;
 
 /// Without the brackets of an address.
-fn bare((host, port): &(String, u16)) -> (&str, u16) {
+fn without_brackets((host, port): &(String, u16)) -> (&str, u16) {
     (host.trim_start_matches('[').trim_end_matches(']'), *port)
 }
 
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_where_its_url_says() {
+    fn the_address_comes_from_the_url() {
         for (url, address) in [
             ("kafka://127.0.0.1:25492", "127.0.0.1:25492"),
             ("kafka://u:secret@one,two:9093/?sasl=plain", "one:9092,two:9093"),
@@ -138,9 +138,9 @@ mod tests {
         ] {
             let server = Server::of_url(url).unwrap();
             assert_eq!(server.address(), address, "{url}");
-            assert_eq!(server.plain().is_some(), url.starts_with("kafka:"), "{url}");
+            assert_eq!(server.plaintext_address().is_some(), url.starts_with("kafka:"), "{url}");
         }
-        assert_eq!(Server::of_url("kafka://[::1]:1").unwrap().plain(), Some(("::1", 1)));
+        assert_eq!(Server::of_url("kafka://[::1]:1").unwrap().plaintext_address(), Some(("::1", 1)));
     }
 
     #[test]
@@ -157,6 +157,6 @@ mod tests {
         ] {
             assert_eq!(config.get(key), Some(value), "{key}");
         }
-        assert_eq!(server.access(), " --command-config client.properties");
+        assert_eq!(server.cli_auth_args(), " --command-config client.properties");
     }
 }

@@ -8,12 +8,12 @@ use ureq::http::{Method, Request, Response, header};
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Body};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use crate::LabError;
 use crate::resource::word;
 
-const MOST_HOPS: usize = 5;
-const LONGEST_VERSION: usize = 64;
+const MAX_REDIRECTS: usize = 5;
+const MAX_VERSION_LEN: usize = 64;
 
 /// Where Pulsar's REST API is and how it is talked to, as the broker's URL says. The facade has looked at every part of
 /// the URL.
@@ -23,7 +23,7 @@ pub(super) struct Server {
     namespace: String,
     token: Option<String>,
     partitions: u32,
-    authority: Option<String>,
+    ca_file: Option<String>,
     agent: Agent,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Error {
     Http(#[from] ureq::Error),
     /// It said no.
     #[error("it answered {status}{reason}")]
-    Answered {
+    Status {
         /// The HTTP status.
         status: u16,
         /// Its words, if it has some.
@@ -43,7 +43,7 @@ pub(crate) enum Error {
     },
     /// Something else is there.
     #[error("what answers there does not talk as Pulsar does")]
-    Strange,
+    NotPulsar,
 }
 
 impl Error {
@@ -58,8 +58,8 @@ impl Error {
              TENANT`",
         );
         match self {
-            Self::Answered { status: 401 | 403, .. } => DENIED,
-            Self::Answered { status: 500..=599, .. } => Advice::BUSY,
+            Self::Status { status: 401 | 403, .. } => DENIED,
+            Self::Status { status: 500..=599, .. } => Advice::BUSY,
             Self::Http(ureq::Error::Io(error)) => match error.kind() {
                 ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
                     Advice::NOT_LISTENING
@@ -70,7 +70,7 @@ impl Error {
             Self::Http(ureq::Error::Timeout(_)) => Advice::TIMED_OUT,
             Self::Http(ureq::Error::HostNotFound) => Advice::UNKNOWN_HOST,
             Self::Http(ureq::Error::ConnectionFailed) => Advice::NOT_LISTENING,
-            Self::Answered { .. } | Self::Strange | Self::Http(_) => ADMIN,
+            Self::Status { .. } | Self::NotPulsar | Self::Http(_) => ADMIN,
         }
     }
 }
@@ -80,8 +80,8 @@ impl Server {
         let (scheme, rest) = text
             .split_once("://")
             .ok_or_else(|| LabError::Usage("the Pulsar URL is not valid".to_owned()))?;
-        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (hosts, path) = place.split_once('/').unwrap_or((place, ""));
+        let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (hosts, path) = address.split_once('/').unwrap_or((address, ""));
         let pairs: Vec<_> = query.split('&').filter_map(|pair| pair.split_once('=')).collect();
         let value = |name: &str| {
             let found = pairs.iter().rev().find(|(found, _)| *found == name);
@@ -97,7 +97,7 @@ impl Server {
             }
             None => value("token").map(|token| token.trim().to_owned()),
         };
-        let authority = value("cacertfile");
+        let ca_file = value("cacertfile");
         Ok(Self {
             admin: value("admin")
                 .map(|url| url.trim_end_matches('/').to_owned())
@@ -106,8 +106,8 @@ impl Server {
             namespace,
             token,
             partitions: value("partitions").and_then(|number| number.parse().ok()).unwrap_or(0),
-            agent: agent(authority.as_deref())?,
-            authority,
+            agent: agent(ca_file.as_deref())?,
+            ca_file,
         })
     }
 
@@ -121,15 +121,14 @@ impl Server {
     }
 
     /// What Pulsar's own program needs beside the address. The token is for whoever types it to fill in.
-    pub(super) fn access(&self) -> String {
+    pub(super) fn cli_auth_args(&self) -> String {
         let login = if self.token.is_some() {
             " --auth-plugin org.apache.pulsar.client.impl.auth.AuthenticationToken --auth-params token:$TOKEN"
         } else {
             ""
         };
-        let authority =
-            self.authority.as_deref().map(|file| format!(" --tls-trust-cert-path {}", word(file)));
-        format!("{login}{}", authority.unwrap_or_default())
+        let ca_file = self.ca_file.as_deref().map(|file| format!(" --tls-trust-cert-path {}", word(file)));
+        format!("{login}{}", ca_file.unwrap_or_default())
     }
 
     /// A topic's whole name.
@@ -146,40 +145,45 @@ impl Server {
     pub(super) fn version(&self) -> Result<String, Error> {
         let text = self.get("/admin/v2/brokers/version")?;
         let version = text.trim().trim_matches('"');
-        let is_one = version.starts_with(|c: char| c.is_ascii_digit()) && version.len() <= LONGEST_VERSION;
-        if is_one { Ok(version.to_owned()) } else { Err(Error::Strange) }
+        let is_version =
+            version.starts_with(|c: char| c.is_ascii_digit()) && version.len() <= MAX_VERSION_LEN;
+        if is_version { Ok(version.to_owned()) } else { Err(Error::NotPulsar) }
     }
 
     pub(super) fn get(&self, path: &str) -> Result<String, Error> {
-        self.ask(&Method::GET, path)
+        self.request(&Method::GET, path)
     }
 
     /// Deletes a topic with all its subscriptions. One that is not there is deleted already.
     pub(super) fn delete(&self, topic: &str, partitioned: bool) -> Result<(), Error> {
-        let part = if partitioned { "/partitions" } else { "" };
-        match self.ask(&Method::DELETE, &format!("{}{part}?force=true", self.path(topic))) {
-            Err(Error::Answered { status: 404, .. }) => Ok(()),
-            answer => answer.map(drop),
+        let suffix = if partitioned { "/partitions" } else { "" };
+        match self.request(&Method::DELETE, &format!("{}{suffix}?force=true", self.path(topic))) {
+            Err(Error::Status { status: 404, .. }) => Ok(()),
+            response => response.map(drop),
         }
     }
 
     /// A broker sends on to the one that has the topic.
-    fn ask(&self, method: &Method, path: &str) -> Result<String, Error> {
+    fn request(&self, method: &Method, path: &str) -> Result<String, Error> {
         let mut url = format!("{}{path}", self.admin);
-        for _ in 0..MOST_HOPS {
-            let answer = self.call(method, &url)?;
-            let location = answer.headers().get(header::LOCATION).and_then(|place| place.to_str().ok());
-            match location.filter(|place| answer.status().is_redirection() && self.may_go(place)) {
-                Some(place) => place.clone_into(&mut url),
-                None => return read(answer),
+        for _ in 0..MAX_REDIRECTS {
+            let response = self.call(method, &url)?;
+            let location =
+                response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
+            match location
+                .filter(|location| response.status().is_redirection() && self.may_redirect_to(location))
+            {
+                Some(location) => location.clone_into(&mut url),
+                None => return read(response),
             }
         }
         read(self.call(method, &url)?)
     }
 
     /// Never from TLS to none: the token goes along.
-    fn may_go(&self, place: &str) -> bool {
-        place.starts_with("https://") || (place.starts_with("http://") && self.admin.starts_with("http://"))
+    fn may_redirect_to(&self, location: &str) -> bool {
+        location.starts_with("https://")
+            || (location.starts_with("http://") && self.admin.starts_with("http://"))
     }
 
     fn call(&self, method: &Method, url: &str) -> Result<Response<Body>, Error> {
@@ -191,21 +195,21 @@ impl Server {
     }
 }
 
-fn read(mut answer: Response<Body>) -> Result<String, Error> {
-    let status = answer.status().as_u16();
-    let text = answer.body_mut().read_to_string()?;
+fn read(mut response: Response<Body>) -> Result<String, Error> {
+    let status = response.status().as_u16();
+    let text = response.body_mut().read_to_string()?;
     if (200..300).contains(&status) {
         return Ok(text);
     }
     // A sentence, or a page.
     let json: Value = serde_json::from_str(&text).unwrap_or_default();
     let reason = json["reason"].as_str().and_then(|reason| reason.lines().next());
-    Err(Error::Answered { status, reason: reason.map(|reason| format!(": {reason}")).unwrap_or_default() })
+    Err(Error::Status { status, reason: reason.map(|reason| format!(": {reason}")).unwrap_or_default() })
 }
 
-fn agent(authority: Option<&str>) -> Result<Agent, LabError> {
+fn agent(ca_file: Option<&str>) -> Result<Agent, LabError> {
     let mut tls = TlsConfig::builder();
-    if let Some(file) = authority {
+    if let Some(file) = ca_file {
         let pem = std::fs::read(Path::new(file)).map_err(LabError::doing(format!("reading {file}")))?;
         let certificates: Vec<_> = parse_pem(&pem)
             .filter_map(|item| match item {
@@ -216,7 +220,7 @@ fn agent(authority: Option<&str>) -> Result<Agent, LabError> {
         tls = tls.root_certs(RootCerts::new_with_certs(&certificates));
     }
     let agent = Agent::config_builder()
-        .timeout_global(Some(PATIENCE))
+        .timeout_global(Some(TIMEOUT))
         .http_status_as_error(false)
         // By hand: the library takes the token away where another broker is the right one.
         .max_redirects(0)
@@ -241,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_where_its_url_says() {
+    fn the_address_comes_from_the_url() {
         for (url, admin, path) in [
             (
                 "pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495",
@@ -264,6 +268,10 @@ mod tests {
         let server = Server::of_url("pulsar://h?token=se%25cret&partitions=3").unwrap();
         assert_eq!(server.token.as_deref(), Some("se%cret"));
         assert!(server.is_partitioned());
-        assert!(server.access().ends_with(" --auth-params token:$TOKEN"), "{}", server.access());
+        assert!(
+            server.cli_auth_args().ends_with(" --auth-params token:$TOKEN"),
+            "{}",
+            server.cli_auth_args()
+        );
     }
 }

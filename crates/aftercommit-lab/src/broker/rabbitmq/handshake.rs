@@ -4,8 +4,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The version, asked at a host's port that needs no TLS.
-pub(super) async fn version(place: (&str, u16)) -> Option<String> {
-    let mut server = TcpStream::connect(place).await.ok()?;
+pub(super) async fn version(address: (&str, u16)) -> Option<String> {
+    let mut server = TcpStream::connect(address).await.ok()?;
     server.write_all(b"AMQP\0\0\x09\x01").await.ok()?;
     // A frame begins with its type, channel and length.
     let mut head = [0; 7];

@@ -14,9 +14,9 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
         // The parsers' own texts may repeat the URL.
-        let wrong = || LabError::Usage("the RabbitMQ URL is not valid".to_owned());
-        let url = Url::parse(text).map_err(|_| wrong())?;
-        let mut uri: AMQPUri = text.parse().map_err(|_| wrong())?;
+        let invalid = || LabError::Usage("the RabbitMQ URL is not valid".to_owned());
+        let url = Url::parse(text).map_err(|_| invalid())?;
+        let mut uri: AMQPUri = text.parse().map_err(|_| invalid())?;
         // lapin takes these for its own machine.
         if let Some(Host::Ipv6(address)) = url.host() {
             uri.authority.host = address.to_string();
@@ -49,7 +49,7 @@ impl Server {
     }
 
     /// Without TLS: host and port.
-    pub(super) fn plain(&self) -> Option<(&str, u16)> {
+    pub(super) fn plaintext_address(&self) -> Option<(&str, u16)> {
         let authority = &self.uri.authority;
         (self.uri.scheme == AMQPScheme::AMQP).then_some((&authority.host, authority.port))
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_where_its_url_says() {
+    fn the_address_comes_from_the_url() {
         for (url, address, vhost) in [
             ("amqp://u:secret@127.0.0.1:25472", "127.0.0.1:25472", "/"),
             ("amqp://u:secret@h/%2f?queue_type=classic", "h:5672", "/"),
