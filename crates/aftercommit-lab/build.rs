@@ -1,9 +1,9 @@
-//! Finds out which clients this build has, with their digests, for the evidence card.
+//! Reads the client libraries' versions and digests from Cargo.lock, for the evidence card.
 
 use std::fs;
 use std::path::Path;
 
-/// The crates that talk to servers.
+/// The broker and database client crates.
 const CLIENTS: [&str; 4] = ["lapin", "pulsar", "rdkafka", "sqlx"];
 
 fn main() {

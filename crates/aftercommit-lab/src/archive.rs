@@ -1,4 +1,4 @@
-//! Stored copies of runs, made so that two of them can be compared.
+//! Stores runs on disk in a form that can be diffed.
 
 use std::fmt::Write;
 use std::fs;
@@ -7,18 +7,19 @@ use std::path::{Path, PathBuf};
 
 use crate::{Card, Counter, Experiment, LabError, Report, broker_of, database_of};
 
-/// A folder for the copies of the runs of one experiment.
+/// The directory that stores the runs of one experiment.
 #[derive(Clone, Debug)]
 pub struct Archive {
     group: PathBuf,
 }
 
 impl Archive {
-    /// The folder below `parent` for `consumer-crash` with a broker and a database. It is made, and tried for writing: that
-    /// nothing can be written is found out before a run, not after it.
+    /// Creates the directory under `parent` for `consumer-crash` on this broker and database.
+    ///
+    /// It writes a test file, so that an unwritable directory fails before the run instead of after it.
     ///
     /// # Errors
-    /// [`LabError::Failed`] when nothing can be written there; as [`broker_of`] and [`database_of`] otherwise.
+    /// [`LabError::Failed`] if the directory is not writable; otherwise as for [`broker_of`] and [`database_of`].
     pub fn open(
         parent: &Path,
         broker: &str,
@@ -28,10 +29,10 @@ impl Archive {
         Self::open_for(Experiment::CONSUMER_CRASH, parent, broker, database, counter)
     }
 
-    /// The same for the experiment of this name.
+    /// Like [`open`](Self::open), for the named experiment.
     ///
     /// # Errors
-    /// As [`open`](Self::open), and [`LabError::Usage`] for another experiment's counter-experiment.
+    /// As for [`open`](Self::open), and [`LabError::Usage`] if `counter` belongs to another experiment.
     pub fn open_for(
         experiment: &str,
         parent: &Path,
@@ -45,7 +46,7 @@ impl Archive {
         let group = parent.join(format!("{product}-{database}-{experiment}{counter}"));
         let failed = |error| {
             let what = format!(
-                "the folder {} for copies of runs cannot be written, say another one with --out DIR",
+                "cannot write to the run archive {}; choose another directory with --out DIR",
                 group.display()
             );
             LabError::doing::<std::io::Error>(what)(error)
@@ -54,11 +55,13 @@ impl Archive {
         Ok(Self { group })
     }
 
-    /// Stores a run in a new folder: `log.txt` (with placeholders for times, so that two runs that did the same have the
-    /// same), `card.txt`, `card.json`. Answers with the folder.
+    /// Stores a run in a new directory, and returns its path.
+    ///
+    /// The files are `card.txt`, `card.json` and `log.txt`, which has placeholders for times so that runs can be
+    /// diffed.
     ///
     /// # Errors
-    /// [`LabError::Failed`] when it cannot be written.
+    /// [`LabError::Failed`] if writing fails.
     pub fn store(&self, report: &Report) -> Result<PathBuf, LabError> {
         let folder = self.folder(&report.card)?;
         let json = format!("{:#}\n", report.card.to_json());
@@ -70,7 +73,7 @@ impl Archive {
         Ok(folder)
     }
 
-    /// A folder that nobody else has: two runs may end in the same millisecond.
+    /// Creates a unique directory: two runs may finish in the same millisecond.
     fn folder(&self, card: &Card) -> Result<PathBuf, LabError> {
         let time: String = card.captured_at.chars().map(|c| if c == ':' { '-' } else { c }).collect();
         let named = |n: u32| self.group.join(if n == 0 { time.clone() } else { format!("{time}-{n}") });
@@ -79,15 +82,15 @@ impl Archive {
                 Ok(()) => return Ok(path),
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
-                    return Err(LabError::doing(format!("making the folder {}", path.display()))(error));
+                    return Err(LabError::doing(format!("creating the directory {}", path.display()))(error));
                 }
             }
         }
-        Err(LabError::failed(format!("{} has a thousand runs of one moment", self.group.display())))
+        Err(LabError::failed(format!("{} already has 1000 runs with this timestamp", self.group.display())))
     }
 }
 
-/// As much as a run writes, and nothing of it stays.
+/// Writes and deletes about as much data as a run stores.
 fn check_writable(folder: &Path) -> std::io::Result<()> {
     let mut file = tempfile::Builder::new().prefix(".try-").tempfile_in(folder)?;
     file.write_all(&[b' '; 16 << 10])?;
@@ -98,7 +101,7 @@ fn check_writable(folder: &Path) -> std::io::Result<()> {
 fn log(report: &Report) -> String {
     let mut text = String::new();
     for line in &report.lines {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}", line.normalised());
     }
     for assertion in &report.card.assertions {

@@ -2,19 +2,19 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// One figure of an experiment, with what it must be.
+/// One measured value of an experiment, and its expected value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Assertion {
-    /// Its name.
+    /// The assertion's name.
     pub name: &'static str,
-    /// What it must be.
+    /// The expected value.
     pub expected: i64,
-    /// What it was.
+    /// The measured value.
     pub actual: i64,
 }
 
 impl Assertion {
-    /// Whether it is what it must be.
+    /// Whether the measured value is the expected one.
     #[must_use]
     pub const fn holds(&self) -> bool {
         self.expected == self.actual

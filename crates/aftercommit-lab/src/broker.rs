@@ -1,4 +1,4 @@
-//! What differs between brokers: how the lab looks at a queue from outside, and how it removes it.
+//! Per-broker inspection and cleanup of a run's queue.
 
 #[cfg(feature = "kafka")]
 mod kafka;
@@ -19,13 +19,12 @@ use crate::context::RunContext;
 use crate::program::Component;
 use crate::resource::Resource;
 
-/// A run's queue, looked at by nobody who consumes.
+/// Administers a run's queue without consuming from it.
 #[async_trait]
 pub(crate) trait BrokerAdmin: Send + Sync {
-    /// What the server says it is.
+    /// The version that the server reports.
     async fn version(&self) -> String;
 
-    /// What is in the queue.
     async fn inspect(&self) -> Result<QueueState, LabError>;
 
     /// Whether other processes can write, which a frozen client can prevent only on a queue file.
@@ -33,23 +32,22 @@ pub(crate) trait BrokerAdmin: Send + Sync {
         true
     }
 
-    /// Removes what the run made. What is not there is removed already.
+    /// Deletes the run's resources. Missing ones are not an error.
     async fn remove(&self) -> Result<(), LabError>;
 
-    /// What the run made.
+    /// The resources that may still exist.
     fn resources(&self) -> Vec<Resource>;
 }
 
-/// What is in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueState {
-    /// Waits for a consumer.
+    /// The number of messages waiting for a consumer.
     pub(crate) ready: u64,
-    /// Whether somebody may hold more, also one who died and of whose death the broker has not heard.
+    /// Whether a consumer may hold more, including a crashed one that the broker has not yet noticed.
     pub(crate) held: bool,
 }
 
-/// The client that talks to a product, with its digest.
+/// The client library for a broker or database, with its digest.
 pub(crate) fn client(product: &str) -> Component {
     match product {
         "rabbitmq" => Component::client(env!("AFTERCOMMIT_LAB_LAPIN"), env!("AFTERCOMMIT_LAB_LAPIN_SHA256")),
@@ -64,7 +62,6 @@ pub(crate) fn client(product: &str) -> Component {
     }
 }
 
-/// Opens the view from outside.
 pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabError> {
     match ctx.product.as_str() {
         #[cfg(feature = "rabbitmq")]
@@ -75,6 +72,6 @@ pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabE
         "pulsar" => Ok(Box::new(pulsar::Pulsar::open(ctx).await?)),
         #[cfg(feature = "sqlqueue")]
         "sqlqueue" => Ok(Box::new(sqlqueue::File::open(ctx).await?)),
-        other => Err(LabError::Usage(format!("the lab does not know the product {other:?}"))),
+        other => Err(LabError::Usage(format!("the lab does not support the broker {other:?}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! The evidence card: what was run on what, when, and what it showed.
+//! The evidence card: the versions, time and results of a run.
 
 mod text;
 
@@ -7,31 +7,31 @@ use serde::Serialize;
 use crate::Assertion;
 use crate::program::Component;
 
-/// What an experiment leaves for a reader who was not there.
+/// The evidence card of one experiment run.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Card {
     /// The experiment's name.
     pub experiment: &'static str,
-    /// The broker's product.
+    /// The broker's name, such as `rabbitmq`.
     pub product: String,
-    /// The database.
+    /// The database's name, such as `postgres`.
     pub database: &'static str,
-    /// The counter-experiment, if it was one.
+    /// The counter-experiment, if any.
     pub counter: Option<&'static str>,
     /// Versions and digests.
     pub components: Components,
     /// When the run ended (RFC 3339, UTC).
     pub captured_at: String,
-    /// How long it took, in milliseconds.
+    /// The duration in milliseconds.
     pub duration_ms: u64,
-    /// How its processes ended.
+    /// The exit codes of its processes.
     pub exit_codes: ExitCodes,
-    /// The figures and what they must be.
+    /// The measured and expected values.
     pub assertions: Vec<Assertion>,
 }
 
-/// Versions and digests of everything that took part.
+/// Versions and digests of the software in a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Components {
@@ -47,32 +47,32 @@ pub struct Components {
     pub database: Component,
 }
 
-/// How the processes of a run ended.
+/// The exit codes of a run's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ExitCodes {
     /// The producer.
     pub producer: i32,
-    /// The consumer that was to die, or was frozen.
+    /// The consumer that crashed or was frozen.
     pub crashed: i32,
     /// The consumer that drained the queue, the last one if there were several.
     pub drained: i32,
 }
 
-/// What a run amounts to.
+/// The overall result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Every figure is as expected.
+    /// All assertions passed.
     Held,
-    /// A figure is not.
+    /// An assertion failed.
     Broken,
-    /// A figure is not, and that was to be shown.
+    /// An assertion failed in a counter-experiment, as intended.
     FailedAsItMust,
-    /// Every figure is as expected, though one must not be: the experiment sees nothing.
+    /// All assertions passed in a counter-experiment, so the experiment cannot detect the defect.
     Blind,
 }
 
 impl Card {
-    /// What the run amounts to.
+    /// Returns the overall result.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         match (self.failed().next().is_some(), self.counter.is_some()) {
@@ -83,12 +83,12 @@ impl Card {
         }
     }
 
-    /// The names of the figures that are not as expected.
+    /// Returns the names of the failed assertions.
     pub fn failed(&self) -> impl Iterator<Item = &'static str> {
         self.assertions.iter().filter(|assertion| !assertion.holds()).map(|assertion| assertion.name)
     }
 
-    /// The card as one JSON object.
+    /// Returns the card as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         let figures: serde_json::Map<_, _> = self
@@ -116,13 +116,13 @@ impl Card {
     fn verdict_text(&self) -> String {
         let failed = self.failed().collect::<Vec<_>>().join(", ");
         match self.verdict() {
-            Verdict::Held => "every figure is as expected".to_owned(),
-            Verdict::Broken => format!("not as expected: {failed}"),
+            Verdict::Held => "all assertions passed".to_owned(),
+            Verdict::Broken => format!("failed assertions: {failed}"),
             Verdict::FailedAsItMust => {
-                format!("failed, which is the point of this counter-experiment; not as expected: {failed}")
+                format!("failed, which is the point of this counter-experiment; failed assertions: {failed}")
             }
             Verdict::Blind => {
-                "every figure is as expected, though this counter-experiment must fail: the experiment proves nothing"
+                "all assertions passed, but this counter-experiment must fail; the experiment proves nothing"
                     .to_owned()
             }
         }

@@ -1,4 +1,4 @@
-//! `consumer-crash`: a consumer dies after its commit and before its confirm; another one drains.
+//! `consumer-crash`: a consumer crashes between commit and acknowledgement, and another drains the queue.
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
@@ -10,16 +10,19 @@ use crate::tally::Tally;
 use crate::{Counter, Experiment, LabError, Report, Watch};
 
 impl Experiment {
-    /// Runs `consumer-crash`: three orders; the first consumer ends itself with 137 after the first commit, before its
-    /// confirm; the second one drains. Everything that the run made is removed.
+    /// Runs `consumer-crash` with three orders, then deletes everything that the run created.
+    ///
+    /// The first consumer exits with 137 between its first commit and the acknowledgement. A second one drains the
+    /// queue.
+    ///
+    /// `interrupted` is called repeatedly, and each completion is an interrupt. The first stops the run and starts the
+    /// cleanup. A second aborts the cleanup and reports what is left.
     ///
     /// # Errors
-    /// [`LabError`] when it could not be run to its end. A figure that is not as expected is no error.
+    /// [`LabError`] if the run cannot finish. A failed assertion is not an error.
     ///
     /// # Cancel safety
-    /// A dropped future ends its processes and leaves queue and tables behind. `interrupted` is called again and again, and
-    /// each time it is ready is an interruption: the first ends the run and removes what it made, a second one during that
-    /// names what is left and ends at once.
+    /// A dropped future kills its processes, but leaves the queue and tables behind.
     pub async fn consumer_crash(
         &self,
         watch: &dyn Watch,

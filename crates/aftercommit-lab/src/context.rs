@@ -1,4 +1,4 @@
-//! Where one run takes place: names of its own on broker and database.
+//! A run's URLs and its unique names on the broker and database.
 
 use std::time::Duration;
 
@@ -8,43 +8,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::order::EVENT_TYPE;
 
-/// Who consumes.
 pub(crate) const CONSUMER: &str = "inventory-service";
-/// Who produces.
 pub(crate) const PRODUCER: &str = "order-service";
 
-/// What every process of a run knows. Holds URLs, which may have passwords in them: no `Debug`, and never on a command
-/// line.
+/// The settings that all processes of a run share. The URLs may contain passwords, so it has no `Debug` and is never
+/// put on a command line.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct RunContext {
     /// The experiment's name.
     pub(crate) lab: String,
-    /// The broker's product.
+    /// The broker's name.
     pub(crate) product: String,
     pub(crate) broker: String,
     pub(crate) database: String,
-    /// Exchange and queue, or the topic, as log lines show them, the same in every run.
+    /// The exchange and queue, or topic, without the run's suffix, as shown in log lines.
     pub(crate) destination: String,
-    /// Whether the product has routes. Otherwise the place that is published to is the one that is read.
+    /// Whether the broker routes messages. If not, producer and consumer use the same topic.
     pub(crate) routes: bool,
-    /// What makes this run's names its own.
+    /// The suffix that makes this run's names unique.
     pub(crate) run: String,
 }
 
 impl RunContext {
-    /// The name of exchange and queue, or of the topic, at the broker.
+    /// The name of the exchange and queue, or of the topic.
     pub(crate) fn queue(&self) -> String {
         format!("{}.{}", self.destination, self.run)
     }
 
-    /// The schema, where the database has those.
     #[cfg(feature = "postgres")]
     pub(crate) fn schema(&self) -> String {
         format!("aftercommit_lab_{}", self.run)
     }
 
     pub(crate) fn subscription(&self) -> Result<Subscription, ConfigError> {
-        // Short enough to be waited out in the client: tiers would be more to remove afterwards.
+        // Short enough for in-process retries, so there are no retry tiers to clean up.
         let retry = RetryPolicy::new([Duration::from_secs(1); 3])?;
         let subscription = Subscription::new(CONSUMER, self.queue())?.with_retry(retry);
         Ok(if self.routes { subscription.with_binding(self.queue(), EVENT_TYPE) } else { subscription })
@@ -54,7 +51,7 @@ impl RunContext {
         Destination::new(self.queue()).with_routing_key(self.routing_key())
     }
 
-    /// Empty where nothing is routed.
+    /// Empty if the broker does not route.
     pub(crate) const fn routing_key(&self) -> &'static str {
         if self.routes { EVENT_TYPE } else { "" }
     }

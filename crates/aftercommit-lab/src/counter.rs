@@ -1,22 +1,22 @@
 use crate::role::Method;
 use crate::{Experiment, LabError};
 
-/// A consumer as it is often written by hand. The experiment must fail with it; if it does not, it proves nothing.
+/// A counter-experiment: a consumer with a common defect, which the experiment must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Counter {
-    /// The broker is told before the commit: a crash between the two loses the message.
+    /// Acknowledges before committing. A crash in between loses the message.
     ConfirmFirst,
-    /// Effect and inbox row are committed one after the other: a crash between the two applies the effect twice.
+    /// Commits the effect and the inbox record separately. A crash in between applies the effect twice.
     TwoTransactions,
-    /// No inbox at all: a crash before the confirm applies the effect twice.
+    /// Has no inbox. A crash before the acknowledgement applies the effect twice.
     NoInbox,
-    /// For `lease-takeover`: the handler writes its result itself, so a stale holder's write is not refused.
+    /// For `lease-takeover`: the handler writes its result itself, so a stale holder's write is not rejected.
     NoFencing,
 }
 
 impl Counter {
-    /// Its name on the command line.
+    /// Returns the name used on the command line.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -27,7 +27,7 @@ impl Counter {
         }
     }
 
-    /// Refuses the counter-experiment of another experiment.
+    /// Rejects a counter-experiment that belongs to another experiment.
     pub(crate) fn check(counter: Option<Self>, experiment: &str) -> Result<(), LabError> {
         let Some(counter) = counter else { return Ok(()) };
         let own =

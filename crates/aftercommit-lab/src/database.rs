@@ -1,5 +1,4 @@
-//! What differs between databases: opening, what is the run's own, and its removal. All SQL of effects and inbox is
-//! one text.
+//! Per-database setup and cleanup. The SQL for effects and the inbox is shared.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod common;
@@ -21,29 +20,28 @@ use crate::context::RunContext;
 use crate::resource::Resource;
 use crate::role::{Holder, Journal};
 
-/// A run's database: the inbox, and the effects, whose table has no unique key: it would hide an inbox that does not
-/// work.
+/// A run's inbox and `effects` table. That table has no unique key, which would hide a broken inbox.
 #[async_trait]
 pub(crate) trait RunDatabase: Send + Sync {
-    /// What the server says it is.
+    /// The version that the server reports.
     async fn version(&self) -> Result<String, LabError>;
 
-    /// Makes what is the run's own.
+    /// Creates the run's schema and tables.
     async fn create(&self) -> Result<(), LabError>;
 
-    /// Removes it. What is not there is removed already.
+    /// Deletes them. Missing ones are not an error.
     async fn remove(&self) -> Result<(), LabError>;
 
-    /// What the run made, where that is not in the run's folder.
+    /// The run's resources outside its temporary directory.
     fn resources(&self) -> Vec<Resource>;
 
-    /// Message id and order of every effect, by message.
+    /// The message id and order id of every effect, sorted by message id.
     async fn effects(&self) -> Result<Vec<(String, String)>, LabError>;
 
-    /// How many messages the inbox has.
+    /// The number of inbox records.
     async fn processed(&self) -> Result<u64, LabError>;
 
-    /// 1 and the failures that are counted.
+    /// The attempt number: recorded failures plus one.
     async fn attempt(&self, id: &str) -> Result<u64, LabError>;
 
     /// Starts the real consumer, one message per transaction in one lane.
@@ -68,26 +66,26 @@ pub(crate) trait RunDatabase: Send + Sync {
     /// Whether a write succeeds. It changes nothing.
     async fn is_writable(&self) -> bool;
 
-    /// One statement, one commit: the effect alone.
+    /// Commits only the effect.
     async fn write_effect(&self, message: &Message) -> Result<(), LabError>;
 
-    /// One statement, one commit: the inbox row alone.
+    /// Commits only the inbox record.
     async fn write_record(&self, id: &str) -> Result<(), LabError>;
 
     /// Whether the inbox has the id.
     async fn is_recorded(&self, id: &str) -> Result<bool, LabError>;
 
-    /// Inbox row and effect in one transaction; `false` when the row was there already.
+    /// Commits the inbox record and the effect together. Returns `false` for a duplicate.
     async fn write_both(&self, message: &Message) -> Result<bool, LabError>;
 }
 
-/// Opens it. Nothing is made yet.
+/// Connects, without creating any tables.
 pub(crate) async fn open(ctx: &RunContext) -> Result<Arc<dyn RunDatabase>, LabError> {
     match database_kind(&ctx.database)? {
         #[cfg(feature = "postgres")]
         "postgres" => Ok(Arc::new(postgres::open(ctx).await?)),
         #[cfg(feature = "sqlite")]
         "sqlite" => Ok(Arc::new(sqlite::open(ctx).await?)),
-        other => Err(LabError::Usage(format!("the lab does not know the database {other:?}"))),
+        other => Err(LabError::Usage(format!("the lab does not support the database {other:?}"))),
     }
 }

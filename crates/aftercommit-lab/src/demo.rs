@@ -1,4 +1,4 @@
-//! The demonstration: a thousand orders through four crashes.
+//! The demo: a thousand orders and four consumer crashes.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -12,70 +12,70 @@ use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
 use crate::{LabError, Program, Watch};
 
-/// What the demonstration is run on.
+/// The settings of the demo.
 #[derive(Clone)]
 pub struct Demo {
-    /// The program that plays producer and consumers.
+    /// The executable to start as producer and consumers.
     pub program: Program,
     /// URL of the broker.
     pub broker: String,
-    /// URL of the database; `sqlite:` for a file of the run's own.
+    /// URL of the database, or `sqlite:` for a temporary file.
     pub database: String,
-    /// Decides which orders are sent twice, in which order all are sent, and where consumers die.
+    /// Determines which orders are sent twice, the publishing order and the crash points.
     pub seed: u64,
-    /// Breaks the promise on purpose: tells the broker before the commit.
+    /// Acknowledges before committing, which deliberately breaks the guarantee.
     pub confirm_first: bool,
 }
 
 impl std::fmt::Debug for Demo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URLs: they may have passwords in them.
+        // Omits the URLs, which may contain passwords.
         f.debug_struct("Demo").field("seed", &self.seed).finish_non_exhaustive()
     }
 }
 
-/// What came of it.
+/// The results of the demo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Figures {
-    /// How many messages the broker confirmed to the producer.
+    /// Messages that the broker confirmed to the producer.
     #[serde(rename = "publishedTotal")]
     pub published_total: u64,
-    /// How many ids they have.
+    /// Distinct ids among them.
     #[serde(rename = "uniqueMessageIds")]
     pub unique_message_ids: u64,
-    /// How many deliveries the consumers got.
+    /// Deliveries that the consumers received.
     #[serde(rename = "receivedTotal")]
     pub received_total: u64,
-    /// How many of them were not the first of their message.
+    /// Deliveries that were redeliveries.
     #[serde(rename = "redeliveredCount")]
     pub redelivered_count: u64,
-    /// How many deliveries the inbox knew.
+    /// Deliveries that the inbox skipped as duplicates.
     #[serde(rename = "duplicatesObserved")]
     pub duplicates_observed: u64,
-    /// How many effects are there a second time.
+    /// Effects that were applied more than once.
     #[serde(rename = "duplicatesApplied")]
     pub duplicates_applied: u64,
-    /// How many effects are there.
+    /// Effects in the database.
     pub business_rows: u64,
-    /// How many ids have no effect.
+    /// Published ids without an effect.
     pub lost: u64,
-    /// How many messages are left in the queue.
+    /// Messages left in the queue.
     #[serde(rename = "queueDepthAfter")]
     pub queue_depth_after: u64,
-    /// How many consumers died with 137.
+    /// Consumers that exited with 137.
     pub crashes: u64,
-    /// What decided all that.
+    /// The seed of the run.
     pub seed: u64,
-    /// How long it took, in milliseconds.
+    /// The duration in milliseconds.
     #[serde(rename = "durationMs")]
     pub duration_ms: u64,
-    /// The broker's product.
+    /// The broker's name, such as `rabbitmq`.
     pub product: String,
 }
 
 impl Figures {
-    /// Whether nothing is lost and nothing happened twice.
+    /// Whether the guarantee held: nothing was lost or applied twice.
     #[must_use]
     pub fn promise_held(&self) -> bool {
         self.lost == 0
@@ -84,29 +84,30 @@ impl Figures {
             && self.queue_depth_after == 0
     }
 
-    /// The same in words.
+    /// Returns the result as a sentence.
     #[must_use]
     pub fn verdict(&self) -> String {
         if self.promise_held() {
-            return "the promise held: nothing lost, nothing applied twice".to_owned();
+            return "the guarantee held: nothing lost, nothing applied twice".to_owned();
         }
         format!(
-            "the promise is broken: {} lost, {} applied twice, {} left in the queue",
+            "the guarantee was violated: {} lost, {} applied twice, {} left in the queue",
             self.lost, self.duplicates_applied, self.queue_depth_after
         )
     }
 }
 
 impl Demo {
-    /// Publishes, lets consumers die, drains, and looks. Everything that the run made is removed.
+    /// Publishes the orders, crashes and restarts consumers, drains the queue and counts the effects.
+    ///
+    /// Everything that the run created is then deleted. For `interrupted`, see
+    /// [`Experiment::consumer_crash`](crate::Experiment::consumer_crash).
     ///
     /// # Errors
-    /// [`LabError`] when it could not be run to its end. A broken promise is no error.
+    /// [`LabError`] if the run cannot finish. A violated guarantee is not an error.
     ///
     /// # Cancel safety
-    /// A dropped future ends its processes and leaves queue and tables behind. `interrupted` is called again and again, and
-    /// each time it is ready is an interruption: the first ends the run and removes what it made, a second one during that
-    /// names what is left and ends at once.
+    /// A dropped future kills its processes, but leaves the queue and tables behind.
     pub async fn run(&self, watch: &dyn Watch, interrupted: impl AsyncFnMut()) -> Result<Figures, LabError> {
         let config = HarnessConfig {
             lab: "demo",
@@ -128,7 +129,7 @@ impl Demo {
         harness.watch.step(&format!("publishing {messages} messages to {product}"));
         harness.publish(Role::Producer { sends, at_once: 50 }, &mut tally).await?;
         let twice = tally.published - length(tally.published_ids.len());
-        harness.watch.step(&format!("published {}, {twice} of them for the second time", tally.published));
+        harness.watch.step(&format!("published {}, including {twice} duplicates", tally.published));
         let method = if self.confirm_first { Method::ConfirmFirst } else { Method::Inbox };
         let role = Consume { method, prefetch: 10, crash: None, spared };
         for (number, crash) in crashes.iter().enumerate() {
@@ -138,7 +139,7 @@ impl Demo {
         }
         harness.drain_cleanly(role, &mut tally).await?;
         let depth = harness.wait_until_idle().await?.ready;
-        harness.watch.step(&format!("drained: {} deliveries in all", tally.received));
+        harness.watch.step(&format!("drained: {} deliveries in total", tally.received));
         let rows = harness.db()?.effects().await?;
         let with_effect: BTreeSet<&String> = rows.iter().map(|(message_id, _)| message_id).collect();
         let lost = tally.published_ids.iter().filter(|id| !with_effect.contains(id)).count();
@@ -161,8 +162,8 @@ impl Demo {
 
     const fn crash_point(&self, crash: Crash) -> &'static str {
         match (self.confirm_first, crash.at) {
-            (true, _) => "between confirm and commit",
-            (false, CrashAt::BeforeConfirm) => "between commit and confirm",
+            (true, _) => "between acknowledgement and commit",
+            (false, CrashAt::BeforeConfirm) => "between commit and acknowledgement",
             (false, CrashAt::InHandler) => "inside the handler",
         }
     }

@@ -4,40 +4,40 @@ use std::io;
 use aftercommit::core::{BoxError, ConfigError};
 use aftercommit_diagnostics::{Advice, UrlError};
 
-/// Why an experiment or the demonstration could not be run. What it found out is never an error.
+/// Why an experiment or the demo could not run. A failed assertion is not an error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LabError {
-    /// It was asked for in a way that cannot work.
+    /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),
-    /// This build was made without a product or database.
+    /// This build lacks a broker or database.
     #[error("{} not in this build", are(.0))]
     NotCompiled(
-        /// The features that bring them, in the order in which they were asked for.
+        /// The missing Cargo features, in the order requested.
         Vec<&'static str>,
     ),
-    /// A server, a file or a process is not as it must be.
+    /// An operation on a server, file or process failed.
     #[error("{what}")]
     Failed {
-        /// What was being done, and where.
+        /// The operation that failed.
         what: String,
-        /// Why it did not work.
+        /// The cause.
         #[source]
         source: Option<BoxError>,
     },
-    /// As `Failed`, where whoever says it knows what helps.
+    /// Like `Failed`, with a suggested fix.
     #[error("{what}")]
     Advised {
-        /// What was being done, and where.
+        /// The operation that failed.
         what: String,
-        /// What to do, unless the error at the bottom tells that better.
+        /// The fix, used unless the root cause suggests a more specific one.
         remedy: &'static str,
-        /// Why it did not work.
+        /// The cause.
         #[source]
         source: Option<BoxError>,
     },
-    /// Somebody interrupted it. What it had made is removed, or was named.
+    /// The run was interrupted. Its resources were deleted or reported.
     #[error("interrupted")]
     Interrupted,
 }
@@ -47,13 +47,13 @@ impl LabError {
         Self::Failed { what: what.into(), source: None }
     }
 
-    /// For `map_err`: what was being done.
+    /// Returns a `map_err` adapter that names the failed operation.
     pub fn doing<E: Into<BoxError>>(what: impl Into<String>) -> impl FnOnce(E) -> Self {
         let what = what.into();
         move |source| Self::Failed { what, source: Some(source.into()) }
     }
 
-    /// For `map_err`: what was being done, and what to do where the error itself does not tell.
+    /// Like [`doing`](Self::doing), with a fallback fix.
     pub fn advised<E: Into<BoxError>>(
         what: impl Into<String>,
         remedy: &'static str,
@@ -62,7 +62,7 @@ impl LabError {
         move |source| Self::Advised { what, remedy, source: Some(source.into()) }
     }
 
-    /// What to do about it, by the kind or code of the error at its bottom; `None` where nothing is wrong: it was interrupted.
+    /// Suggests a fix, based on the kind or code of the root cause. `None` after an interrupt.
     #[must_use]
     pub fn remedy(&self) -> Option<Cow<'static, str>> {
         match self {
@@ -87,7 +87,7 @@ impl LabError {
         }
     }
 
-    /// Whether the same call may succeed later without anybody changing it: a server may be back.
+    /// Whether the same call may succeed later, for example once a server is available again.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Interrupted) || self.advice().is_some_and(|advice| advice.is_transient)
@@ -99,7 +99,6 @@ fn are(features: &[&str]) -> String {
     format!("{} {verb}", features.join(" and "))
 }
 
-/// A setting that cannot work was asked for.
 impl From<ConfigError> for LabError {
     fn from(error: ConfigError) -> Self {
         Self::Usage(error.to_string())

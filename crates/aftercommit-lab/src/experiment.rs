@@ -1,4 +1,4 @@
-//! What all experiments share: their settings, their stage and their report.
+//! The settings, setup and report that all experiments share.
 
 use std::time::Instant;
 
@@ -12,36 +12,36 @@ use crate::role::{now, snapshot};
 use crate::tally::Tally;
 use crate::{Assertion, Counter, LabError, LogLine, Program, Watch};
 
-/// What an experiment is run on.
+/// The settings of an experiment.
 #[derive(Clone)]
 pub struct Experiment {
-    /// The program that plays producer and consumers.
+    /// The executable to start as producer and consumers.
     pub program: Program,
     /// URL of the broker.
     pub broker: String,
-    /// URL of the database; `sqlite:` for a file of the run's own.
+    /// URL of the database, or `sqlite:` for a temporary file.
     pub database: String,
-    /// Another consumer in the place of the real one.
+    /// A deliberately defective consumer to run instead of the real one.
     pub counter: Option<Counter>,
 }
 
 impl std::fmt::Debug for Experiment {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URLs: they may have passwords in them.
+        // Omits the URLs, which may contain passwords.
         f.debug_struct("Experiment").field("counter", &self.counter).finish_non_exhaustive()
     }
 }
 
-/// What a run showed.
+/// The output of an experiment run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Every line, in order.
+    /// All log lines, in order.
     pub lines: Vec<LogLine>,
-    /// The evidence card, with the figures.
+    /// The evidence card.
     pub card: Card,
 }
 
-/// What the steps of an experiment found.
+/// The results of an experiment's steps.
 pub(crate) struct Findings {
     pub(crate) tally: Tally,
     pub(crate) exit_codes: ExitCodes,
@@ -67,7 +67,7 @@ impl Experiment {
         let config = HarnessConfig {
             lab: name,
             destination,
-            // One, so that there is one order.
+            // One partition keeps the messages in order.
             partitions: 1,
             broker: self.broker.clone(),
             database: self.database.clone(),

@@ -1,4 +1,4 @@
-//! The places of one run: made before it, looked at during it, removed after it.
+//! Sets up a run's queue and database, runs its steps and cleans up.
 
 mod cleanup;
 mod files;
@@ -22,10 +22,9 @@ use crate::database::{self, RunDatabase};
 use crate::error::timed_out;
 use crate::{Experiment, LabError, Program, Watch, urls};
 
-/// How long making queue and tables may take.
+/// The timeout for creating the queue and tables.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One run.
 pub(crate) struct Harness<'a> {
     pub(crate) ctx: RunContext,
     pub(crate) program: Program,
@@ -35,22 +34,21 @@ pub(crate) struct Harness<'a> {
     db: Option<Arc<dyn RunDatabase>>,
     created: Created,
     progress: Progress,
-    /// Somebody interrupted the making twice.
+    /// Set when setup was interrupted twice.
     skip_cleanup: AtomicBool,
 }
 
-/// What a run is made of.
 pub(crate) struct HarnessConfig {
     pub(crate) lab: &'static str,
     pub(crate) destination: &'static str,
-    /// Into how many parts a queue is divided, where the product has such.
+    /// Ignored by brokers without partitions.
     pub(crate) partitions: u32,
     pub(crate) broker: String,
     pub(crate) database: String,
 }
 
 impl<'a> Harness<'a> {
-    /// Chooses names. Nothing is made yet but a folder for files, if there are any.
+    /// Chooses the run's names. Creates only a temporary directory, if one is needed.
     pub(crate) fn new(
         config: HarnessConfig,
         program: Program,
@@ -63,7 +61,7 @@ impl<'a> Harness<'a> {
             _ => config.database,
         };
         let broker = match product {
-            // What a dead consumer held comes again after so many seconds.
+            // A crashed consumer's messages are redelivered after one second.
             "sqlqueue" => format!("sqlqueue:{}?visibility=1", files.in_url("queue.db")?),
             // Its consumers overlap, and static members with one id would fence each other.
             "kafka" if config.lab == Experiment::LEASE_TAKEOVER => {
@@ -95,26 +93,27 @@ impl<'a> Harness<'a> {
         })
     }
 
-    /// Opens everything. Nothing is made yet.
+    /// Connects to the broker and database.
     async fn connect(&mut self) -> Result<Arc<dyn Broker>, LabError> {
         self.admin = Some(broker::admin(&self.ctx).await?);
         let broker = connect(&self.ctx.broker).await;
-        let broker = broker.map_err(LabError::doing("the broker cannot be used"))?;
+        let broker = broker.map_err(LabError::doing("connecting to the broker"))?;
         self.db = Some(database::open(&self.ctx).await?);
         Ok(broker)
     }
 
-    /// Makes queue and tables.
+    /// Creates the queue and tables.
     async fn create(&self, broker: Arc<dyn Broker>) -> Result<(), LabError> {
         let creating = async {
-            let subscription = self.ctx.subscription().map_err(LabError::doing("naming the queue"))?;
+            let subscription =
+                self.ctx.subscription().map_err(LabError::doing("configuring the subscription"))?;
             self.created.queue.store(true, Ordering::Relaxed);
             let declared = broker.declare(&subscription).await;
-            declared.map_err(LabError::doing(format!("making the queue {}", self.ctx.queue())))?;
+            declared.map_err(LabError::doing(format!("creating the queue {}", self.ctx.queue())))?;
             self.created.tables.store(true, Ordering::Relaxed);
             self.db()?.create().await
         };
-        let late = format!("queue and tables were not made within {SETUP_TIMEOUT:?}");
+        let late = format!("the queue and tables were not created within {SETUP_TIMEOUT:?}");
         timeout(SETUP_TIMEOUT, creating).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
     }
 
@@ -126,9 +125,8 @@ impl<'a> Harness<'a> {
         self.db.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
     }
 
-    /// Runs what is to be done here, unless somebody interrupts it, and removes everything afterwards, whatever came of
-    /// it. What could not be removed is told, and is an error if there is no other. A second interruption ends the
-    /// removing.
+    /// Runs `steps` until they finish or are interrupted, then always cleans up. Leftover resources are reported, and
+    /// are an error if there is no other. A second interrupt aborts the cleanup.
     pub(crate) async fn run<T>(
         mut self,
         steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
@@ -137,10 +135,10 @@ impl<'a> Harness<'a> {
         let mut outcome = self.execute(steps, &mut interrupted).await;
         let mut removed = Err(LabError::Interrupted);
         if !self.skip_cleanup.load(Ordering::Relaxed) {
-            self.progress.set_activity("removing what the run made");
+            self.progress.set_activity("cleaning up");
             let mut removing = pin!(self.progress.report_during(self.watch, self.tear_down()));
             removed = interruptible(&mut interrupted, &mut removing).await;
-            // One that comes only now is the first: what it asks for is being done.
+            // A first interrupt asks for the cleanup that is already running, so let it finish.
             if is_interrupted(&removed) && !is_interrupted(&outcome) {
                 outcome = Err(LabError::Interrupted);
                 removed = interruptible(&mut interrupted, removing).await;
@@ -157,8 +155,7 @@ impl<'a> Harness<'a> {
         interrupted: &mut impl AsyncFnMut(),
     ) -> Result<T, LabError> {
         let broker = interruptible(interrupted, self.connect()).await?;
-        // Not left half made at the first interruption: what a server has been asked to make and has not made yet cannot
-        // be removed.
+        // Setup finishes despite a first interrupt: a resource that the server is still creating cannot be deleted.
         let mut creating = pin!(self.create(broker));
         match interruptible(interrupted, &mut creating).await {
             Err(LabError::Interrupted) => {
@@ -176,7 +173,7 @@ const fn is_interrupted<T>(done: &Result<T, LabError>) -> bool {
     matches!(done, Err(LabError::Interrupted))
 }
 
-/// Does it to its end, or to the next interruption.
+/// Runs `task` until it finishes or is interrupted.
 async fn interruptible<T>(
     interrupted: &mut impl AsyncFnMut(),
     task: impl Future<Output = Result<T, LabError>>,

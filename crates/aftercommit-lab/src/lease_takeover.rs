@@ -1,4 +1,4 @@
-//! `lease-takeover`: a lease holder is frozen past its lease, another instance takes over, and the first wakes up.
+//! `lease-takeover`: a lease holder is frozen past its lease, another instance takes over, and the first resumes.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,16 @@ use crate::tally::Tally;
 use crate::{Experiment, LabError, Report, Watch};
 
 impl Experiment {
-    /// Runs `lease-takeover` with one order. The stale holder wakes while its successor is still running, so only the fencing
-    /// token can stop its completion. Everything that the run created is removed.
+    /// Runs `lease-takeover` with one order, then deletes everything that the run created.
+    ///
+    /// The stale holder resumes while its successor is still running, so only the fencing token can stop its
+    /// completion.
     ///
     /// # Errors
-    /// As [`consumer_crash`](Self::consumer_crash).
+    /// As for [`consumer_crash`](Self::consumer_crash).
     ///
     /// # Cancel safety
-    /// As [`consumer_crash`](Self::consumer_crash).
+    /// As for [`consumer_crash`](Self::consumer_crash).
     pub async fn lease_takeover(
         &self,
         watch: &dyn Watch,

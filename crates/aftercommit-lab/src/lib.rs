@@ -1,13 +1,15 @@
-//! Crash experiments: producer and consumer run as processes of their own against a real product, a fault is injected,
-//! they are started again, and what is then in database and queue is compared with what must be.
+//! Crash experiments for aftercommit.
 //!
-//! - [`Experiment`] runs `consumer-crash` or `lease-takeover`, with the real consumer or with one of the [`Counter`]-experiments that must
-//!   fail, and answers with every [`LogLine`] and an evidence [`Card`].
-//! - [`Demo`] runs a thousand orders through four crashes.
-//! - [`role`] is what the program does when a run starts it as one of its processes.
+//! An experiment runs producer and consumers as separate processes against a real broker and database, injects a fault,
+//! restarts the consumer, and checks the resulting rows and queue depth.
 //!
-//! Each run has a queue and an exchange, or a topic and a group, and a schema or file of its own, which are removed
-//! afterwards, also when the run is interrupted.
+//! - [`Experiment`] runs `consumer-crash` or `lease-takeover`, with the real consumer or a defective one (a
+//!   [`Counter`]-experiment). It returns every [`LogLine`] and an evidence [`Card`].
+//! - [`Demo`] sends a thousand orders through four crashes.
+//! - [`role`] is the entry point of the child processes.
+//!
+//! Each run creates its own queue or topic and its own schema or file, and deletes them afterwards, even if
+//! interrupted.
 
 mod archive;
 mod assertion;

@@ -1,4 +1,4 @@
-//! The log line: one per event, `key=value`, always the same keys in the same order.
+//! The log format: one line of `key=value` pairs per event, with fixed keys in a fixed order.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,10 +27,10 @@ pub const KEYS: [&str; 18] = [
     "status",
 ];
 
-/// Stands for a value that there is none of.
+/// The placeholder for a missing value.
 const ABSENT: &str = "-";
 
-/// One event of a run, as the producer, a consumer or the lab itself tells it.
+/// One event, logged by the producer, a consumer or the lab.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
     origin: String,
@@ -39,13 +39,13 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    /// A line of somebody, without any value.
+    /// Creates a line with no values. `origin` is its prefix, such as `producer`.
     #[must_use]
     pub fn of(origin: &str) -> Self {
         Self { origin: origin.to_owned(), values: [(); KEYS.len()].map(|()| ABSENT.to_owned()) }
     }
 
-    /// The same with a value. What would break the line is quoted; an empty value is absent.
+    /// Sets a value, quoting it if necessary. An empty value counts as missing.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl AsRef<str>) -> Self {
         if let Some(at) = KEYS.iter().position(|known| *known == key) {
@@ -54,14 +54,14 @@ impl LogLine {
         self
     }
 
-    /// The value of a key; empty where there is none.
+    /// Returns the value of a key, or an empty string if it is missing.
     #[must_use]
     pub fn get(&self, key: &str) -> &str {
         let at = KEYS.iter().position(|known| *known == key);
         at.map(|at| self.values[at].as_str()).filter(|value| *value != ABSENT).unwrap_or_default()
     }
 
-    /// The same with placeholders for what differs between two runs that did the same.
+    /// Returns a copy with placeholders for the timestamp and duration, so that runs can be diffed.
     #[must_use]
     pub fn normalised(&self) -> Self {
         self.clone().with("timestamp", "<ts>").with("durationMs", "<ms>")

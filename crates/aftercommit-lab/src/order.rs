@@ -1,12 +1,11 @@
-//! What is sent: the shared story's `order.created`.
+//! The `order.created` messages that runs publish.
 
 use aftercommit::Message;
 use serde::{Deserialize, Serialize};
 
-/// What kind of event it is.
 pub(crate) const EVENT_TYPE: &str = "order.created";
 
-/// One order of a run. The same number is the same message in every run.
+/// An order number, which maps to the same message in every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Order(pub(crate) u32);
 
@@ -15,7 +14,6 @@ impl Order {
         format!("mid-{}", self.0)
     }
 
-    /// As the consumer sees it.
     pub(crate) fn message(self) -> Message {
         let Self(number) = self;
         let (id, order) = (self.message_id(), format!("order-{}", 1000 + number));
@@ -33,7 +31,7 @@ impl Order {
     }
 }
 
-/// The id of a message as text. Nobody else writes to a run's queue, so there always is one.
+/// A message's id as text. Only the lab publishes to a run's queue, so there always is one.
 pub(crate) fn id_of(message: &Message) -> String {
     String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
 }

@@ -1,37 +1,35 @@
-//! Which orders are sent in which order, and where consumers die.
+//! The demo's publishing order and crash points.
 
 use serde::{Deserialize, Serialize};
 
 use crate::order::Order;
 
-/// Where a consumer's process ends itself with 137.
+/// Where a consumer process exits with 137.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum CrashAt {
-    /// The transaction is committed, the broker was not told.
+    /// After the commit, before the acknowledgement.
     BeforeConfirm,
-    /// The handler has written, inside the transaction.
+    /// After the handler's write, before the commit.
     InHandler,
 }
 
-/// One process's death.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Crash {
     pub(crate) at: CrashAt,
-    /// At the nth arrival of this process, from 0.
+    /// Crashes when this process reaches the point for the nth time, counting from 0.
     pub(crate) nth: usize,
 }
 
-/// What the demonstration does. The same seed is the same plan, on every machine.
+/// The same seed gives the same plan on every machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) sends: Vec<Order>,
     pub(crate) crashes: Vec<Crash>,
 }
 
-/// How many orders the demonstration has.
 pub(crate) const ORDERS: u32 = 1000;
-/// How many of them are sent twice.
+/// How many orders are sent twice.
 pub(crate) const DUPLICATES: usize = 200;
 
 impl Plan {
@@ -48,7 +46,7 @@ impl Plan {
         let mut kinds =
             [CrashAt::BeforeConfirm, CrashAt::BeforeConfirm, CrashAt::BeforeConfirm, CrashAt::InHandler];
         rng.shuffle(&mut kinds);
-        // Together fewer than there are orders, so that each point is reached.
+        // The sum is below the number of orders, so every crash point is reached.
         let crashes = kinds.map(|at| Crash { at, nth: 20 + rng.below(180) }).to_vec();
         Self { sends, crashes }
     }
@@ -61,7 +59,7 @@ pub(crate) fn twice(sends: &[Order]) -> Vec<Order> {
     sorted.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect()
 }
 
-/// `SplitMix64`: written here so that a seed means the same for ever.
+/// Implemented here so that a dependency upgrade cannot change what a seed means.
 struct SplitMix64(u64);
 
 impl SplitMix64 {

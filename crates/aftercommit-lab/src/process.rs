@@ -1,4 +1,4 @@
-//! A producer or consumer, seen by the lab that started it.
+//! The lab's handle to a producer or consumer process.
 
 use std::io::ErrorKind;
 use std::process::Stdio;
@@ -12,14 +12,14 @@ use tokio::time::timeout;
 use crate::role::Assignment;
 use crate::{LabError, LogLine, Program};
 
-/// How long a process may say nothing before it counts as stuck.
+/// How long a process may log nothing before it counts as stuck.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A running process. It is killed when this is dropped, and ends by itself when the lab is gone.
+/// A child process. It is killed on drop, and exits by itself if the lab dies.
 pub(crate) struct Process {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// Its end tells the process that the lab is gone.
+    /// The child treats EOF on stdin as the death of the lab.
     _input: ChildStdin,
 }
 
@@ -32,33 +32,31 @@ impl Process {
             .arg(program.argument())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // Ctrl-C in a terminal goes to the lab alone, which then ends its processes.
+            // Ctrl-C in a terminal then reaches only the lab, which stops its children.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
             .map_err(LabError::doing(what()))?;
-        let lacks = || LabError::failed(format!("{}: it has no pipes", what()));
+        let lacks = || LabError::failed(format!("{}: stdin or stdout is not piped", what()));
         let mut input = child.stdin.take().ok_or_else(lacks)?;
         let lines = BufReader::new(child.stdout.take().ok_or_else(lacks)?).lines();
         match input.write_all(&text).await {
-            // It has ended already. Why, its exit code says.
+            // It has already exited, and its exit code will show why.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
             written => written.map_err(LabError::doing(what()))?,
         }
         Ok(Self { child, lines, _input: input })
     }
 
-    /// The next line; `None` when there are no more.
-    ///
-    /// Cancel safe.
+    /// Returns the next log line, or `None` at EOF. Cancel safe.
     pub(crate) async fn line(&mut self) -> Result<Option<LogLine>, LabError> {
-        let read = self.lines.next_line().await.map_err(LabError::doing("reading a process's lines"))?;
+        let read =
+            self.lines.next_line().await.map_err(LabError::doing("reading a child process's output"))?;
         read.map(|text| text.parse()).transpose()
     }
 
-    /// As [`line`](Self::line), with an end to the patience.
     pub(crate) async fn line_or_timeout(&mut self) -> Result<Option<LogLine>, LabError> {
-        let late = |_| LabError::failed(format!("a process said nothing for {TIMEOUT:?}: it was ended"));
+        let late = |_| LabError::failed(format!("a process logged nothing for {TIMEOUT:?} and was killed"));
         timeout(TIMEOUT, self.line()).await.map_err(late)?
     }
 
@@ -83,7 +81,7 @@ impl Process {
 
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid() {
-            // It may have ended by itself in the meantime.
+            // It may already have exited.
             let _ = kill_process(pid, signal);
         }
     }
@@ -92,10 +90,10 @@ impl Process {
         self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw)
     }
 
-    /// Its exit code once it has ended; a signal counts from 128, as shells do.
+    /// Waits for the exit code. Death by a signal gives 128 plus its number, as in a shell.
     pub(crate) async fn exit_code(mut self) -> Result<i32, LabError> {
         use std::os::unix::process::ExitStatusExt;
-        let late = |_| LabError::failed(format!("a process did not end within {TIMEOUT:?}: it was ended"));
+        let late = |_| LabError::failed(format!("a process did not exit within {TIMEOUT:?} and was killed"));
         let ended = timeout(TIMEOUT, self.child.wait()).await.map_err(late)?;
         let status = ended.map_err(LabError::doing("waiting for a process"))?;
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
@@ -108,7 +106,7 @@ mod tests {
     use crate::context::RunContext;
     use crate::role::{Consume, Method, Role};
 
-    /// One that ends before it has read what it is told ended like any other, and is asked for its exit code.
+    /// A broken pipe while sending the assignment must not hide the exit code.
     #[tokio::test]
     async fn a_process_that_exits_before_reading_its_input_has_an_exit_code() {
         let program = Program::at("/bin/false".into(), "role");
@@ -116,7 +114,7 @@ mod tests {
         let ctx = RunContext {
             lab: text("consumer-crash"),
             product: text("sqlqueue"),
-            // More than a pipe holds: the writing waits for a reader, and there will be none.
+            // Larger than the pipe's buffer, so the write blocks until the child exits.
             broker: "b".repeat(1 << 20),
             database: text("sqlite:none"),
             destination: text("orders"),

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::LabError;
 
-/// The program that a run starts as its producer and consumers: called with this argument it must call
+/// The executable that a run starts as its producer and consumers, and the argument that makes it call
 /// [`role`](crate::role).
 #[derive(Clone, Debug)]
 pub struct Program {
@@ -16,12 +16,12 @@ pub struct Program {
 }
 
 impl Program {
-    /// This very program, to be called with an argument that leads to [`role`](crate::role).
+    /// Uses the current executable, which must call [`role`](crate::role) when started with `argument`.
     ///
     /// # Errors
-    /// [`LabError::Failed`] when the system does not say which file it is.
+    /// [`LabError::Failed`] if the executable's path cannot be determined.
     pub fn this(argument: &'static str) -> Result<Self, LabError> {
-        let path = std::env::current_exe().map_err(LabError::doing("finding the program's own file"))?;
+        let path = std::env::current_exe().map_err(LabError::doing("finding the current executable"))?;
         Ok(Self { path, argument })
     }
 
@@ -52,12 +52,12 @@ impl Program {
     }
 }
 
-/// Something that took part, as the evidence card names it.
+/// The version of a program, library or server, for the evidence card.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Component {
-    /// Name and version, as it says itself.
+    /// The name and version that it reports.
     pub version: String,
-    /// SHA-256: of the program's file, or of the client's published crate. A server does not tell its own.
+    /// The SHA-256 of the executable or of the client's published crate. Servers have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
 }

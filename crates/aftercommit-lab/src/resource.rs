@@ -1,9 +1,9 @@
-/// Something that a run made outside its folder, for a person who has to remove it. Without secrets.
+/// A queue, topic or schema that a run created, described for manual cleanup. Contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resource {
     /// What it is and where.
     pub(crate) what: String,
-    /// What is typed to remove it.
+    /// The shell command that deletes it.
     pub(crate) command: String,
 }
 
@@ -13,7 +13,7 @@ impl std::fmt::Display for Resource {
     }
 }
 
-/// One word of a command, as a shell reads it.
+/// Quotes `text` as one shell word.
 #[must_use]
 pub fn word(text: &str) -> String {
     aftercommit_diagnostics::shell_quote(text)

@@ -1,4 +1,4 @@
-//! The processes of a run: what they are told, what they do, what they say.
+//! The child processes of a run: producer, consumer and lease holder.
 
 mod acker;
 mod assignment;
@@ -23,16 +23,17 @@ pub(crate) use assignment::{Assignment, Consume, Method, Role};
 pub(crate) use holder::Holder;
 pub(crate) use journal::{Journal, now, snapshot};
 
-/// As a process that was killed by a signal looks to its shell.
+/// The code that a shell reports for SIGKILL.
 pub(crate) const CRASH_EXIT_CODE: u8 = 137;
-/// It could not do its part.
 const FAILURE_EXIT_CODE: u8 = 3;
 
-/// What the program does when it is started as a process of a run: reads from its input what it is to do, does it, and
-/// writes a line per event. It ends in good order on SIGTERM, and when its input ends because the run is gone.
+/// The entry point of a run's child processes.
+///
+/// Reads an assignment from stdin, performs it and writes one log line per event. Shuts down gracefully on SIGTERM, and
+/// on EOF on stdin, which means that the lab has died.
 ///
 /// # Cancel safety
-/// A dropped future leaves the part half done.
+/// A dropped future leaves the assignment unfinished.
 pub async fn run() -> ExitCode {
     match execute().await {
         Ok(()) => ExitCode::SUCCESS,
@@ -47,12 +48,13 @@ pub async fn run() -> ExitCode {
 }
 
 async fn execute() -> Result<(), LabError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(LabError::doing("waiting for SIGTERM"))?;
+    let mut terminate =
+        signal(SignalKind::terminate()).map_err(LabError::doing("installing the SIGTERM handler"))?;
     let (first_line, ended) = input();
-    let text = first_line.await.map_err(LabError::doing("reading what to do"))?;
-    // The parser's own text may repeat what it read, and that has passwords in it.
+    let text = first_line.await.map_err(LabError::doing("reading the assignment"))?;
+    // The parser's error could quote the input, which contains passwords.
     let assignment: Assignment = serde_json::from_str(&text)
-        .map_err(|_| LabError::failed("this is started by the lab, which says on the input what to do"))?;
+        .map_err(|_| LabError::failed("this is started by the lab, which sends its assignment on stdin"))?;
     let stop = async move {
         tokio::select! {
             _ = terminate.recv() => {}
@@ -66,13 +68,13 @@ async fn execute() -> Result<(), LabError> {
     }
 }
 
-/// The first line of the input, and a future that is ready when the input has ended. A thread of our own reads it, since
-/// a runtime waits at its end for the threads that it reads with.
+/// Returns futures for the first line of stdin and for its EOF. Uses a dedicated thread, because tokio's shutdown would
+/// wait for a blocked read.
 fn input() -> (oneshot::Receiver<String>, oneshot::Receiver<()>) {
     let (send_line, first_line) = oneshot::channel();
     let (end, ended) = oneshot::channel::<()>();
     std::thread::spawn(move || {
-        // Dropped with the thread, however that ends.
+        // Dropped when the thread exits, even by a panic.
         let _end = end;
         let mut input = std::io::stdin().lock();
         let mut text = String::new();

@@ -1,10 +1,10 @@
-//! What log lines add up to.
+//! Counts the events in a run's log.
 
 use std::collections::BTreeSet;
 
 use crate::LogLine;
 
-/// Counts the lines of one run, over all its processes.
+/// The totals over all processes of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) lines: Vec<LogLine>,
@@ -15,7 +15,7 @@ pub(crate) struct Tally {
     pub(crate) redelivered: u64,
     pub(crate) duplicates: u64,
     pub(crate) done: u64,
-    /// Deaths as planned.
+    /// Injected crashes.
     pub(crate) crashes: u64,
 }
 
@@ -30,7 +30,7 @@ impl Tally {
             "received" => {
                 self.received += 1;
                 let again = !self.received_ids.insert(id);
-                // Where the broker has no flag, the second receipt of an id counts.
+                // If the broker has no redelivery flag, a repeated id counts.
                 let flag = line.get("redelivered");
                 self.redelivered += u64::from(flag == "true" || (flag == "unknown" && again));
             }
@@ -43,7 +43,7 @@ impl Tally {
     }
 }
 
-/// Whether a consumer that wrote these lines has received what it has not finished.
+/// Whether these lines show a delivery that was received but is not done.
 pub(crate) fn has_unfinished(lines: &[LogLine]) -> bool {
     let mut open = BTreeSet::new();
     for line in lines {

@@ -1,15 +1,15 @@
-//! Which URLs a run can use. Nothing is connected.
+//! Validates URLs for a run, without connecting.
 
 use aftercommit::PRODUCTS;
 use aftercommit_diagnostics::{check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;
 
-/// The product that a broker's URL names, if this build has it and a run's processes can share it. Every part of the URL
-/// is looked at.
+/// Validates a broker URL for a run, and returns the broker's name.
 ///
 /// # Errors
-/// [`LabError::Usage`] and [`LabError::NotCompiled`]; never with a password.
+/// [`LabError::Usage`] if the URL is invalid or sets something that the run chooses itself, [`LabError::NotCompiled`]
+/// if this build lacks the broker. Errors never contain a password.
 pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
     if cfg!(feature = "sqlqueue") && url.starts_with("sqlqueue:") {
         return expect_bare_scheme(url, "sqlqueue:").map(|()| "sqlqueue");
@@ -19,16 +19,15 @@ pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
     Ok(product)
 }
 
-/// The same for a broker that is there without a run, and whatever it has been told.
+/// Like [`broker_of`], for an existing broker outside a run: any valid path or setting is allowed.
 ///
 /// # Errors
-/// As [`broker_of`].
+/// As for [`broker_of`].
 pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
     Ok(check_broker_url(url)?)
 }
 
-/// What a run decides itself: which topic it makes, and who reads it from where. Each run has a topic and a group or
-/// subscription of its own.
+/// The URL keys that a run sets itself, because it has its own topic and group or subscription.
 fn reserved_keys(product: &str) -> &'static [&'static str] {
     match product {
         "kafka" => &["group", "group_instance_id", "partitions", "start"],
@@ -39,7 +38,7 @@ fn reserved_keys(product: &str) -> &'static [&'static str] {
 
 fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {
     match keys.iter().find(|name| has_key(url, name)) {
-        Some(name) => Err(LabError::Usage(format!("each run decides about {name} itself: leave it out"))),
+        Some(name) => Err(LabError::Usage(format!("each run sets {name} itself; remove it from the URL"))),
         None => Ok(()),
     }
 }
@@ -59,21 +58,21 @@ pub(crate) fn kafka_run_url(url: &str, partitions: u32) -> String {
 /// Appended to a Kafka URL, lets a consumer replace a dead one without waiting for its session to time out.
 pub(crate) const STATIC_MEMBER: &str = "&group_instance_id=aftercommit-lab";
 
-/// A topic that is not divided is Pulsar's own default.
+/// Pulsar's default is a non-partitioned topic.
 pub(crate) fn pulsar_run_url(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
     if partitions > 1 { format!("{url}{first}partitions={partitions}") } else { url.to_owned() }
 }
 
-/// Whether a product has routes.
 pub(crate) fn has_routes(name: &str) -> bool {
     PRODUCTS.iter().any(|product| product.name == name && product.routes)
 }
 
-/// The database that a URL names, if this build has it. Every part of the URL is looked at.
+/// Validates a database URL for a run, and returns the database's name.
 ///
 /// # Errors
-/// [`LabError::Usage`] and [`LabError::NotCompiled`]; never with a password.
+/// [`LabError::Usage`] if the URL is invalid or names an SQLite file, [`LabError::NotCompiled`] if this build lacks the
+/// database. Errors never contain a password.
 pub fn database_of(url: &str) -> Result<&'static str, LabError> {
     match database_kind(url)? {
         "sqlite" => expect_bare_scheme(url, "sqlite:").map(|()| "sqlite"),
@@ -81,13 +80,13 @@ pub fn database_of(url: &str) -> Result<&'static str, LabError> {
     }
 }
 
-/// A run makes a file of its own: one of somebody's would be left with what the run wrote.
+/// A run uses a temporary file, so that it leaves no data in a user's file.
 fn expect_bare_scheme(url: &str, scheme: &str) -> Result<(), LabError> {
     if url == scheme {
         return Ok(());
     }
     Err(LabError::Usage(format!(
-        "each run has a file of its own in a temporary folder: write {scheme} without a path and without settings"
+        "each run uses its own temporary file; write {scheme} without a path or settings"
     )))
 }
 

@@ -1,10 +1,10 @@
 use crate::LogLine;
 
-/// Is told how a run gets on, while it runs.
+/// Receives the progress of a run.
 pub trait Watch: Send + Sync {
-    /// A step of the run, for people.
+    /// Called with a human-readable progress message.
     fn step(&self, text: &str);
 
-    /// A process wrote a line.
+    /// Called with each log line.
     fn line(&self, line: &LogLine);
 }

@@ -1,4 +1,4 @@
-//! A topic of Kafka, looked at with clients of the lab's own: they join no group and read no message.
+//! Inspects and deletes a Kafka topic, with clients that join no group and read no messages.
 
 mod handshake;
 mod server;
@@ -22,16 +22,16 @@ use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::resource::{Resource, word};
 
-/// How long the server may take for one answer.
+/// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two tries to delete a group whose last member the broker still waits for.
+/// The delay between attempts to delete a group that still has a member.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Kafka {
     server: Server,
     clients: Arc<Clients>,
     topic: String,
-    /// Which of topic and dead letters are known to be removed.
+    /// Whether the topic and the dead-letter topic are known to be deleted.
     is_removed: [AtomicBool; 2],
 }
 
@@ -41,7 +41,7 @@ struct Clients {
 }
 
 impl Drop for Kafka {
-    /// Dropping a client waits for it, which no async thread may do, and nobody who is in a hurry.
+    /// Dropping a client blocks, which would stall the async runtime or an aborted cleanup.
     fn drop(&mut self) {
         let clients = Arc::clone(&self.clients);
         std::thread::spawn(move || drop(clients));
@@ -53,7 +53,7 @@ impl Kafka {
         let server = Server::of_url(&ctx.broker)?;
         server.check_reachable(TIMEOUT).await?;
         let topic = ctx.queue();
-        let clients = Arc::new(clients(&server, &topic).map_err(LabError::doing("making clients of Kafka"))?);
+        let clients = Arc::new(clients(&server, &topic).map_err(LabError::doing("creating Kafka clients"))?);
         Ok(Self { server, clients, topic, is_removed: Default::default() })
     }
 
@@ -78,8 +78,7 @@ impl Kafka {
         failed
     }
 
-    /// A member with a fixed name does not leave when its process ends: the broker waits for it until its session is over,
-    /// and deletes no group before that.
+    /// A static member stays in its group until its session times out, and Kafka deletes only empty groups.
     async fn remove_group(&self) -> KafkaResult<()> {
         let group = group(&self.topic);
         loop {
@@ -114,8 +113,7 @@ fn options() -> AdminOptions {
     AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT))
 }
 
-/// How many messages the group has not confirmed. The ends are read after what is committed: what is published in between
-/// counts as not confirmed, and nothing counts as confirmed that is not.
+/// The group's lag. End offsets are read after committed offsets, so a concurrent publish can only overstate it.
 fn lag(client: &BaseConsumer, topic: &str) -> KafkaResult<u64> {
     let metadata = client.fetch_metadata(Some(topic), TIMEOUT)?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
@@ -148,16 +146,16 @@ impl BrokerAdmin for Kafka {
             Some(address) => timeout(TIMEOUT, handshake::levels(address)).await.ok().flatten(),
             None => None,
         };
-        let unknown = "of an unknown version: its protocol does not tell it";
+        let unknown = "of an unknown version (not reported by its protocol)";
         levels.map_or_else(|| unknown.to_owned(), |levels| format!("{unknown}; {levels}"))
     }
 
     async fn inspect(&self) -> Result<QueueState, LabError> {
-        let what = format!("asking Kafka how far {} is in {}", group(&self.topic), self.topic);
+        let what = format!("reading the lag of Kafka group {} on {}", group(&self.topic), self.topic);
         let (clients, topic) = (Arc::clone(&self.clients), self.topic.clone());
         let task = spawn_blocking(move || lag(&clients.consumer, &topic));
         let lag = task.await.map_err(LabError::doing(what.clone()))?.map_err(LabError::doing(what))?;
-        // What a dead member had is at its group's offset as it was: nobody has to give it back.
+        // A crashed member's messages are already part of the lag.
         Ok(QueueState { ready: lag, held: false })
     }
 

@@ -1,4 +1,4 @@
-//! A topic of Pulsar, looked at over its REST API: the lab subscribes to nothing.
+//! Inspects and deletes a Pulsar topic through the REST API, without subscribing.
 
 mod server;
 
@@ -17,15 +17,15 @@ use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::resource::{Resource, word};
 
-/// How long the server may take for one answer.
+/// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Pulsar {
     server: Arc<Server>,
     topic: String,
-    /// Whether the topic is divided into partitions, which are deleted in another way.
+    /// Partitioned topics use different endpoints.
     partitioned: bool,
-    /// Which of its topics are known to be removed.
+    /// Which of [`topics`](Self::topics) are known to be deleted.
     is_removed: [AtomicBool; 3],
 }
 
@@ -38,7 +38,7 @@ impl Pulsar {
             topic: ctx.queue(),
             is_removed: Default::default(),
         };
-        let what = format!("asking Pulsar at {} for its version", pulsar.server.admin());
+        let what = format!("reading the version of Pulsar at {}", pulsar.server.admin());
         pulsar.call(what, Server::version).await?;
         Ok(pulsar)
     }
@@ -53,7 +53,7 @@ impl Pulsar {
         result.await.map_err(LabError::doing(what.clone()))?.map_err(LabError::doing(what))
     }
 
-    /// The topic, and those of its consumer for what is to come again and for dead letters.
+    /// The main, retry and dead-letter topics, each with whether it is partitioned.
     fn topics(&self) -> [(String, bool); 3] {
         let derived = |what: &str| (format!("{}.{CONSUMER}.{what}", self.topic), false);
         [(self.topic.clone(), self.partitioned), derived("retry"), derived("dead")]
@@ -63,12 +63,12 @@ impl Pulsar {
 #[async_trait]
 impl BrokerAdmin for Pulsar {
     async fn version(&self) -> String {
-        let what = "asking Pulsar for its version".to_owned();
+        let what = "reading Pulsar's version".to_owned();
         self.call(what, Server::version).await.unwrap_or_else(|_| "unknown".to_owned())
     }
 
     async fn inspect(&self) -> Result<QueueState, LabError> {
-        let what = format!("asking Pulsar how far {CONSUMER} is in {}", self.topic);
+        let what = format!("reading the backlog of Pulsar subscription {CONSUMER} on {}", self.topic);
         let stats = if self.partitioned { "partitioned-stats" } else { "stats" };
         let path =
             format!("{}/{stats}?getPreciseBacklog=true&perPartition=false", self.server.path(&self.topic));
@@ -77,13 +77,15 @@ impl BrokerAdmin for Pulsar {
         let subscription = &stats["subscriptions"][CONSUMER];
         let number = |name: &str| subscription[name].as_u64();
         let (Some(backlog), Some(unacked)) = (number("msgBacklog"), number("unackedMessages")) else {
-            return Err(LabError::failed(format!("{what}: the answer tells nothing of that subscription")));
+            return Err(LabError::failed(format!(
+                "{what}: the response has no statistics for that subscription"
+            )));
         };
         let consumers = subscription["consumers"].as_array().map_or(0, Vec::len);
         Ok(QueueState { ready: backlog, held: unacked > 0 || consumers > 0 })
     }
 
-    /// What cannot be removed keeps nothing else from being removed; the first failure is told.
+    /// Tries every topic, and returns the first error.
     async fn remove(&self) -> Result<(), LabError> {
         let mut removed = Ok(());
         for ((topic, partitioned), is_removed) in self.topics().into_iter().zip(&self.is_removed) {

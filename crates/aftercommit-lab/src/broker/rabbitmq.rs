@@ -1,4 +1,4 @@
-//! A queue of RabbitMQ over an AMQP connection of the lab's own.
+//! Inspects and deletes a RabbitMQ queue over a separate AMQP connection.
 
 mod handshake;
 mod server;
@@ -19,7 +19,7 @@ use crate::context::{CONSUMER, RunContext};
 use crate::error::timed_out;
 use crate::resource::{Resource, word};
 
-/// How long the server may take for one answer.
+/// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Rabbit {
@@ -29,7 +29,7 @@ pub(super) struct Rabbit {
     is_removed: Removed,
 }
 
-/// What is known to be removed.
+/// What is known to be deleted.
 #[derive(Default)]
 struct Removed {
     queue: AtomicBool,
@@ -65,7 +65,7 @@ impl Rabbit {
 async fn connect(server: &Server) -> Result<Connection, LabError> {
     let address = server.address();
     let Ok(connected) = timeout(TIMEOUT, server.connect()).await else {
-        return Err(LabError::doing(format!("RabbitMQ at {address} does not answer within {TIMEOUT:?}"))(
+        return Err(LabError::doing(format!("RabbitMQ at {address} did not respond within {TIMEOUT:?}"))(
             timed_out(),
         ));
     };
@@ -81,7 +81,7 @@ async fn connect(server: &Server) -> Result<Connection, LabError> {
 async fn with_timeout<T>(what: &str, call: impl Future<Output = lapin::Result<T>>) -> Result<T, LabError> {
     match timeout(TIMEOUT, call).await {
         Ok(response) => response.map_err(LabError::doing(what)),
-        Err(_) => Err(LabError::doing(format!("{what}: no answer within {TIMEOUT:?}"))(timed_out())),
+        Err(_) => Err(LabError::doing(format!("{what}: no response within {TIMEOUT:?}"))(timed_out())),
     }
 }
 
@@ -96,7 +96,7 @@ impl BrokerAdmin for Rabbit {
     }
 
     async fn inspect(&self) -> Result<QueueState, LabError> {
-        let what = format!("asking RabbitMQ how many messages are in {}", self.queue);
+        let what = format!("reading the depth of RabbitMQ queue {}", self.queue);
         let query = async {
             let channel = self.connection.create_channel().await?;
             let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
@@ -114,7 +114,7 @@ impl BrokerAdmin for Rabbit {
         if self.connection.status().connected() {
             return with_timeout(&what, self.remove_with(&self.connection)).await;
         }
-        // The server was away in between, and may be back.
+        // The connection was lost, but the server may be available again.
         let connection = connect(&self.server).await?;
         with_timeout(&what, self.remove_with(&connection)).await
     }
@@ -123,7 +123,7 @@ impl BrokerAdmin for Rabbit {
         let vhost = self.server.vhost();
         let address = format!("on RabbitMQ at {}, virtual host {vhost}", self.server.address());
         let address =
-            format!("{address}; on that machine, NODE being the broker's node name, such as rabbit@HOST");
+            format!("{address}; run the command on that host, with NODE set to a node name like rabbit@HOST");
         let queue = |name: &str| Resource {
             what: format!("the queue {name} {address}"),
             command: format!("rabbitmqctl -n NODE --vhost {} delete_queue {}", word(vhost), word(name)),

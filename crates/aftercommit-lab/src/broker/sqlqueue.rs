@@ -1,4 +1,4 @@
-//! A queue in an SQLite file, which is the run's own and goes with the run's folder.
+//! Inspects a sqlqueue file in the run's temporary directory.
 
 use aftercommit::sqlqueue::{Config, SqlQueue};
 use aftercommit::{Broker as _, Subscription};
@@ -16,7 +16,7 @@ pub(super) struct File {
 
 impl File {
     pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
-        let what = "opening the queue's file for the view from outside";
+        let what = "opening the queue file for inspection";
         let config = Config::new(&ctx.broker).map_err(LabError::doing(what))?;
         let queue = SqlQueue::connect(config).await.map_err(LabError::doing(what))?;
         Ok(Self { queue, subscription: ctx.subscription()? })
@@ -26,11 +26,11 @@ impl File {
 #[async_trait]
 impl BrokerAdmin for File {
     async fn version(&self) -> String {
-        format!("{}, in this program", env!("CARGO_PKG_VERSION"))
+        format!("{}, embedded", env!("CARGO_PKG_VERSION"))
     }
 
     async fn inspect(&self) -> Result<QueueState, LabError> {
-        let what = format!("asking the queue's file how many messages are in {}", self.subscription.source);
+        let what = format!("reading the depth of queue {}", self.subscription.source);
         let depth = self.queue.depth(&self.subscription.source).await.map_err(LabError::doing(what))?;
         Ok(QueueState { ready: depth.ready, held: depth.waiting + depth.unsettled > 0 })
     }
@@ -43,7 +43,7 @@ impl BrokerAdmin for File {
         Ok(())
     }
 
-    /// The file goes with the run's folder.
+    /// The file is deleted with the temporary directory.
     fn resources(&self) -> Vec<Resource> {
         Vec::new()
     }

@@ -10,11 +10,11 @@ impl fmt::Display for Card {
         if let Some(counter) = self.counter {
             row("counter-experiment", counter)?;
         }
-        row("product", &self.product)?;
+        row("broker", &self.product)?;
         row("database", self.database)?;
         row("program", &describe(&self.components.program))?;
         row("broker client", &describe(&self.components.broker_client))?;
-        row("broker", &describe(&self.components.broker))?;
+        row("broker server", &describe(&self.components.broker))?;
         row("database client", &describe(&self.components.database_client))?;
         row("database server", &describe(&self.components.database))?;
         row("captured at", &self.captured_at)?;
@@ -25,7 +25,7 @@ impl fmt::Display for Card {
             &format!("producer {}, crashed {}, drained {}", codes.producer, codes.crashed, codes.drained),
         )?;
         for assertion in &self.assertions {
-            row("figure", &assertion.to_string().replacen("[assert] ", "", 1))?;
+            row("assertion", &assertion.to_string().replacen("[assert] ", "", 1))?;
         }
         row("verdict", &self.verdict_text())
     }

@@ -1,22 +1,22 @@
-//! The SQL of a run, once for both databases.
+//! The SQL that both databases share.
 
-/// Implements [`RunDatabase`](super::Ledger) for a type with a `store`, whose `create_storage`, `remove_storage`, `storage_resources` and `VERSION` are its own
-/// inherent functions.
+/// Implements [`RunDatabase`](super::RunDatabase) for a type that has a `store` field and the inherent items
+/// `create_storage`, `remove_storage`, `storage_resources` and `VERSION`.
 macro_rules! impl_run_database {
     ($database:ty, $store:ty, $connection:ty) => {
         #[async_trait::async_trait]
         impl super::RunDatabase for $database {
             async fn version(&self) -> Result<String, LabError> {
                 let version = sqlx::query_scalar(Self::VERSION).fetch_one(self.store.pool()).await;
-                version.map_err(LabError::doing("asking the database for its version"))
+                version.map_err(LabError::doing("reading the database version"))
             }
 
             async fn create(&self) -> Result<(), LabError> {
                 self.create_storage().await?;
-                self.store.migrate().await.map_err(LabError::doing("making the inbox's tables"))?;
+                self.store.migrate().await.map_err(LabError::doing("creating the inbox tables"))?;
                 let sql = "CREATE TABLE effects (message_id text NOT NULL, order_id text NOT NULL)";
                 let created = sqlx::query(sql).execute(self.store.pool()).await;
-                created.map(drop).map_err(LabError::doing("making the table of effects"))
+                created.map(drop).map_err(LabError::doing("creating the effects table"))
             }
 
             async fn remove(&self) -> Result<(), LabError> {
@@ -36,7 +36,7 @@ macro_rules! impl_run_database {
             async fn processed(&self) -> Result<u64, LabError> {
                 let sql = "SELECT count(*) FROM inbox_messages WHERE consumer_name = $1";
                 let found = sqlx::query_scalar(sql).bind(CONSUMER).fetch_one(self.store.pool()).await;
-                let found: i64 = found.map_err(LabError::doing("counting the inbox's rows"))?;
+                let found: i64 = found.map_err(LabError::doing("counting inbox records"))?;
                 Ok(found.unsigned_abs())
             }
 
@@ -80,20 +80,20 @@ macro_rules! impl_run_database {
 
             async fn write_effect(&self, message: &Message) -> Result<(), LabError> {
                 let conn = self.store.pool().acquire().await;
-                let mut conn = conn.map_err(LabError::doing("taking a connection"))?;
+                let mut conn = conn.map_err(LabError::doing("acquiring a connection"))?;
                 effect(&mut conn, message).await.map_err(LabError::doing("writing the effect"))
             }
 
             async fn write_record(&self, id: &str) -> Result<(), LabError> {
                 let written = sqlx::query(RECORD).bind(CONSUMER).bind(id).execute(self.store.pool()).await;
-                written.map(drop).map_err(LabError::doing("writing the inbox row"))
+                written.map(drop).map_err(LabError::doing("writing the inbox record"))
             }
 
             async fn is_recorded(&self, id: &str) -> Result<bool, LabError> {
                 let sql = "SELECT count(*) FROM inbox_messages WHERE consumer_name = $1 AND message_id = $2";
                 let found =
                     sqlx::query_scalar(sql).bind(CONSUMER).bind(id).fetch_one(self.store.pool()).await;
-                let found: i64 = found.map_err(LabError::doing("looking into the inbox"))?;
+                let found: i64 = found.map_err(LabError::doing("reading the inbox"))?;
                 Ok(found > 0)
             }
 
@@ -108,11 +108,11 @@ macro_rules! impl_run_database {
                     transaction.commit().await?;
                     Ok::<_, sqlx::Error>(true)
                 };
-                both.await.map_err(LabError::doing("writing inbox row and effect"))
+                both.await.map_err(LabError::doing("writing the inbox record and the effect"))
             }
         }
 
-        /// What `inventory-service` does: one row.
+        /// The handler of `inventory-service`, which inserts one row.
         struct Business(Journal);
 
         #[async_trait::async_trait]

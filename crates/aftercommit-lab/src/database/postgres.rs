@@ -1,4 +1,4 @@
-//! PostgreSQL: each run has a schema of its own, in which its sessions find their tables.
+//! PostgreSQL: each run has its own schema, which is its connections' `search_path`.
 
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use crate::order::id_of;
 use crate::resource::{Resource, word};
 use crate::role::Journal;
 
-/// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Postgres {
@@ -32,8 +31,8 @@ pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
     let server = postgres_server(&ctx.database)?;
     let server = server.application_name("aftercommit-lab").options([("search_path", &schema)]);
     let location = format!("PostgreSQL at {}", address(&server));
-    // A pool would try again and again, and in the end say only that it timed out.
-    let timeout_message = format!("{location} does not answer within {CONNECT_TIMEOUT:?}");
+    // A pool would keep retrying and then report only a timeout.
+    let timeout_message = format!("{location} did not respond within {CONNECT_TIMEOUT:?}");
     let first = timeout(CONNECT_TIMEOUT, PgConnection::connect_with(&server)).await;
     let first =
         first.map_err(|_| LabError::doing(timeout_message)(timed_out()))?.map_err(|error| match error {
@@ -42,10 +41,10 @@ pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
             }
             error => LabError::doing(format!("{location} cannot be reached"))(error),
         })?;
-    first.close().await.map_err(LabError::doing(format!("leaving {location}")))?;
+    first.close().await.map_err(LabError::doing(format!("disconnecting from {location}")))?;
     let pool = PgPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_TIMEOUT);
     let options = PgInboxOptions::default().schema(&*schema);
-    let options = options.map_err(LabError::doing("naming the schema"))?;
+    let options = options.map_err(LabError::doing("validating the schema name"))?;
     let store = PgInbox::with_options(pool.connect_lazy_with(server.clone()), options);
     Ok(Postgres { store, schema, server, location })
 }
@@ -56,7 +55,7 @@ impl Postgres {
     async fn create_storage(&self) -> Result<(), LabError> {
         let sql = format!("CREATE SCHEMA {}", self.schema);
         let created = sqlx::query(AssertSqlSafe(sql)).execute(self.store.pool()).await;
-        let what = format!("making the schema {} on {}", self.schema, self.location);
+        let what = format!("creating the schema {} on {}", self.schema, self.location);
         created.map(drop).map_err(LabError::doing(what))
     }
 
@@ -82,7 +81,7 @@ impl Postgres {
     }
 }
 
-/// Host and port, or the socket in the file system.
+/// The host and port, or the Unix socket's path.
 fn address(server: &PgConnectOptions) -> String {
     let socket = server.get_socket().map(|path| path.display().to_string());
     socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()))

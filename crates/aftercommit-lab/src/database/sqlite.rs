@@ -1,4 +1,4 @@
-//! SQLite: each run has a file of its own, in the run's folder.
+//! SQLite: each run has its own file, in its temporary directory.
 
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
@@ -25,7 +25,7 @@ pub(super) async fn open(ctx: &RunContext) -> Result<Sqlite, LabError> {
 impl Sqlite {
     const VERSION: &str = "SELECT sqlite_version()";
 
-    /// The run's folder is made by whoever chose the file.
+    /// The harness has already created the directory.
     async fn create_storage(&self) -> Result<(), LabError> {
         Ok(())
     }
@@ -35,7 +35,7 @@ impl Sqlite {
         Ok(())
     }
 
-    /// The file goes with the run's folder.
+    /// The file is deleted with the temporary directory.
     const fn storage_resources(_: &Self) -> Vec<crate::resource::Resource> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! What is removed after a run, and what is said where that is not possible.
+//! Deletes a run's resources, and reports those that remain.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,10 +9,10 @@ use super::Harness;
 use crate::LabError;
 use crate::error::timed_out;
 
-/// How long one server may take to remove what is on it.
+/// The timeout for each server.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Whether there may be something.
+/// Which resources may exist.
 #[derive(Default)]
 pub(super) struct Created {
     pub(super) queue: AtomicBool,
@@ -20,7 +20,7 @@ pub(super) struct Created {
 }
 
 impl Harness<'_> {
-    /// Removes it all, at both servers at once: that one of them does not answer must not keep the other one's.
+    /// Cleans up broker and database concurrently, so that an unresponsive one does not block the other.
     pub(super) async fn tear_down(&self) -> Result<(), LabError> {
         let broker = async {
             match &self.admin {
@@ -38,13 +38,13 @@ impl Harness<'_> {
         broker.and(database)
     }
 
-    /// Says why something may be left, what, and how a person removes it.
+    /// Reports why cleanup failed, and each remaining resource with the command that deletes it.
     pub(super) fn report_leftovers(&self, error: Option<&LabError>) {
         let Some(error) = error else {
             return;
         };
         if !matches!(error, LabError::Interrupted) {
-            self.watch.step(&format!("not removed: {}", aftercommit_diagnostics::describe(error)));
+            self.watch.step(&format!("cleanup failed: {}", aftercommit_diagnostics::describe(error)));
         }
         let left = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
         let queues = self.admin.as_ref().filter(|_| left(&self.created.queue));
@@ -56,19 +56,19 @@ impl Harness<'_> {
         }
     }
 
-    /// The run's own files; nobody has to answer for that.
+    /// Needs no server, so it also runs after an aborted cleanup.
     pub(super) fn remove_files(&mut self) -> Result<(), LabError> {
         let Some(path) = self.files.path().map(|path| path.display().to_string()) else {
             return Ok(());
         };
         self.files.remove().map_err(|error| {
-            self.watch.step(&format!("left behind: the folder {path}; remove it with: rm -r '{path}'"));
-            LabError::doing(format!("removing the folder {path}"))(error)
+            self.watch.step(&format!("left behind: the directory {path}; remove it with: rm -r '{path}'"));
+            LabError::doing(format!("removing the directory {path}"))(error)
         })
     }
 }
 
-/// Removes, and notes that nothing is there any more.
+/// Clears `created` on success.
 async fn remove_if_created(
     removing: impl Future<Output = Result<(), LabError>>,
     created: &AtomicBool,
@@ -76,7 +76,7 @@ async fn remove_if_created(
     if !created.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let what = || format!("removing what the run made took over {CLEANUP_TIMEOUT:?}");
+    let what = || format!("cleanup took longer than {CLEANUP_TIMEOUT:?}");
     timeout(CLEANUP_TIMEOUT, removing).await.unwrap_or_else(|_| Err(LabError::doing(what())(timed_out())))?;
     created.store(false, Ordering::Relaxed);
     Ok(())

@@ -1,4 +1,4 @@
-//! The folder of a run's own files.
+//! A run's temporary directory.
 
 use std::path::{Path, PathBuf};
 
@@ -6,12 +6,12 @@ use tempfile::TempDir;
 
 use crate::LabError;
 
-/// Made when the first file is named: a run on servers needs none.
+/// Created on first use: a run that uses only servers needs none.
 #[derive(Default)]
 pub(super) struct Files(Option<TempDir>);
 
 impl Files {
-    /// The path of a file as a URL has it.
+    /// Returns the path of a file in the directory, escaped for a URL.
     pub(super) fn in_url(&mut self, name: &str) -> Result<String, LabError> {
         let folder = match &self.0 {
             Some(folder) => folder.path(),
@@ -20,7 +20,7 @@ impl Files {
         let path = folder.join(name);
         let path = path.to_str().ok_or_else(|| {
             LabError::Usage(format!(
-                "the folder for temporary files is {}, which is not UTF-8, as SQLite needs it: set TMPDIR to another",
+                "the path of the temporary directory {} is not UTF-8, which SQLite requires; set TMPDIR to another",
                 folder.display()
             ))
         })?;
@@ -36,15 +36,15 @@ impl Files {
     }
 }
 
-/// An empty variable counts as none.
+/// An empty `TMPDIR` counts as unset.
 fn create() -> Result<TempDir, LabError> {
     let named = std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).map(PathBuf::from);
     let (parent, why) = match named {
-        Some(path) => (path, "which TMPDIR names"),
-        // With an empty variable the standard library would answer with the current folder.
-        None if std::env::var_os("TMPDIR").is_some() => (PathBuf::from("/tmp"), "as TMPDIR is empty"),
-        None => (std::env::temp_dir(), "as TMPDIR is not set"),
+        Some(path) => (path, "from TMPDIR"),
+        // `temp_dir` would return the current directory.
+        None if std::env::var_os("TMPDIR").is_some() => (PathBuf::from("/tmp"), "TMPDIR is empty"),
+        None => (std::env::temp_dir(), "TMPDIR is not set"),
     };
-    let what = format!("making a folder for temporary files in {}, {why}", parent.display());
+    let what = format!("creating a temporary directory in {} ({why})", parent.display());
     tempfile::Builder::new().prefix("aftercommit-").tempdir_in(parent).map_err(LabError::doing(what))
 }

@@ -1,4 +1,4 @@
-//! Signs of life: a run is never silent for long, also while one of its processes is.
+//! Periodic progress messages, so that a slow run does not look stuck.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -8,10 +8,8 @@ use tokio::time::{Instant, interval_at};
 
 use crate::Watch;
 
-/// How long a run says nothing at most.
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a run is task now.
 #[derive(Default)]
 pub(super) struct Progress {
     activity: Mutex<&'static str>,
@@ -19,19 +17,16 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// What is done from now on.
     pub(super) fn set_activity(&self, what: &'static str) {
         *self.activity.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
-    /// How many deliveries there were so far.
+    /// Sets the total number of deliveries so far.
     pub(super) fn delivered(&self, deliveries: u64) {
         self.deliveries.store(deliveries, Ordering::Relaxed);
     }
 
-    /// Does it to its end, and says every few seconds that it goes on.
-    ///
-    /// Cancel safe where `task` is.
+    /// Runs `task`, and reports the current activity at each interval. Cancel safe if `task` is.
     pub(super) async fn report_during<T>(&self, watch: &dyn Watch, task: impl Future<Output = T>) -> T {
         let mut task = std::pin::pin!(task);
         let start = Instant::now();

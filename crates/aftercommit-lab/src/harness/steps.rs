@@ -1,4 +1,4 @@
-//! What is done on a stage: publishing, dying, draining.
+//! The steps of experiments: publishing, crashing, freezing and draining.
 
 use std::time::Duration;
 
@@ -12,9 +12,8 @@ use crate::process::{Process, TIMEOUT};
 use crate::role::{Assignment, CRASH_EXIT_CODE, Consume, Role};
 use crate::tally::{Tally, has_unfinished};
 
-/// How often the queue is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// After so long without a line, a consumer at an empty queue has nothing left to do.
+/// A consumer that logs nothing for this long, with an empty queue, has finished.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Harness<'_> {
@@ -28,7 +27,6 @@ impl Harness<'_> {
         self.progress.delivered(tally.received);
     }
 
-    /// Runs a process to its end.
     async fn run_to_exit(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
         self.wait_for(self.start(role).await?, tally).await
     }
@@ -40,7 +38,7 @@ impl Harness<'_> {
         process.exit_code().await
     }
 
-    /// Runs the producer; its exit code.
+    /// Runs the producer, and returns its exit code.
     pub(crate) async fn publish(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
         self.progress.set_activity("publishing");
         match self.run_to_exit(role, tally).await? {
@@ -49,7 +47,7 @@ impl Harness<'_> {
         }
     }
 
-    /// Runs a consumer that dies; its exit code.
+    /// Runs a consumer until its injected crash, and returns its exit code.
     pub(crate) async fn crash(
         &self,
         role: Consume,
@@ -58,18 +56,18 @@ impl Harness<'_> {
     ) -> Result<i32, LabError> {
         let role = Consume { crash: Some(crash), ..role };
         let before = tally.crashes;
-        self.progress.set_activity("waiting for a consumer to die");
+        self.progress.set_activity("waiting for a consumer to crash");
         let code = self.run_to_exit(Role::Consumer(role), tally).await?;
         if code == i32::from(CRASH_EXIT_CODE) && tally.crashes > before {
             return Ok(code);
         }
         if code == i32::from(CRASH_EXIT_CODE) {
-            // The same code as that of SIGKILL.
+            // SIGKILL gives the same code.
             return Err(LabError::failed(
-                "the consumer that was to die was killed by somebody else before".to_owned(),
+                "the consumer was killed externally before its crash point".to_owned(),
             ));
         }
-        Err(LabError::failed(format!("the consumer that was to die {}", describe_exit(code))))
+        Err(LabError::failed(format!("the consumer that was meant to crash {}", describe_exit(code))))
     }
 
     /// Starts a lease holder, and waits until its handler runs.
@@ -98,11 +96,11 @@ impl Harness<'_> {
             sleep(POLL_INTERVAL).await;
         }
         Err(LabError::failed(format!(
-            "the database or the queue refused writes each of the {ATTEMPTS} times that the holder was frozen"
+            "the database or queue was not writable in any of {ATTEMPTS} attempts to freeze the holder"
         )))
     }
 
-    /// Lets a holder's handler return, whether it is frozen or not; its exit code.
+    /// Lets a holder's handler return, resuming the process if it is frozen. Returns its exit code.
     pub(crate) async fn stop_holder(&self, process: Process, tally: &mut Tally) -> Result<i32, LabError> {
         self.progress.set_activity("waiting for a lease holder to finish");
         process.terminate();
@@ -110,7 +108,7 @@ impl Harness<'_> {
         self.wait_for(process, tally).await
     }
 
-    /// Waits until nobody holds a message: the broker has heard of the consumer's end, and what it held is back.
+    /// Waits until the broker has noticed the consumer's exit and released its messages.
     pub(crate) async fn wait_until_idle(&self) -> Result<QueueState, LabError> {
         let end = Instant::now() + TIMEOUT;
         loop {
@@ -120,7 +118,7 @@ impl Harness<'_> {
             }
             if Instant::now() > end {
                 return Err(LabError::failed(format!(
-                    "{} is still held by somebody {TIMEOUT:?} after its consumer ended",
+                    "{} still has a consumer or unsettled messages {TIMEOUT:?} after its consumer exited",
                     self.ctx.queue()
                 )));
             }
@@ -128,19 +126,16 @@ impl Harness<'_> {
         }
     }
 
-    /// As [`drain`](Self::drain), where a consumer that did not end in good order is no finding: what it left in the queue
-    /// is not lost.
+    /// Like [`drain`](Self::drain), but a non-zero exit code is an error, so that unprocessed messages are not counted
+    /// as lost.
     pub(crate) async fn drain_cleanly(&self, role: Consume, tally: &mut Tally) -> Result<(), LabError> {
         match self.drain(role, tally).await? {
             0 => Ok(()),
-            code => Err(LabError::failed(format!(
-                "the consumer that was to drain the queue {}",
-                describe_exit(code)
-            ))),
+            code => Err(LabError::failed(format!("the consumer draining the queue {}", describe_exit(code)))),
         }
     }
 
-    /// Runs consumers until nothing is left in the queue; the last one's exit code.
+    /// Runs consumers until the queue is empty, and returns the last one's exit code.
     pub(crate) async fn drain(&self, role: Consume, tally: &mut Tally) -> Result<i32, LabError> {
         self.progress.set_activity("draining the queue");
         let mut has_backlog = false;
@@ -153,8 +148,8 @@ impl Harness<'_> {
         }
     }
 
-    /// `has_backlog`: something is in the queue for sure. While it is in the consumer's hands the queue looks empty; told to end by
-    /// then, it would give it back.
+    /// With `has_backlog`, waits for the consumer's first log line. The queue looks empty while a message is in flight,
+    /// and stopping the consumer then would release the message again.
     async fn drain_once(&self, role: Consume, has_backlog: bool, tally: &mut Tally) -> Result<i32, LabError> {
         let before = tally.lines.len();
         let mut process = self.start(Role::Consumer(role)).await?;
@@ -172,11 +167,11 @@ impl Harness<'_> {
                 },
                 _ = polls.tick() => {
                     if last.elapsed() > TIMEOUT {
-                        return Err(LabError::failed(format!("a consumer said nothing for {TIMEOUT:?}")));
+                        return Err(LabError::failed(format!("a consumer logged nothing for {TIMEOUT:?}")));
                     }
                     let quiet = tally.done >= tally.published || last.elapsed() > IDLE_TIMEOUT;
                     let is_due = !has_backlog || tally.lines.len() > before;
-                    // However long the database takes.
+                    // Never stop it during a delivery, however slow the database is.
                     let may_end = !is_stopping && is_due && quiet && !has_unfinished(&tally.lines[before..]);
                     if may_end && self.admin()?.inspect().await?.ready == 0 {
                         process.terminate();
@@ -188,11 +183,11 @@ impl Harness<'_> {
     }
 }
 
-/// How a process ended that was to end otherwise.
+/// Describes an unexpected exit code.
 fn describe_exit(code: i32) -> String {
     match code {
-        // Nobody here sends signals to a process that is still at work.
-        129.. => format!("was ended by somebody else, by signal {}", code - 128),
-        _ => format!("ended with {code}, see above"),
+        // The lab sends no fatal signal to a process that is still working.
+        129.. => format!("was killed externally by signal {}", code - 128),
+        _ => format!("exited with code {code}; see its output above"),
     }
 }

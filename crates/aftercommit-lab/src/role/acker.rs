@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use super::journal::{Journal, Receipt};
 
-/// Writes down why a delivery is confirmed and that it was. The script's faults lie between the two.
+/// Logs before and after each acknowledgement. Injected faults fire between the two lines.
 pub(super) struct LabAcker {
     pub(super) inner: Box<dyn Acker>,
     pub(super) receipt: Receipt,
@@ -14,14 +14,11 @@ pub(super) struct LabAcker {
 
 #[async_trait]
 impl Acker for LabAcker {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a decorator passes on what somebody else was allowed to do"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "a decorator that forwards its caller's acknowledgement")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, receipt, journal, script } = *self;
         let _guard = journal.settle_lock().await;
-        // Only what this process committed counts as a place to die: a duplicate has nothing to lose.
+        // Only a message that this process committed is a crash point; a duplicate has no effect to lose.
         let inner: Box<dyn Acker> =
             if journal.settling(&receipt) { Box::new(FaultyAcker::new(inner, script)) } else { inner };
         let settled = inner.ack().await?;

@@ -4,8 +4,7 @@ use crate::context::RunContext;
 use crate::order::Order;
 use crate::plan::Crash;
 
-/// What one process is told. It travels over the process's input, since command lines and environments can be read by
-/// others.
+/// The instructions for one process. Sent over stdin, because other processes can read command lines and environments.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Assignment {
     #[serde(rename = "site")]
@@ -17,11 +16,11 @@ pub(crate) struct Assignment {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Role {
-    /// Publishes these, so many at once.
+    /// Publishes `sends`, with at most `at_once` in flight.
     Producer { sends: Vec<Order>, at_once: usize },
-    /// Consumes until it is told to stop, or dies.
+    /// Consumes until it is stopped or crashes.
     Consumer(Consume),
-    /// Leases one message, and holds it until it is told to stop.
+    /// Leases one message, and holds it until it is stopped.
     Holder { is_fenced: bool },
 }
 
@@ -30,21 +29,20 @@ pub(crate) struct Consume {
     pub(crate) method: Method,
     pub(crate) prefetch: u16,
     pub(crate) crash: Option<Crash>,
-    /// Orders at which a consumer written by hand does not die, because they are sent twice: the other copy would mend
-    /// what it broke.
+    /// Orders at which a naive consumer does not crash. They are sent twice, so the other copy would hide the loss.
     pub(crate) spared: Vec<Order>,
 }
 
-/// How a consumer works.
+/// The consumer's implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Method {
-    /// The real one.
+    /// aftercommit's consumer.
     Inbox,
-    /// By hand: the broker is told before the commit.
+    /// Naive: acknowledges before committing.
     ConfirmFirst,
-    /// By hand: effect and inbox row have a transaction each.
+    /// Naive: commits the effect and the inbox record separately.
     TwoTransactions,
-    /// By hand: nothing is noted.
+    /// Naive: keeps no inbox.
     NoInbox,
 }

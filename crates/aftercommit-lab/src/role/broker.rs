@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use super::journal::Journal;
 use super::source::LabSource;
 
-/// A broker whose deliveries are written down, from receipt to confirm.
+/// A broker decorator that logs each delivery and its acknowledgement.
 pub(super) struct LabBroker {
     pub(super) inner: Arc<dyn Broker>,
     pub(super) journal: Journal,

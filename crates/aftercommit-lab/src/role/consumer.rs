@@ -11,7 +11,7 @@ use crate::context::RunContext;
 use crate::plan::{Crash, CrashAt};
 use crate::{LabError, database};
 
-/// Consumes until it is told to stop, or until the point where it dies.
+/// Consumes until it is stopped or reaches its crash point.
 pub(super) async fn run(
     ctx: &RunContext,
     role: Consume,
@@ -21,7 +21,7 @@ pub(super) async fn run(
     let journal = Journal::new(ctx, Some(Arc::clone(&db)));
     let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting the consumer"))?;
     let subscription = ctx.subscription().and_then(|subscription| subscription.with_prefetch(role.prefetch));
-    let subscription = subscription.map_err(LabError::doing("naming the queue"))?;
+    let subscription = subscription.map_err(LabError::doing("configuring the subscription"))?;
     if role.method != Method::Inbox {
         let source = broker.source(&subscription).await.map_err(LabError::doing("subscribing"))?;
         let Consume { method, crash, spared, .. } = role;
@@ -46,8 +46,8 @@ fn script(crash: Crash) -> Script {
     Script::record().at(seam, side, crash.nth, Fault::Crash)
 }
 
-/// Nothing is finished, given back or closed.
-#[expect(clippy::exit, reason = "to die is what this process was started for")]
+/// Exits without settling, releasing or closing anything.
+#[expect(clippy::exit, reason = "this is the injected crash")]
 pub(super) fn crash_now(journal: &Journal) -> ! {
     journal.crashing();
     std::process::exit(CRASH_EXIT_CODE.into())

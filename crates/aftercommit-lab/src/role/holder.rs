@@ -1,4 +1,4 @@
-//! A consumer in lease mode, whose external call returns when the process is told to stop.
+//! A consumer in lease mode, whose simulated external call returns when the process is stopped.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a process says: a line per event.
+//! Writes a child process's log lines to stdout.
 
 use std::collections::{HashMap, HashSet};
 use std::io::Write;
@@ -14,25 +14,25 @@ use crate::context::{CONSUMER, PRODUCER, RunContext};
 use crate::database::RunDatabase;
 use crate::order::id_of;
 
-/// Writes the lines of one process. Clones write for the same one.
+/// The log of one process. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct Journal(Arc<Shared>);
 
 struct Shared {
     ctx: RunContext,
     db: Option<Arc<dyn RunDatabase>>,
-    /// What was received and is not settled.
+    /// Received deliveries, by message id.
     open: Mutex<HashMap<String, Receipt>>,
-    /// What the handler has done and nobody confirmed.
+    /// Ids that the handler has processed and that are not yet acknowledged.
     handled: Mutex<HashSet<String>>,
-    /// What the process was at when it died.
+    /// The delivery to name in the crash line.
     current: Mutex<Option<Receipt>>,
-    /// Held while the broker is told, and while what it sends then is written down: the line of a confirm never comes
-    /// after the line of what the confirm made room for.
+    /// Held while acknowledging and while logging new deliveries, so that an acknowledgement is logged before the
+    /// delivery that it made room for.
     settle_lock: tokio::sync::Mutex<()>,
 }
 
-/// One delivery, as its lines show it.
+/// The fields of one delivery's log lines.
 #[derive(Clone)]
 pub(crate) struct Receipt {
     pub(crate) message: Arc<Message>,
@@ -57,13 +57,13 @@ impl Journal {
         self.0.settle_lock.lock().await
     }
 
-    /// The producer has the broker's positive answer.
+    /// Logs a publisher confirm.
     pub(crate) fn confirmed(&self, message: &Message, since: Instant) {
         let line = with_message(self.line("producer", PRODUCER, since, "confirmed"), message);
         write(&line.with("level", "info"));
     }
 
-    /// Reads what the database knows of a delivery. `hint`: what its source can say of `redelivered`.
+    /// Builds a delivery's log fields, reading its attempt number from the database.
     pub(crate) async fn receipt(
         &self,
         message: &Arc<Message>,
@@ -75,7 +75,7 @@ impl Journal {
             None => None,
         };
         let redelivered = match redelivered {
-            // It depends on how much the broker had sent ahead to who died, and two runs are to have the same log.
+            // This flag depends on how much the crashed consumer had prefetched, and logs must be reproducible.
             Redelivered::No if hint == Hint::FirstTime => "unknown",
             Redelivered::No => "false",
             Redelivered::Yes => "true",
@@ -90,18 +90,18 @@ impl Journal {
         self.log(receipt, "info", "received");
     }
 
-    /// The handler is called.
+    /// Marks the start of the handler.
     pub(crate) fn handling(&self, message: &Message) {
         let receipt = lock(&self.0.open).get(&id_of(message)).cloned();
         *lock(&self.0.current) = receipt;
     }
 
-    /// The handler has done its work, which is not committed yet.
+    /// Marks the end of the handler, before the commit.
     pub(crate) fn handled(&self, message: &Message) {
         lock(&self.0.handled).insert(id_of(message));
     }
 
-    /// Somebody wants to confirm: says why, and whether the handler ran for it in this process.
+    /// Logs why a delivery is about to be acknowledged. Returns whether this process ran its handler.
     pub(crate) fn settling(&self, receipt: &Receipt) -> bool {
         *lock(&self.0.current) = Some(receipt.clone());
         let fresh = lock(&self.0.handled).remove(&id_of(&receipt.message));
@@ -125,7 +125,7 @@ impl Journal {
         write(&line.with("level", level).with("consumer", CONSUMER));
     }
 
-    /// The last line of a process that dies.
+    /// Logs the last line before an injected crash.
     pub(crate) fn crashing(&self) {
         if let Some(receipt) = lock(&self.0.current).take() {
             self.log(&receipt, "error", "crash_injected");
@@ -146,7 +146,7 @@ impl Journal {
     }
 }
 
-/// The line by which the lab says that an effect is in the database.
+/// The log line for an effect that the lab found in the database.
 pub(crate) fn snapshot(ctx: &RunContext, message_id: &str, order: &str, since: Instant) -> LogLine {
     with_context(LogLine::of("lab"), ctx)
         .with("level", "info")
@@ -185,10 +185,9 @@ pub(crate) fn now() -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
 }
 
-/// Who reads it may be gone, which the process notices elsewhere.
+/// Ignores errors: the process notices the lab's death through stdin.
 fn write(line: &LogLine) {
-    // At once: when the process ends itself the standard output has no buffer any more, and a thread that still writes
-    // would leave a part of its line behind.
+    // A single write, because stdout is unbuffered during exit and a concurrent thread could leave half a line.
     let _ = std::io::stdout().lock().write_all(format!("{line}\n").as_bytes());
 }
 

@@ -1,5 +1,4 @@
-//! Consumers as they are often written by hand. Each breaks the promise in its own way, and the experiment has to see
-//! it: one that passes with these proves nothing.
+//! Naive consumers for the counter-experiments. Each has a common defect that the experiment must detect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +15,8 @@ use crate::database::RunDatabase;
 use crate::order::{Order, id_of};
 use crate::plan::Crash;
 
-/// How long the next message may take, which there always is: no process dies at the end of a queue. Less than the lab waits
-/// for a line.
+/// There always is a next message, because no crash point is at the end of the queue. This is shorter than the lab's
+/// timeout for a log line.
 const NEXT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Naive {
@@ -29,7 +28,7 @@ pub(super) struct Naive {
 }
 
 impl Naive {
-    /// One message after the other.
+    /// Handles messages one at a time.
     pub(super) async fn run(
         mut self,
         mut source: Box<dyn Source>,
@@ -71,9 +70,9 @@ impl Naive {
         acker: Box<dyn Acker>,
     ) -> Result<(), LabError> {
         let settled = acknowledge(acker).await?;
-        // What the broker has not been told comes again, and nothing would be lost here: then it is the next one.
+        // A staged acknowledgement has not reached the broker, so a crash would lose nothing. Crash at a later message.
         if self.should_crash(receipt) && settled != Settled::Staged {
-            // The broker sends the next message for the confirm. With it in hand each run leaves the same behind.
+            // The acknowledgement triggers the next delivery. Waiting for it makes the state at the crash reproducible.
             let _ = timeout(NEXT_MESSAGE_TIMEOUT, source.recv(1)).await;
             crash_now(&self.journal);
         }
@@ -110,7 +109,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Whether this is the point where the process dies: between the two things that belong together.
+    /// Counts down to the crash point, which lies between the two steps that should be atomic.
     fn should_crash(&mut self, receipt: &Receipt) -> bool {
         let id = id_of(&receipt.message);
         match &mut self.crash {
@@ -124,7 +123,7 @@ impl Naive {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "to confirm without evidence is what these are here for")]
+#[expect(clippy::disallowed_methods, reason = "naive consumers acknowledge without evidence")]
 async fn acknowledge(acker: Box<dyn Acker>) -> Result<Settled, LabError> {
-    acker.ack().await.map_err(LabError::doing("confirming"))
+    acker.ack().await.map_err(LabError::doing("acknowledging"))
 }

@@ -8,7 +8,7 @@ use crate::LabError;
 use crate::context::RunContext;
 use crate::order::Order;
 
-/// Publishes orders in their order and waits for every answer.
+/// Publishes the orders in sequence, and waits for every confirm.
 pub(super) async fn run(
     ctx: &RunContext,
     sends: Vec<Order>,

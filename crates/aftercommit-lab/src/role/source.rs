@@ -5,12 +5,12 @@ use async_trait::async_trait;
 use super::acker::LabAcker;
 use super::journal::{Journal, Receipt};
 
-/// Writes down what is received.
+/// A source decorator that logs each delivery.
 pub(super) struct LabSource {
     inner: Box<dyn Source>,
     journal: Journal,
     script: Script,
-    /// Received, but not written down yet: kept for the next call, so that a dropped future loses nothing.
+    /// Received but not yet logged. Kept across calls, which makes `recv` cancel safe.
     pending: Option<Vec<Delivery>>,
 }
 

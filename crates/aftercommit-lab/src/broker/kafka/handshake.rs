@@ -1,4 +1,4 @@
-//! What a broker says of itself before anybody logs in: which features it has. No request asks for its version.
+//! Reads a broker's feature levels, which need no authentication. Kafka's protocol has no request for the version.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -8,8 +8,7 @@ const REQUEST: &[u8] = b"\0\x12\0\x03\0\0\0\0\0\x03lab\0\x04lab\x021\0";
 /// The feature whose level grows with each release.
 const METADATA: &[u8] = b"metadata.version";
 
-/// The level of the cluster's metadata that is in use, and the highest that the broker knows, asked at a host's port that
-/// needs no TLS.
+/// Describes the metadata version in use and the highest that the broker supports. Needs a plaintext listener.
 pub(super) async fn levels(address: (&str, u16)) -> Option<String> {
     let mut server = TcpStream::connect(address).await.ok()?;
     let length = u32::try_from(REQUEST.len()).ok()?;
@@ -35,7 +34,7 @@ impl<'a> Cursor<'a> {
         Some(i16::from_be_bytes(self.take(2)?.try_into().ok()?))
     }
 
-    /// Seven bits a byte, the lowest first.
+    /// An unsigned LEB128 varint.
     fn varint(&mut self) -> Option<usize> {
         let mut value = 0;
         for shift in (0..28).step_by(7) {
@@ -48,7 +47,7 @@ impl<'a> Cursor<'a> {
         None
     }
 
-    /// How many there are of something that may be null.
+    /// The length of a compact array or string; 0 for null.
     fn count(&mut self) -> Option<usize> {
         Some(self.varint()?.saturating_sub(1))
     }
@@ -62,9 +61,9 @@ impl<'a> Cursor<'a> {
         Some(())
     }
 
-    /// The highest level that is known, and the one that is in use.
+    /// The highest supported level and the finalised level.
     fn features(mut self) -> Option<(i16, i16)> {
-        // The question's number, and an error's code.
+        // The correlation id and the error code.
         if self.take(6)?.ends_with(&[0, 0]) {
             for _ in 0..self.count()? {
                 self.take(6)?;
@@ -76,9 +75,9 @@ impl<'a> Cursor<'a> {
                 let (tag, length) = (self.varint()?, self.varint()?);
                 let value = Self(self.take(length)?);
                 match tag {
-                    // The lowest level, then the highest.
+                    // Supported features: minimum, then maximum.
                     0 => known = value.level(METADATA).map(|levels| levels.1),
-                    // The other way round.
+                    // Finalised features: maximum, then minimum.
                     2 => used = value.level(METADATA).map(|levels| levels.0),
                     _ => {}
                 }
@@ -116,6 +115,6 @@ mod tests {
             assert_eq!(Cursor(&response[..length]).features(), None, "cut off at {length}");
         }
         response[5] = 35;
-        assert_eq!(Cursor(&response).features(), None, "it does not know the question");
+        assert_eq!(Cursor(&response).features(), None, "unsupported request version");
     }
 }

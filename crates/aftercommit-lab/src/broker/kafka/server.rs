@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use crate::LabError;
 
-/// Where Kafka is and how it is talked to, as its URL says. The facade has looked at every part of the URL.
+/// Kafka's address and credentials, from a URL that the facade has already validated.
 pub(super) struct Server {
-    /// With a port each; at least one.
+    /// Never empty.
     hosts: Vec<(String, u16)>,
     tls: bool,
     login: Option<(String, String)>,
@@ -38,15 +38,15 @@ impl Server {
         })
     }
 
-    /// The value that the last of a name has.
+    /// The last value of a query key.
     fn value(&self, name: &str) -> Option<&str> {
         let mut pairs = self.query.iter().rev();
         pairs.find(|(found, _)| found == name).map(|(_, value)| value.as_str())
     }
 
-    /// The settings of any client.
+    /// The settings that all clients share.
     pub(super) fn config(&self) -> ClientConfig {
-        // See the settings of aftercommit-kafka's clients: whoever comes first decides for the process.
+        // As in aftercommit-kafka: the first initialisation of OpenSSL applies to the whole process.
         openssl_sys::init();
         let mut config = ClientConfig::new();
         config
@@ -82,8 +82,8 @@ impl Server {
         config
     }
 
-    /// Whether one of the hosts takes a connection: the client's library says of all that goes wrong before it talks to a
-    /// server that it failed.
+    /// Checks that some host accepts a TCP connection. librdkafka reports all connection problems as one generic
+    /// failure.
     pub(super) async fn check_reachable(&self, limit: Duration) -> Result<(), LabError> {
         let tries = self.hosts.iter().map(|address| Box::pin(TcpStream::connect(without_brackets(address))));
         let tried = timeout(limit, select_ok(tries)).await;
@@ -92,18 +92,18 @@ impl Server {
         tried.map(drop).map_err(LabError::advised(what, Advice::UNKNOWN_HOST.text))
     }
 
-    /// Without TLS: host and port of the first.
+    /// The first host and port, unless TLS is in use.
     pub(super) fn plaintext_address(&self) -> Option<(&str, u16)> {
         self.hosts.first().filter(|_| !self.tls).map(without_brackets)
     }
 
-    /// Hosts and ports, as Kafka's own programs take them too.
+    /// The hosts in the format of `--bootstrap-server`.
     pub(super) fn address(&self) -> String {
         let hosts: Vec<_> = self.hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
         hosts.join(",")
     }
 
-    /// What Kafka's own programs need beside the address: a file that says how to log in.
+    /// The extra arguments that Kafka's command-line tools need for TLS or SASL.
     pub(super) const fn cli_auth_args(&self) -> &'static str {
         if self.tls || self.login.is_some() { " --command-config client.properties" } else { "" }
     }
@@ -119,7 +119,7 @@ fn host(text: &str) -> (String, u16) {
 
 const PORT: u16 = 9092;
 
-/// Without the brackets of an address.
+/// Strips the brackets of an IPv6 address.
 fn without_brackets((host, port): &(String, u16)) -> (&str, u16) {
     (host.trim_start_matches('[').trim_end_matches(']'), *port)
 }

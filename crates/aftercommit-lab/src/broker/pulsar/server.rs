@@ -15,8 +15,7 @@ use crate::resource::word;
 const MAX_REDIRECTS: usize = 5;
 const MAX_VERSION_LEN: usize = 64;
 
-/// Where Pulsar's REST API is and how it is talked to, as the broker's URL says. The facade has looked at every part of
-/// the URL.
+/// A client for Pulsar's REST API, configured from a broker URL that the facade has already validated.
 pub(super) struct Server {
     admin: String,
     tenant: String,
@@ -27,22 +26,18 @@ pub(super) struct Server {
     agent: Agent,
 }
 
-/// Why the REST API did not do it.
+/// A failed REST request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// It did not answer.
     #[error(transparent)]
     Http(#[from] ureq::Error),
-    /// It said no.
-    #[error("it answered {status}{reason}")]
+    #[error("HTTP status {status}{reason}")]
     Status {
-        /// The HTTP status.
         status: u16,
-        /// Its words, if it has some.
+        /// The server's reason after a colon, or empty.
         reason: String,
     },
-    /// Something else is there.
-    #[error("what answers there does not talk as Pulsar does")]
+    #[error("the response is not from Pulsar's REST API")]
     NotPulsar,
 }
 
@@ -111,7 +106,7 @@ impl Server {
         })
     }
 
-    /// The base of the REST API.
+    /// The base URL of the REST API.
     pub(super) fn admin(&self) -> &str {
         &self.admin
     }
@@ -120,7 +115,7 @@ impl Server {
         self.partitions > 0
     }
 
-    /// What Pulsar's own program needs beside the address. The token is for whoever types it to fill in.
+    /// The extra arguments for `pulsar-admin`. The token appears only as `$TOKEN`.
     pub(super) fn cli_auth_args(&self) -> String {
         let login = if self.token.is_some() {
             " --auth-plugin org.apache.pulsar.client.impl.auth.AuthenticationToken --auth-params token:$TOKEN"
@@ -131,17 +126,17 @@ impl Server {
         format!("{login}{}", ca_file.unwrap_or_default())
     }
 
-    /// A topic's whole name.
+    /// A topic's fully qualified name.
     pub(super) fn name(&self, topic: &str) -> String {
         format!("persistent://{}/{}/{topic}", self.tenant, self.namespace)
     }
 
-    /// Where the REST API has a topic. The names of a run need no escapes.
+    /// A topic's REST path. A run's names need no escaping.
     pub(super) fn path(&self, topic: &str) -> String {
         format!("/admin/v2/persistent/{}/{}/{topic}", self.tenant, self.namespace)
     }
 
-    /// Pulsar's version. Fails where something else answers.
+    /// Pulsar's version. Fails if the server is not Pulsar.
     pub(super) fn version(&self) -> Result<String, Error> {
         let text = self.get("/admin/v2/brokers/version")?;
         let version = text.trim().trim_matches('"');
@@ -154,7 +149,7 @@ impl Server {
         self.request(&Method::GET, path)
     }
 
-    /// Deletes a topic with all its subscriptions. One that is not there is deleted already.
+    /// Deletes a topic and its subscriptions. A missing topic is not an error.
     pub(super) fn delete(&self, topic: &str, partitioned: bool) -> Result<(), Error> {
         let suffix = if partitioned { "/partitions" } else { "" };
         match self.request(&Method::DELETE, &format!("{}{suffix}?force=true", self.path(topic))) {
@@ -163,7 +158,7 @@ impl Server {
         }
     }
 
-    /// A broker sends on to the one that has the topic.
+    /// Follows redirects to the broker that owns the topic.
     fn request(&self, method: &Method, path: &str) -> Result<String, Error> {
         let mut url = format!("{}{path}", self.admin);
         for _ in 0..MAX_REDIRECTS {
@@ -180,7 +175,7 @@ impl Server {
         read(self.call(method, &url)?)
     }
 
-    /// Never from TLS to none: the token goes along.
+    /// Never downgrades from TLS, because the request carries the token.
     fn may_redirect_to(&self, location: &str) -> bool {
         location.starts_with("https://")
             || (location.starts_with("http://") && self.admin.starts_with("http://"))
@@ -201,7 +196,7 @@ fn read(mut response: Response<Body>) -> Result<String, Error> {
     if (200..300).contains(&status) {
         return Ok(text);
     }
-    // A sentence, or a page.
+    // The body may be JSON or an HTML page.
     let json: Value = serde_json::from_str(&text).unwrap_or_default();
     let reason = json["reason"].as_str().and_then(|reason| reason.lines().next());
     Err(Error::Status { status, reason: reason.map(|reason| format!(": {reason}")).unwrap_or_default() })
@@ -222,14 +217,14 @@ fn agent(ca_file: Option<&str>) -> Result<Agent, LabError> {
     let agent = Agent::config_builder()
         .timeout_global(Some(TIMEOUT))
         .http_status_as_error(false)
-        // By hand: the library takes the token away where another broker is the right one.
+        // Redirects are followed in `request`, because ureq would drop the token.
         .max_redirects(0)
         .max_redirects_will_error(false)
         .tls_config(tls.build());
     Ok(agent.build().new_agent())
 }
 
-/// Where the REST API is if nobody says: on the first host.
+/// The default REST API address, on the first host.
 fn admin_of(hosts: &str, tls: bool) -> String {
     let first = hosts.split(',').next().unwrap_or_default();
     let host = match first.rsplit_once(':') {

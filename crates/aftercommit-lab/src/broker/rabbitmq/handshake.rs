@@ -1,9 +1,9 @@
-//! The server's version, which it says in its first frame and the client keeps to itself.
+//! Reads the server's version from its first frame, because lapin does not expose it.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The version, asked at a host's port that needs no TLS.
+/// Needs a plaintext listener.
 pub(super) async fn version(address: (&str, u16)) -> Option<String> {
     let mut server = TcpStream::connect(address).await.ok()?;
     server.write_all(b"AMQP\0\0\x09\x01").await.ok()?;

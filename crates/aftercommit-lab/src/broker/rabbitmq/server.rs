@@ -5,7 +5,7 @@ use url::{Host, Url};
 
 use crate::LabError;
 
-/// Where RabbitMQ is and how it is talked to, as its URL says. The facade has looked at every part of the URL.
+/// RabbitMQ's address and credentials, from a URL that the facade has already validated.
 pub(super) struct Server {
     uri: AMQPUri,
     tls: OwnedTLSConfig,
@@ -13,11 +13,11 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
-        // The parsers' own texts may repeat the URL.
+        // The parsers' errors could quote the URL.
         let invalid = || LabError::Usage("the RabbitMQ URL is not valid".to_owned());
         let url = Url::parse(text).map_err(|_| invalid())?;
         let mut uri: AMQPUri = text.parse().map_err(|_| invalid())?;
-        // lapin takes these for its own machine.
+        // lapin would treat an IPv6 address as localhost.
         if let Some(Host::Ipv6(address)) = url.host() {
             uri.authority.host = address.to_string();
         }
@@ -48,13 +48,13 @@ impl Server {
         &self.uri.vhost
     }
 
-    /// Without TLS: host and port.
+    /// The host and port, unless TLS is in use.
     pub(super) fn plaintext_address(&self) -> Option<(&str, u16)> {
         let authority = &self.uri.authority;
         (self.uri.scheme == AMQPScheme::AMQP).then_some((&authority.host, authority.port))
     }
 
-    /// Host and port, for people.
+    /// The host and port, for messages.
     pub(super) fn address(&self) -> String {
         let (host, port) = (&self.uri.authority.host, self.uri.authority.port);
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
