@@ -1,4 +1,4 @@
-//! What holds on PostgreSQL beside the store suite.
+//! PostgreSQL behaviour that the store suite does not cover.
 
 mod application;
 mod conflicts;
@@ -39,7 +39,7 @@ fn id(text: &str) -> MessageId {
     MessageId::new(text).unwrap()
 }
 
-/// Handles one id as the core does.
+/// Handles one id as a consumer does.
 async fn handle(session: &mut PgSession, text: &str) -> bool {
     session.begin().await.unwrap();
     let ours = session.claim(&billing(), &[&id(text)]).await.unwrap()[0];
@@ -52,7 +52,7 @@ async fn handle(session: &mut PgSession, text: &str) -> bool {
     ours
 }
 
-/// What must come to pass, in time.
+/// Panics if the future does not finish within `limit`.
 async fn within<T>(limit: Duration, what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("waited {limit:?} in vain: {what}"))
 }

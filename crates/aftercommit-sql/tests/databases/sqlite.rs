@@ -1,4 +1,4 @@
-//! What holds on SQLite beside the store suite.
+//! SQLite behaviour that the store suite does not cover.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -51,11 +51,11 @@ async fn what_it_opens_is_safe() {
     assert!(missing.to_string().contains("cannot be opened"), "{missing}");
 }
 
-/// Without any busy timeout: what keeps them apart is the process's own queue.
+/// With no busy timeout, only the in-process write lock serialises the writers.
 #[tokio::test(flavor = "multi_thread")]
 async fn writers_of_one_process_queue_whatever_pool_they_have() {
     let stage = here().await;
-    // Stays open: whoever closes a file as the last one locks it as a whole for a moment.
+    // Kept open, because closing the last connection briefly locks the whole file.
     let _open = opened(&stage.file()).await;
     let mut sessions = Vec::new();
     for _ in 0..4 {
@@ -76,7 +76,7 @@ async fn writers_of_one_process_queue_whatever_pool_they_have() {
     assert_eq!(stage.effects().await.unwrap().len(), 100);
 }
 
-/// The application left a connection inside a transaction. No message is charged for it.
+/// The application left a connection inside a transaction. That must not count as a failed attempt.
 #[tokio::test]
 async fn h06_a_connection_left_in_a_transaction_is_not_used() {
     let stage = here().await;
@@ -95,7 +95,7 @@ async fn h06_a_connection_left_in_a_transaction_is_not_used() {
     assert_eq!(stage.effects().await.unwrap(), [""; 0]);
 }
 
-/// A transaction that only reads at first has the write lock already, and what it read stays true.
+/// A transaction that starts with a read already holds the write lock, so its reads stay valid.
 #[tokio::test]
 async fn h09_write_intent_is_taken_at_begin() {
     let stage = here().await;
@@ -113,7 +113,7 @@ async fn h09_write_intent_is_taken_at_begin() {
     sqlx::raw_sql(write).execute(&mut other).await.unwrap();
 }
 
-/// H09: another process is stood for by a connection that is not the store's.
+/// H09: a connection outside the store stands in for another process.
 #[tokio::test(flavor = "multi_thread")]
 async fn h09_another_process_is_waited_for_and_then_a_conflict() {
     let stage = here().await;
@@ -129,7 +129,7 @@ async fn h09_another_process_is_waited_for_and_then_a_conflict() {
     session.rollback().await.unwrap();
     let counted = session.record_failure(&billing(), &MessageId::new("1").unwrap(), "x").await.unwrap_err();
     assert_eq!(counted.fault(), Fault::Conflict);
-    // It stays usable, and gets the lock when the other one is done.
+    // The session stays usable, and gets the lock once the other connection releases it.
     sqlx::raw_sql("COMMIT").execute(&mut other).await.unwrap();
     session.begin().await.unwrap();
     let id = claim(&mut session, "1").await;
@@ -173,7 +173,7 @@ async fn migrations_leave_those_of_the_application_alone() {
     assert_eq!(versions, [1]);
 }
 
-/// The hooks that guard a session must not guard the application.
+/// A session's hooks must not affect the application's connections.
 #[tokio::test]
 async fn the_applications_own_transactions_commit() {
     let stage = here().await;
@@ -207,7 +207,7 @@ async fn claimed(store: &SqliteInbox, rows: &'static str) -> Vec<Claimed> {
     store.outbox().claim(&token, Duration::from_secs(60), &Wanted::new(10, &orders)).await.unwrap()
 }
 
-/// There are programs that write Latin-1, and SQLite takes their bytes.
+/// Some programs write Latin-1, and SQLite stores those bytes.
 #[tokio::test]
 async fn an_event_without_a_readable_name_fails_alone() {
     let stage = here().await;

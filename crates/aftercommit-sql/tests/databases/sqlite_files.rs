@@ -1,4 +1,4 @@
-//! What can be wrong with an SQLite file: each trouble is said with the file's name and what to do, and nothing is lost.
+//! Faults of an SQLite file. Each error names the file and the fix, and no data is lost.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ struct World {
 }
 
 impl World {
-    /// A migrated file that has been closed, log and all.
+    /// A migrated file, closed and with its WAL removed.
     async fn new() -> Self {
         let world = Self::empty();
         let store = world.open().await.unwrap();
@@ -24,7 +24,7 @@ impl World {
         let ids: Vec<_> = (0..200).map(|id| MessageId::new(format!("{id:0>200}")).unwrap()).collect();
         handle_all(&store, &ids.iter().collect::<Vec<_>>()).await.unwrap();
         store.pool().close().await;
-        // A session's connection is closed behind its back, and of two that close at once neither may take the log away.
+        // Sessions close their connections in the background, and if two close at once neither may remove the WAL.
         let end = Instant::now() + Duration::from_secs(60);
         while world.folder.path().join("inbox.db-wal").exists() {
             assert!(Instant::now() < end, "the file is still open");
@@ -57,7 +57,7 @@ impl World {
         other.close().await.unwrap();
     }
 
-    /// What a start of the program says: it opens, migrates and checks.
+    /// The error of a normal startup: open, migrate and check.
     async fn start(&self) -> StoreError {
         let started = async {
             let store = self.open().await?;
@@ -67,7 +67,7 @@ impl World {
         started.await.expect_err("the start succeeded")
     }
 
-    /// The same of a program that does not migrate, and then of one call of each kind that runs.
+    /// The errors of a startup without migration, and then of one call of each kind.
     async fn troubles(&self) -> Vec<StoreError> {
         let store = match self.open().await {
             Ok(store) => store,
@@ -90,7 +90,7 @@ async fn handle(store: &SqliteInbox, id: &str) -> Result<bool, StoreError> {
     Ok(handle_all(store, &[&MessageId::new(id).unwrap()]).await? == 1)
 }
 
-/// Answers how many were new.
+/// Returns how many were new.
 async fn handle_all(store: &SqliteInbox, ids: &[&MessageId]) -> Result<usize, StoreError> {
     let mut session = store.open().await?;
     session.begin().await?;
@@ -145,7 +145,7 @@ async fn a_file_that_was_cut_off_is_damaged() {
     }
 }
 
-/// The pages where the inbox's tables begin: the file opens, since its schema is in others.
+/// Corrupts the inbox tables' root pages. The file still opens, because its schema is on other pages.
 #[tokio::test]
 async fn overwritten_pages_are_damage() {
     let world = World::new().await;
@@ -166,7 +166,7 @@ async fn overwritten_pages_are_damage() {
     assert_error(&handle(&store, "new").await.unwrap_err(), Fault::Unavailable, DAMAGED);
 }
 
-/// Somebody else's tables have our names.
+/// Unrelated tables have the store's table names.
 #[tokio::test]
 async fn foreign_tables_are_refused_and_left_alone() {
     let same_columns = "CREATE TABLE inbox_messages (consumer_name TEXT, message_id TEXT, processed_at TEXT)";
@@ -175,12 +175,12 @@ async fn foreign_tables_are_refused_and_left_alone() {
         ("inbox_messages", same_columns),
         ("inbox_attempts", "CREATE TABLE inbox_attempts (id INTEGER PRIMARY KEY)"),
     ] {
-        // Beside nothing of ours: making our own fails, and what is there stays.
+        // In an unmigrated file, the migration fails and leaves the table unchanged.
         let world = World::empty();
         world.run(foreign).await;
         assert_error(&world.start().await, Fault::Schema, &["prefix"]);
         assert_eq!(schema_of(&world, table).await, foreign);
-        // In the place of ours.
+        // The same table replaces one of the store's.
         let world = World::new().await;
         world.run(&format!("DROP TABLE {table}; {foreign}")).await;
         let troubles = world.troubles().await;
@@ -199,7 +199,7 @@ async fn schema_of(world: &World, table: &str) -> String {
     sqlx::query_scalar(sql).bind(table).fetch_one(&mut world.other().await).await.unwrap()
 }
 
-/// While it runs: nobody is blamed for it.
+/// Tables that disappear at run time are a schema fault, not a failed attempt.
 #[tokio::test]
 async fn tables_that_vanish_are_no_message_s_fault() {
     let world = World::new().await;
@@ -231,7 +231,7 @@ async fn a_file_of_a_newer_program_is_refused_by_name() {
     assert_error(&store.check().await.unwrap_err(), Fault::Schema, &["newer program"]);
 }
 
-/// A file that is moved or deleted under its users can still be written, and nobody may be told that it is kept.
+/// A moved or deleted file can still be written, but such a commit must not be reported as successful.
 #[tokio::test]
 async fn a_file_that_is_moved_away_takes_no_message_until_it_is_back() {
     let world = World::new().await;
@@ -253,12 +253,12 @@ async fn a_file_that_is_moved_away_takes_no_message_until_it_is_back() {
     assert!(!world.file().exists(), "only a start makes a file");
     fs::rename(&away, world.file()).unwrap();
     assert!(handle(&store, "next").await.unwrap());
-    // Whether or not it was committed, it can be claimed anew or is known.
+    // Whether or not it was committed, the id is either claimable or a duplicate.
     handle(&store, "new").await.unwrap();
     assert!(!handle(&store, "new").await.unwrap());
 }
 
-/// A copy that was put in its place may lack what was committed: only a start accepts it.
+/// A replacement file may lack committed data, so only a restart accepts it.
 #[tokio::test]
 async fn a_file_that_was_replaced_takes_no_message_until_a_start() {
     let world = World::new().await;
@@ -301,7 +301,7 @@ async fn a_lock_that_is_held_too_long_is_a_conflict_by_name() {
 #[tokio::test]
 async fn a_full_disk_is_said_and_what_was_committed_stays() {
     let world = World::new().await;
-    // As many pages as there are, but for the log this is what a full disk does.
+    // Limiting the page count simulates a full disk, except for the WAL.
     let pages: i64 =
         sqlx::query_scalar("PRAGMA page_count").fetch_one(&mut world.other().await).await.unwrap();
     let full = SqliteConnectOptions::new().filename(world.file()).pragma("max_page_count", pages.to_string());
@@ -322,7 +322,7 @@ async fn a_full_disk_is_said_and_what_was_committed_stays() {
     }
 }
 
-/// Their SQLite may be years older than ours.
+/// Other programs' SQLite may be years older than the bundled one.
 #[tokio::test]
 async fn other_languages_need_give_no_more_than_a_destination() {
     let world = World::new().await;

@@ -1,7 +1,7 @@
-//! Every switch of a broken store or outbox turns exactly its trials red, and every trial is turned red by some switch: all on
-//! SQLite, and on PostgreSQL those that SQLite lacks.
+//! Mutation tests of the suites. Each switch of a broken store or outbox must fail exactly its listed tests, and every
+//! test must fail for some switch. They run on SQLite, and on PostgreSQL where SQLite lacks the ability.
 //!
-//! `store.txt` and `outbox.txt` say which. A change there says that a trial began or ceased to see a fault.
+//! `store.txt` and `outbox.txt` hold the lists. A change there means that a test began or ceased to detect a fault.
 
 mod table;
 
@@ -16,7 +16,7 @@ use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
 use crate::stage;
 use table::{Table, names, red};
 
-/// Nothing here asks what a crash leaves, so no disk need be waited for.
+/// No test here checks crash recovery, so commits need not be synced.
 fn folder() -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     if memory.exists() { memory } else { std::env::temp_dir() }
@@ -45,7 +45,7 @@ fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
     let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<SqliteOutbox>>> = Arc::new(fixture);
     let mut trials = present(outbox::trials(&fixture));
     if broken != outbox::Broken::ClaimsFew {
-        // It takes longer than all others together, and that switch is for it.
+        // This test takes longer than all others together, so it runs only for its own switch.
         trials.retain(|trial| !trial.name().ends_with("any_number_of_events_is_appended_at_once"));
     }
     trials
@@ -73,7 +73,7 @@ fn each_switch_of_the_outbox_turns_exactly_its_trials_red() {
     Table::read(include_str!("switches/outbox.txt"), outbox::Broken::ALL, &known).compare(outbox_on_sqlite);
 }
 
-/// It needs transactions that run side by side.
+/// It needs concurrent transactions.
 #[test]
 fn an_outbox_that_passes_over_latecomers_is_found_on_postgres() {
     let fixture =

@@ -1,4 +1,4 @@
-//! Where the store suite plays: a schema or a file per trial.
+//! Fixtures for the store suite, with one schema or file per test.
 
 #![allow(dead_code, reason = "each test target uses a part of it")]
 
@@ -12,21 +12,21 @@ use std::time::Duration;
 use aftercommit_core::Broker;
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 
-/// A name that no other trial and no other process uses.
+/// A name that is unique across tests and processes.
 pub(crate) fn name() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("store_{}_{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// How long a pool waits for a connection, the opening of one included.
+/// The pool's acquire timeout, which includes connecting.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The same in the store suite, which finds pools of one connection empty, and waits for them in vain.
+/// The acquire timeout in the store suite, which deliberately exhausts pools of one connection.
 pub(crate) const fn patience(connections: u32) -> Duration {
     if connections == 1 { Duration::from_secs(3) } else { PATIENCE }
 }
 
-/// A new broker in this process.
+/// A new in-memory broker.
 pub(crate) fn broker() -> Arc<dyn Broker> {
     Arc::new(MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() }))
 }

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row};
 
-/// The shared server; each trial has a schema of its own.
+/// Uses the shared server, with one schema per test.
 pub(crate) struct Fixture;
 
 #[async_trait]
@@ -30,7 +30,7 @@ impl StoreFixture<PgInbox> for Fixture {
     }
 }
 
-/// The same for an application that has every transaction serializable.
+/// Like [`Fixture`], with SERIALIZABLE as the default isolation level.
 pub(crate) struct Serializable;
 
 #[async_trait]
@@ -52,7 +52,7 @@ pub(crate) struct Stage {
 impl Stage {
     pub(crate) async fn new(url: &str) -> Result<Self, BoxError> {
         let schema = super::name();
-        // The server says by this name which connections are the stage's.
+        // The application name identifies the stage's connections on the server.
         let server = PgConnectOptions::from_str(url)?.application_name(&schema);
         let observer = server.clone().application_name("looking");
         let stage = Self { server, observer, schema, proxies: Mutex::default() };
@@ -85,13 +85,13 @@ impl Stage {
         AssertSqlSafe(sql.replace("{s}", &self.schema))
     }
 
-    /// A connection of its own that is not counted as the stage's.
+    /// A separate connection that is not counted as the stage's.
     pub(crate) async fn look(&self) -> Result<PgConnection, BoxError> {
         let looking = self.observer.connect().await;
         looking.map_err(|error| format!("PostgreSQL is not there ({error}): cargo xtask services up").into())
     }
 
-    /// Runs SQL from outside, `{s}` being the schema.
+    /// Runs SQL on a separate connection; `{s}` is the schema.
     pub(crate) async fn outside(&self, sql: &str) -> Result<(), BoxError> {
         let mut conn = self.look().await?;
         sqlx::raw_sql(self.sql(sql)).execute(&mut conn).await?;

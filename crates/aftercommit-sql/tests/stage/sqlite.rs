@@ -14,7 +14,7 @@ use sqlx::sqlite::{
 use sqlx::{ConnectOptions, Connection, Row};
 use tempfile::TempDir;
 
-/// A file per trial, in this folder.
+/// Creates one file per test, in this directory.
 pub(crate) struct Fixture(pub(crate) PathBuf);
 
 #[async_trait]
@@ -193,7 +193,7 @@ async fn write_at_once(file: &Path) -> Result<(), sqlx::Error> {
     conn.close().await
 }
 
-/// `SQLITE_BUSY`, plain or extended.
+/// `SQLITE_BUSY`, as a primary or extended code.
 fn is_busy(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     code.and_then(|code| code.parse::<i32>().ok()).is_some_and(|code| code & 0xff == 5)

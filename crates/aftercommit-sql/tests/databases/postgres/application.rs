@@ -1,4 +1,4 @@
-//! In one database, pool and schema with the application.
+//! Sharing a database, pool and schema with the application.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ async fn prefixes_keep_inboxes_apart() {
     stage.strike().await.unwrap();
 }
 
-/// Rights to create are needed only where something is to be created.
+/// The CREATE privilege is needed only when something must be created.
 #[tokio::test]
 async fn a_role_without_rights_to_create_can_run() {
     let stage = shared().await;
@@ -147,7 +147,7 @@ async fn a_right_that_is_missing_is_said_at_start() {
     stage.strike().await.unwrap();
 }
 
-/// H01: by our own migration, whatever the database's default is.
+/// H01: the migration sets the collation, whatever the database's default.
 #[tokio::test]
 async fn h01_keys_are_compared_by_bytes_in_every_database() {
     let stage = shared().await;
@@ -207,7 +207,7 @@ async fn secrets_are_in_no_error() {
     stage.strike().await.unwrap();
 }
 
-/// A time that no client can read would stop every relay that claims it.
+/// A timestamp that no client can decode would stop every relay that claims it.
 #[tokio::test]
 async fn a_time_that_cannot_be_read_does_not_get_into_the_outbox() {
     let stage = shared().await;

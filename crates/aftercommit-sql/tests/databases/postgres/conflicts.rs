@@ -1,4 +1,4 @@
-//! Transactions that cannot both be right, and what COMMIT says about it.
+//! Conflicting transactions, and the errors of COMMIT.
 
 use std::time::Duration;
 
@@ -46,11 +46,11 @@ async fn h07_a_serialization_failure_at_commit_is_a_conflict() {
     stage.strike().await.unwrap();
 }
 
-/// Counters are counted whatever isolation the application prefers.
+/// Counters work at any default isolation level.
 #[tokio::test]
 async fn counting_has_no_conflicts_where_everything_is_serializable() {
     let stage = shared().await.serializable();
-    // For the others' commits on a busy machine.
+    // Leaves time for the other commits on a busy machine.
     let patient = stage.options().lock_timeout(Duration::from_secs(60)).unwrap();
     let store = store(&stage, patient).await;
     let lane = async || {
@@ -66,7 +66,7 @@ async fn counting_has_no_conflicts_where_everything_is_serializable() {
     stage.strike().await.unwrap();
 }
 
-/// H07, with a deadlock that the server finds.
+/// H07, with a deadlock that the server detects.
 #[tokio::test]
 async fn a_deadlock_of_handlers_is_a_conflict_of_one() {
     let stage = shared().await;
@@ -109,8 +109,8 @@ async fn waiting_too_long_for_a_claim_is_a_conflict_and_for_a_row_an_attempt() {
     stage.strike().await.unwrap();
 }
 
-/// An own code of an application's deferred trigger is a refusal: calling it unknown would run the
-/// message for ever.
+/// A deferred trigger's custom code is a definite failure. As an unknown outcome, the message would be retried
+/// indefinitely.
 #[tokio::test]
 async fn any_code_raised_at_commit_is_a_refusal_unless_it_may_mean_an_outage() {
     let stage = shared().await;

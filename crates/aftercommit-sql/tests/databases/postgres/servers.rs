@@ -1,4 +1,4 @@
-//! Servers that restart, crash, or wait for a client that is gone.
+//! Server restarts, crashes and unresponsive clients.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ async fn a_crash_forgets_no_commit() {
             assert!(handle(&mut session, &format!("{round}-{number}")).await);
         }
         node.kill().unwrap();
-        // A pool of one gives up soon.
+        // A pool of one connection times out quickly.
         let away = stage.store(1).await.unwrap().open().await.unwrap_err();
         assert_eq!(away.fault(), Fault::Unavailable);
         node.start_again().unwrap();
@@ -61,13 +61,13 @@ async fn a_frozen_consumer_loses_its_claim_to_its_successor() {
     let impatient = stage.options().idle_in_transaction_timeout(Duration::from_secs(3)).unwrap();
     let store = store(&stage, impatient).await;
     let mut frozen = claimed(&store, "1").await.unwrap();
-    // It is slow at most, and must not count as frozen, nor its wait for the claim as a conflict.
+    // It may be slow, but must not count as frozen, nor its wait for the claim as a conflict.
     let patient = stage.options().lock_timeout(SOON).unwrap();
     let patient = stage.store_at(stage.server(), 2, patient).await.unwrap();
     let mut successor = patient.open().await.unwrap();
     let took_over = within(SOON, "the claim of the frozen consumer", handle(&mut successor, "1")).await;
     assert!(took_over, "the frozen consumer's claim was taken for handled");
-    // It wakes up. Its slowness is its handler's affair, and costs an attempt.
+    // It resumes. The delay was its handler's, so it counts as a failed attempt.
     let handlers = stage.act(frozen.connection(), Act::Effect("late")).await.unwrap_err();
     assert_eq!(store.classify(handlers.as_ref()), None, "{handlers}");
     frozen.prove(&billing(), &[&id("1")]).await.unwrap_err();
@@ -97,7 +97,7 @@ async fn the_last_statement_after_a_long_pause_is_an_attempt() {
 #[tokio::test]
 async fn a_closed_connection_frees_its_claims_though_its_statement_runs() {
     let stage = shared().await;
-    // Longer than the claim is waited for, all of them.
+    // All of them are longer than the wait for the claim.
     let long = SOON * 5;
     let options = stage.options().lock_timeout(long).and_then(|options| options.statement_timeout(long));
     let store = store(&stage, options.unwrap()).await;
@@ -109,7 +109,7 @@ async fn a_closed_connection_frees_its_claims_though_its_statement_runs() {
     stage.strike().await.unwrap();
 }
 
-/// A network that swallows everything: neither side hears of the other's end.
+/// A network partition: neither side sees the other disconnect.
 #[tokio::test]
 async fn a_call_without_an_answer_ends() {
     let stage = shared().await;

@@ -1,4 +1,4 @@
-//! Settings under which a COMMIT can vanish, and servers that take no writes.
+//! Settings under which commits are not durable, and read-only servers.
 
 use aftercommit_conformance::store::StoreStage;
 use aftercommit_inbox::{Fault, InboxStore, Session};
@@ -29,20 +29,20 @@ async fn servers_that_forget_commits_are_refused_by_name() {
         allowed.check().await.unwrap();
         goes_on(&allowed, line).await;
     }
-    // `local` alone is as durable as `on` where nobody waits for standbys.
+    // Without synchronous standbys, `local` is as durable as `on`.
     node.configure(NodeOptions { extra_config: "synchronous_commit = local" });
     node.restart(Shutdown::Fast).unwrap();
     stage.store(3).await.unwrap().check().await.unwrap();
 }
 
-/// `local` is as durable as `on` until somebody waits for standbys.
+/// `local` becomes unsafe once there are synchronous standbys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_that_lowers_durability_is_found() {
     let mut node = Node::start(NodeOptions::default()).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
     store(&stage, stage.options()).await;
     for (standbys, proved) in [("", true), ("elsewhere", false)] {
-        // No COMMIT is sent here: with a standby that is not there it would wait for ever.
+        // No COMMIT is sent here: it would wait indefinitely for the missing standby.
         let line = format!("synchronous_standby_names = '{standbys}'");
         node.configure(NodeOptions { extra_config: &line });
         node.restart(Shutdown::Fast).unwrap();

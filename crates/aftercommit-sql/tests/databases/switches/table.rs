@@ -1,4 +1,4 @@
-//! Which trials each switch turns red: read from a text, and compared with what happens.
+//! Reads the expected failures of each switch from a text file, and compares them with the actual ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -15,7 +15,7 @@ pub(crate) fn names(trials: &[Trial]) -> Names {
     trials.iter().map(|trial| trial.name().to_owned()).collect()
 }
 
-/// Runs trials and answers which are red, each with its reason.
+/// Runs the tests, and returns those that failed with their reasons.
 pub(crate) fn red(trials: Vec<Trial>) -> BTreeMap<String, String> {
     let mut red = BTreeMap::new();
     for trial in trials {
@@ -25,7 +25,7 @@ pub(crate) fn red(trials: Vec<Trial>) -> BTreeMap<String, String> {
             Outcome::Failed(reason) => drop(red.insert(trial.name().to_owned(), reason)),
             Outcome::Absent(absent) => panic!("{} lacks {}", trial.name(), absent.what),
         }
-        // What a broken store keeps open is not waited for.
+        // Does not wait for tasks that a broken store leaves running.
         runtime.shutdown_background();
     }
     red
@@ -37,7 +37,7 @@ pub(crate) struct Table<B: 'static> {
 }
 
 impl<B: Copy + Debug + Sync> Table<B> {
-    /// Each switch's trials: its name, then the trials' names, indented. Every switch must be there, and nothing else.
+    /// Parses each switch's name, followed by its indented test names. The text must list exactly the known switches.
     pub(crate) fn read(text: &str, switches: &'static [B], known: &Names) -> Self {
         let mut red = BTreeMap::new();
         for block in text.split("\n\n").map(str::trim).filter(|block| !block.is_empty()) {
@@ -54,7 +54,7 @@ impl<B: Copy + Debug + Sync> Table<B> {
         Self { switches, red }
     }
 
-    /// Fails unless exactly the trials of the table are red, and each of all the trials is with some switch.
+    /// Fails unless exactly the listed tests failed, and every test is listed for some switch.
     pub(crate) fn compare(&self, trials: fn(B) -> Vec<Trial>) {
         let all = names(&trials(self.switches[0]));
         let found = self.run(trials);
@@ -78,7 +78,7 @@ impl<B: Copy + Debug + Sync> Table<B> {
         );
     }
 
-    /// Mostly waiting for disks and deadlines, so on more threads than there are processors.
+    /// The tests mostly wait for disks and timeouts, so this uses more threads than there are cores.
     fn run(&self, trials: fn(B) -> Vec<Trial>) -> Red {
         // Several tables at once starve the tests that have a short timeout.
         static ONE_TABLE: Mutex<()> = Mutex::new(());

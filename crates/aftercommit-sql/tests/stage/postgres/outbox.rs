@@ -1,4 +1,4 @@
-//! The outbox suite's stage: the schema of the store suite's, on connections in other time zones.
+//! The outbox suite's fixture: the store suite's schema, on connections in different time zones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use sqlx::{AssertSqlSafe, Postgres, Row as _, Transaction};
 
 use super::Stage;
 
-/// The shared server; each trial has a schema of its own.
+/// Uses the shared server, with one schema per test.
 pub(crate) struct Fixture;
 
 #[async_trait]
@@ -29,7 +29,7 @@ impl OutboxFixture<PgOutbox> for Fixture {
 
 struct OutboxOf {
     stage: Stage,
-    /// The application's own.
+    /// The application's pool.
     pool: PgPool,
     zone: AtomicUsize,
 }

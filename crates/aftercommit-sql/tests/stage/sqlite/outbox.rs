@@ -1,4 +1,4 @@
-//! The outbox suite's stage: the file of the store suite's.
+//! The outbox suite's fixture, on the store suite's file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use sqlx::{ConnectOptions as _, Row as _, Sqlite, Transaction};
 
 use super::{Stage, safe, store_at};
 
-/// Relays write without a pause, and who waits for the file is not served in turn: on a busy machine that takes long.
+/// Relays write continuously and SQLite's lock is not fair, so a wait can be long on a busy machine.
 fn patient(stage: &Stage) -> SqliteConnectOptions {
     safe(&stage.file()).busy_timeout(Duration::from_secs(60))
 }
 
-/// A file per trial, in this folder.
+/// Creates one file per test, in this directory.
 pub(crate) struct Fixture(pub(crate) PathBuf);
 
 #[async_trait]
@@ -38,7 +38,7 @@ impl OutboxFixture<SqliteOutbox> for Fixture {
 
 struct OutboxOf {
     stage: Stage,
-    /// The application's own.
+    /// The application's pool.
     pool: SqlitePool,
 }
 
