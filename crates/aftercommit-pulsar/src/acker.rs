@@ -1,4 +1,4 @@
-//! Settling one delivery of the subscription it came over.
+//! Settles a delivery on the subscription generation that it arrived on.
 
 use std::sync::Arc;
 
@@ -10,7 +10,6 @@ use crate::source::{DeliveryBuffer, Item};
 
 const LOST: &str = "its subscription was lost";
 
-/// The right to settle one delivery.
 pub(crate) struct PulsarAcker {
     item: Item,
     buffer: Arc<DeliveryBuffer>,
@@ -27,9 +26,9 @@ impl Acker for PulsarAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { item, buffer } = *self;
         match buffer.settle(&item) {
-            // The session drops it where it ends without the broker's answer.
+            // The session drops the sender if it ends before the broker has responded.
             Ok(Some(answer)) => answer.await.map_err(|_| SettleError::lost(LOST)),
-            // Others of its batch are open: the broker can hear of all of them only.
+            // Other members of the batch are unsettled, and only whole entries can be acknowledged.
             Ok(None) => Ok(Settled::Staged),
             Err(()) => Err(SettleError::lost(LOST)),
         }
@@ -40,7 +39,7 @@ impl Acker for PulsarAcker {
         match when {
             Redelivery::After(delay) if delay > longest => Err(SettleError::Unsupported {
                 product: PRODUCT,
-                request: format!("hold a delivery for {delay:?}, the longest is {longest:?}"),
+                request: format!("hold a delivery for {delay:?}; the maximum is {longest:?}"),
             }),
             _ => self.buffer.give_back(self.item, when).map_err(|()| SettleError::lost(LOST)),
         }

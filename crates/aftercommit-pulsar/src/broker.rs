@@ -15,39 +15,39 @@ use crate::publisher::{PulsarPublisher, RequiredSubscriptions};
 use crate::source::{PulsarSource, TopicSpec};
 use crate::topology::{self, Names};
 
-/// Pulsar, reached with one configuration.
+/// A Pulsar [`Broker`]. Each source and publisher opens its own connections.
 #[derive(Clone, Debug)]
 pub struct Pulsar {
     config: Arc<Config>,
     required: Arc<RequiredSubscriptions>,
 }
 
-/// Connects to Pulsar once, to see that hosts, token and certificates are right, those of the REST API, too.
+/// Connects to Pulsar and its REST API once to verify the hosts, token and certificates.
 ///
 /// # Errors
-/// [`BrokerError::Denied`] for a wrong or missing token, [`BrokerError::Unreachable`] when nothing answers within the connect
-/// timeout or no certificate is trusted, [`BrokerError::Config`] for settings that contradict each other and for files that
-/// cannot be read.
+/// - [`BrokerError::Denied`] if the token is wrong or missing.
+/// - [`BrokerError::Unreachable`] if no host responds within the connect timeout, or its certificate is not trusted.
+/// - [`BrokerError::Config`] if settings conflict or a file cannot be read.
 ///
 /// # Cancel safety
-/// A dropped future leaves nothing behind.
+/// Dropping the future has no effect on the cluster.
 pub async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
     Ok(Arc::new(Pulsar::connect(config).await?))
 }
 
 impl Pulsar {
-    /// As [`connect`], with the concrete type.
+    /// Like [`connect`], but returns the concrete type.
     ///
     /// # Errors
-    /// As [`connect`].
+    /// See [`connect`].
     ///
     /// # Cancel safety
-    /// As [`connect`].
+    /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
         config.check()?;
         config.current_token()?;
         let connected = client::open(&config, TokioExecutor, client::NEVER).await.map(drop);
-        // The client library does not say why a broker refuses a connection; the REST API does.
+        // The client library does not report why a broker refuses a connection; the REST API does.
         match (connected, topology::authenticate(&config).await) {
             (_, Err(denied @ BrokerError::Denied { .. })) => Err(denied),
             (Err(error), _) | (Ok(()), Err(error)) => Err(error),
@@ -73,7 +73,7 @@ impl Broker for Pulsar {
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { source, retry, .. } = topology::names(&self.config, subscription)?;
         let topic = TopicSpec { place: source, kind: self.config.subscription_type };
-        // Whatever the other is: Failover and Exclusive do not keep back what is not due.
+        // Always Shared, because Failover and Exclusive subscriptions ignore delayed delivery.
         let retry = TopicSpec { place: retry, kind: SubscriptionType::Shared };
         let config = Arc::clone(&self.config);
         Ok(Box::new(PulsarSource::open(config, topic, Some(retry), subscription.prefetch).await?))
@@ -94,7 +94,7 @@ impl Broker for Pulsar {
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { dead, .. } = topology::names(&self.config, subscription)?;
-        // Whoever looks or takes: nothing of the order matters here.
+        // Dead letters need no ordering, and several readers may be connected.
         let dead_letters = TopicSpec { place: dead, kind: SubscriptionType::Shared };
         Ok(Box::new(
             PulsarSource::open(Arc::clone(&self.config), dead_letters, None, subscription.prefetch).await?,

@@ -1,4 +1,4 @@
-//! Clients of the pulsar crate: none of them retries by itself, and those of sources do not reconnect either.
+//! Creates clients of the `pulsar` crate. None retries automatically, and those of sources do not reconnect either.
 
 mod reconnect_guard;
 mod tasks;
@@ -15,15 +15,10 @@ use token::Token;
 
 pub(crate) use reconnect_guard::ReconnectGuard;
 
-/// For clients whose connections are asked by us whether they are there: longer than any of them lives.
+/// A keep-alive interval that never elapses, for connections that this crate probes itself.
 pub(crate) const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Connects to the first host that answers.
-///
-/// `keep_alive`: how often the library asks a connection whether it is there.
-///
-/// # Cancel safety
-/// A dropped future leaves nothing behind.
+/// Connects to the first host that responds. `keep_alive` is the library's ping interval. Cancel safe.
 pub(crate) async fn open<E: Executor>(
     config: &Config,
     executor: E,
@@ -33,7 +28,7 @@ pub(crate) async fn open<E: Executor>(
     for url in config.urls() {
         match open_at(config, url, executor.clone(), keep_alive).await {
             Ok(client) => return Ok(client),
-            // The others are of the same cluster: they would say the same.
+            // The other hosts belong to the same cluster and would return the same error.
             Err(error) if !error.is_retryable() => return Err(error),
             Err(error) => failed = Some(error),
         }
@@ -66,12 +61,12 @@ async fn open_at<E: Executor>(
     }
     if let Some(path) = &config.authority {
         let pem = std::fs::read(path).map_err(|error| {
-            let reason = format!("{} cannot be read: {error}", path.display());
-            ConfigError::Invalid { what: "the authority's file", reason }
+            let reason = format!("failed to read {}: {error}", path.display());
+            ConfigError::Invalid { what: "the CA certificate file", reason }
         })?;
         builder = builder.with_certificate_chain(pem);
     }
-    // The library bounds its parts, and not the finding of an address.
+    // The library's timeouts do not cover address resolution.
     let within = config.connect_timeout + config.request_timeout;
     let opened = tokio::time::timeout(within, builder.build()).await;
     let failed = |error| error::operation_failed(&config.address(), "the cluster", "connect", error);
@@ -81,8 +76,7 @@ async fn open_at<E: Executor>(
     }
 }
 
-/// Nothing answered in time.
 pub(crate) fn timed_out(config: &Config, source: aftercommit_core::BoxError) -> BrokerError {
-    let reason = "no answer in time".to_owned();
+    let reason = "the request timed out".to_owned();
     BrokerError::Unreachable { product: PRODUCT, address: config.address(), reason, source: Some(source) }
 }

@@ -1,4 +1,4 @@
-//! How to reach a cluster and how to behave towards it.
+//! Connection and client settings.
 
 mod consuming;
 mod options;
@@ -16,18 +16,17 @@ use aftercommit_core::{ConfigError, Secret};
 
 pub use options::{Compression, SubscriptionType};
 
-/// Settings of a connection to Pulsar. Secrets are shown by neither `Debug` nor any error.
+/// Settings for a Pulsar connection. Secrets appear neither in `Debug` output nor in errors.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `host:port` of each, asked in this order; at least one.
+    /// At least one `host:port`, tried in this order.
     pub(crate) hosts: Vec<String>,
     pub(crate) tls: bool,
     pub(crate) tenant: String,
     pub(crate) namespace: String,
-    /// `None`: the first host's.
+    /// The REST API's base URL. `None` derives it from the first host.
     pub(crate) admin: Option<String>,
     pub(crate) token: Option<Secret>,
-    /// Read anew for each connection.
     pub(crate) token_file: Option<PathBuf>,
     pub(crate) authority: Option<PathBuf>,
     pub(crate) name: String,
@@ -47,21 +46,24 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults for a URL: `pulsar://host:6650,host2:6650/tenant/namespace?key=value`, or `pulsar+ssl://` for TLS.
+    /// Parses a URL: `pulsar://host:6650,host2:6650/tenant/namespace?key=value`, or `pulsar+ssl://` for TLS.
     ///
-    /// The hosts are where the client asks first, one after the other until one answers; it learns all others from them.
-    /// The host defaults to `localhost`, the port to 6650, with TLS to 6651; tenant and namespace to `public/default`, for
-    /// topics that are not named in full. A query value has its `%`, `&`, `#` and `+` written `%25`, `%26`, `%23`, `%2B`.
+    /// The hosts are tried in order until one responds, and the client discovers the other brokers from it. The host
+    /// defaults to `localhost` and the port to 6650 (6651 with TLS). Tenant and namespace apply to short topic names
+    /// and default to `public/default`. In a query value, write `%`, `&`, `#` and `+` as `%25`, `%26`, `%23` and `%2B`.
     ///
-    /// Query keys, each named after the `with_…` that it stands for: `admin`, `tokenfile`
-    /// ([`with_token_file`](Self::with_token_file)), `token` (better in a file: URLs are shown in many places),
-    /// `cacertfile` ([`with_authority`](Self::with_authority)), `name`, `subscription_type` (`shared`, `key_shared`,
-    /// `failover`, `exclusive`), `subscription`, `compression` (`none`, `lz4`, `zlib`, `zstd`), `partitions`; in
-    /// milliseconds `request_timeout`, `connect_timeout`, `publish_deadline`, `longest_hold`, `close_within`,
-    /// `partitions_refresh`, `probe`; in seconds `dedup_window`; in bytes `max_message_size`. Any other key is an error.
+    /// Query keys are named after their `with_…` methods:
+    /// - `admin`, `name`, `subscription`, `partitions`
+    /// - `tokenfile` ([`with_token_file`](Self::with_token_file)), `token` (prefer a file, because URLs are often
+    ///   displayed), `cacertfile` ([`with_authority`](Self::with_authority))
+    /// - `subscription_type` (`shared`, `key_shared`, `failover`, `exclusive`), `compression` (`none`, `lz4`, `zlib`,
+    ///   `zstd`)
+    /// - in milliseconds: `request_timeout`, `connect_timeout`, `publish_deadline`, `longest_hold`, `close_within`,
+    ///   `partitions_refresh`, `probe`
+    /// - `dedup_window` in seconds, `max_message_size` in bytes
     ///
     /// # Errors
-    /// [`ConfigError`] when the URL cannot be understood; its text never contains the URL.
+    /// Fails if the URL is invalid or has an unknown query key. The error never contains the URL.
     pub fn new(pulsar_url: &str) -> Result<Self, ConfigError> {
         url::parse(pulsar_url)
     }
@@ -93,69 +95,70 @@ impl Config {
         }
     }
 
-    /// Proves who we are by this token, as it is.
+    /// Authenticates with this token.
     #[must_use]
     pub fn with_token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(Secret::new(token));
         self
     }
 
-    /// Proves who we are by the token in this file. It is read anew for each connection, so that it can be renewed.
+    /// Authenticates with the token in this file. The file is reread for each connection, so the token can be rotated.
     #[must_use]
     pub fn with_token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.token_file = Some(file.into());
         self
     }
 
-    /// Trusts the certificates in this PEM file, too, beside those of the Mozilla authorities.
+    /// Trusts the CA certificates in this PEM file, in addition to the Mozilla roots. For the REST API they replace
+    /// those roots.
     #[must_use]
     pub fn with_authority(mut self, pem: impl Into<PathBuf>) -> Self {
         self.authority = Some(pem.into());
         self
     }
 
-    /// Sets the name under which the broker lists our consumers (default `aftercommit`).
+    /// Sets the prefix of the consumer names that the broker lists (default `aftercommit`).
     #[must_use]
     pub fn with_name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Sets how long a request may take that is no publish (default 10 s).
+    /// Sets the timeout for requests other than publishes (default 10 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above 5 min.
+    /// Fails below 100 ms and above 5 min.
     pub fn with_request_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.request_timeout = between(timeout, "the request timeout in milliseconds", 100, 300_000)?;
         Ok(self)
     }
 
-    /// Sets how long opening a connection may take (default 5 s).
+    /// Sets the timeout for opening a connection (default 5 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above 5 min.
+    /// Fails below 100 ms and above 5 min.
     pub fn with_connect_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.connect_timeout = between(timeout, "the connect timeout in milliseconds", 100, 300_000)?;
         Ok(self)
     }
 
-    /// Fails where settings contradict each other. Each of them was looked at when it was set.
+    /// Fails if settings conflict. Individual values are validated by their setters.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         validate::consistency(self)
     }
 
-    /// Where the client asks first, one after the other: URLs of one host each.
+    /// One service URL per host, in the order in which they are tried.
     pub(crate) fn urls(&self) -> impl Iterator<Item = String> {
         let scheme = if self.tls { "pulsar+ssl" } else { "pulsar" };
         self.hosts.iter().map(move |host| format!("{scheme}://{host}"))
     }
 
-    /// Host and port of each, for errors.
+    /// All hosts with their ports, for error messages.
     pub(crate) fn address(&self) -> String {
         self.hosts.join(",")
     }
 
-    /// The base of the REST API, without a `/` at its end.
+    /// The REST API's base URL, without a trailing slash.
     pub(crate) fn admin_base(&self) -> String {
         self.admin.clone().unwrap_or_else(|| url::default_admin(self.hosts.first(), self.tls))
     }

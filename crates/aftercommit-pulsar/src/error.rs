@@ -1,4 +1,4 @@
-//! The client's errors in the words of the contracts. Decided by code, never by text.
+//! Maps the client library's errors to those of `aftercommit-core`, by code and never by text.
 
 use std::io;
 
@@ -12,14 +12,14 @@ use pulsar::proto::ServerError as Code;
 
 pub(crate) const PRODUCT: &str = "pulsar";
 
-/// What an error means to us.
+/// The classification of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// No answer, or none of a broker that can serve us now.
+    /// No response, or no broker can serve the request at the moment.
     Unreachable,
-    /// Wrong credentials, no permission.
+    /// Wrong credentials or a missing permission.
     Denied,
-    /// A topic or subscription that is missing or cannot be.
+    /// A topic or subscription is missing or unusable.
     Topology,
     Other,
 }
@@ -51,7 +51,6 @@ pub(crate) fn kind(error: &Error) -> Kind {
     }
 }
 
-/// What a broker's code means to us.
 pub(crate) const fn kind_of(code: Code) -> Kind {
     match code {
         Code::AuthenticationError | Code::AuthorizationError => Kind::Denied,
@@ -74,7 +73,7 @@ pub(crate) const fn kind_of(code: Code) -> Kind {
     }
 }
 
-/// The broker's code, if it answered one.
+/// The broker's error code, if it returned one.
 pub(crate) fn code(error: &Error) -> Option<Code> {
     match cause(error) {
         Cause::Server(code, _) => code,
@@ -82,7 +81,7 @@ pub(crate) fn code(error: &Error) -> Option<Code> {
     }
 }
 
-/// The connection's own trouble, wherever it showed.
+/// The underlying connection error, whichever layer reported it.
 pub(crate) fn connection(error: &Error) -> Option<&ConnectionError> {
     match cause(error) {
         Cause::Connection(error) => Some(error),
@@ -90,15 +89,15 @@ pub(crate) fn connection(error: &Error) -> Option<&ConnectionError> {
     }
 }
 
-/// What happened, for a person: the broker's own words where there are some.
+/// A readable description, using the broker's message if there is one.
 pub(crate) fn reason(error: &Error) -> String {
     let text = match cause(error) {
         Cause::Server(Some(code), Some(message)) if !message.is_empty() => {
             format!("{} ({code:?})", first_line(message))
         }
         Cause::Server(Some(code), _) => format!("{code:?}"),
-        Cause::Connection(ConnectionError::Disconnected) => "the connection ended".to_owned(),
-        Cause::Connection(ConnectionError::NotFound) => "its address is not found".to_owned(),
+        Cause::Connection(ConnectionError::Disconnected) => "the connection was closed".to_owned(),
+        Cause::Connection(ConnectionError::NotFound) => "the address could not be resolved".to_owned(),
         Cause::Connection(ConnectionError::Io(error)) => io_reason(error),
         Cause::Connection(error) => error.to_string(),
         _ => error.to_string(),
@@ -106,25 +105,25 @@ pub(crate) fn reason(error: &Error) -> String {
     readable(first_line(&text), MAX_FIELD)
 }
 
-/// What the REST API says, without the stack trace behind it: a headline stands before some messages.
+/// Shortens a REST API message to two lines, because some have a headline before the actual message.
 pub(crate) fn without_stack_trace(text: &str) -> String {
     let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect();
     readable(&lines.join(" "), MAX_FIELD)
 }
 
-/// Without the stack traces that brokers send.
+/// Drops the stack trace that brokers append.
 fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }
 
 fn io_reason(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::TimedOut => format!("no answer in time ({error})"),
+        io::ErrorKind::TimedOut => format!("the request timed out ({error})"),
         _ => error.to_string(),
     }
 }
 
-/// Why something could not be done.
+/// Maps the failure of an operation on `place`.
 pub(crate) fn operation_failed(
     address: &str,
     place: &str,
@@ -146,7 +145,7 @@ pub(crate) fn operation_failed(
     }
 }
 
-/// An error's innermost part that says something.
+/// The innermost informative part of an error.
 enum Cause<'a> {
     Server(Option<Code>, Option<&'a str>),
     Connection(&'a ConnectionError),

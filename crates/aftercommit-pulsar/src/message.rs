@@ -1,4 +1,4 @@
-//! Messages ↔ Pulsar messages. The README says which field travels where.
+//! Converts to and from Pulsar messages. `docs/pulsar.md` lists the mapping.
 
 pub(crate) mod clock;
 mod envelope;
@@ -12,26 +12,26 @@ pub(crate) use outgoing::{Prepared, prepare};
 pub(crate) use provenance::Provenance;
 pub(crate) use retry::{with_max_jitter, with_retry_delay};
 
-/// Names of the properties that are ours between publisher and source. They are not shown to handlers.
+/// Internal properties, written by the publisher and hidden from handlers by the source.
 mod own {
-    /// There was no body: the client library cannot write a null value.
+    /// The body is absent. The client library cannot write a null value.
     pub(super) const ABSENT_BODY: &str = "aftercommit-absent-body";
-    /// The id in base64, where it is not text.
+    /// The id in base64, if it is not UTF-8.
     pub(super) const RAW_ID: &str = "aftercommit-raw-message-id";
 }
 
-/// Native properties that are kept under these names.
+/// The names of Pulsar's metadata fields in `Message::native`.
 mod native {
     pub(super) const CONTENT_TYPE: &str = "content_type";
-    /// Bytes by which a Key_Shared subscription keeps order, in the place of the key.
+    /// Overrides the key for ordering on a Key_Shared subscription.
     pub(super) const ORDERING_KEY: &str = "ordering_key";
-    /// Whether the key travelled in base64, as those that are bytes to their producer do; `false` is said where there is an
-    /// ordering key, too.
+    /// Whether the key was base64-encoded, as binary keys are. `false` is recorded only if there is also an ordering
+    /// key.
     pub(super) const KEY_IS_BASE64: &str = "partition_key_b64_encoded";
-    /// Milliseconds since the Unix epoch, where they are not what `occurred_at` says.
+    /// Milliseconds since the Unix epoch, if they differ from `occurred_at`.
     pub(super) const EVENT_TIME: &str = "event_time";
-    /// Milliseconds since the Unix epoch before which nobody is to have the message. Sent, and shown among the commands
-    /// instead: a copy of the message is not to wait once more.
+    /// The earliest delivery time, in milliseconds since the Unix epoch. An incoming message has it in `commands`
+    /// instead, so that a copy is not delayed again.
     pub(super) const DELIVER_AT_TIME: &str = "deliver_at_time";
     /// Milliseconds since the Unix epoch. This and the following are sent only with retries and dead letters, as properties.
     pub(super) const PUBLISH_TIME: &str = "publish_time";
@@ -41,7 +41,7 @@ mod native {
     pub(super) const REPLICATED_FROM: &str = "replicated_from";
 }
 
-/// Where the content type travels, as CloudEvents' binding for Kafka has it.
+/// The property for the content type, as in the CloudEvents Kafka binding.
 const CONTENT_TYPE: &str = "content-type";
 
 #[cfg(test)]

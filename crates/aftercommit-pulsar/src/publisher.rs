@@ -1,4 +1,4 @@
-//! Publishing with a positive answer.
+//! Publishes messages and waits for the broker's receipts.
 
 mod lane;
 mod outcome;
@@ -25,11 +25,11 @@ use partition::Partitioner;
 use routes::Routes;
 pub(crate) use subscribers::RequiredSubscriptions;
 
-/// What brokers and bookies add to a message. A bookie that takes frames of 5 MiB, its own default, refuses an entry that the
-/// broker let in, and the broker tries it again for ever: the topic takes nothing any more.
+/// Bytes reserved for what brokers and bookies add to a message. A bookie with its default frame limit of 5 MiB rejects
+/// an entry that the broker has accepted. The broker then retries forever, and the topic accepts no more messages.
 const BROKER_OVERHEAD: usize = 1024;
 
-/// A lane for each topic and partition, made when it is first needed and ended when it is idle.
+/// Keeps one lane per topic or partition. Lanes start on first use and stop when idle.
 pub(crate) struct PulsarPublisher {
     config: Arc<Config>,
     routes: Routes,
@@ -48,7 +48,7 @@ impl PulsarPublisher {
         Ok(Self { config, routes, required, partitioner: Partitioner::default(), lanes: Mutex::default() })
     }
 
-    /// Where a topic is one consumer's alone, it has the message when this is Ok.
+    /// For a retry or dead-letter topic, `Ok` also means that the consumer's subscription has the message.
     async fn send_verified(
         &self,
         to: &Destination,
@@ -66,18 +66,18 @@ impl PulsarPublisher {
         let target = self.routes.target(&prepared.topic, deadline).await?;
         let (found, max) = (prepared.len(), target.max_message_size.unwrap_or(usize::MAX));
         if found > max {
-            let reason = format!("key, properties and body have {found} bytes, the topic takes {max}");
+            let reason = format!("key, properties and body have {found} bytes; the topic's maximum is {max}");
             return Err(Failure::TooLarge(reason));
         }
         let Prepared { topic, partition, message } = prepared;
         let number = match partition {
             None => self.partitioner.choose(message.partition_key.as_deref(), target.partitions),
-            // A topic without partitions is its own only one.
+            // A non-partitioned topic counts as partition 0.
             Some(0) if target.partitions == 0 => None,
             Some(number) if number < target.partitions => Some(number),
             Some(_) => {
                 return Err(Failure::Missing(
-                    "the topic has no partition of the number that the routing key names",
+                    "the routing key names a partition that the topic does not have",
                 ));
             }
         };
@@ -88,12 +88,12 @@ impl PulsarPublisher {
             message = match self.lane(&topic).send(message, deadline).await {
                 Ok(response) => {
                     if matches!(response, Err(Failure::Rejected(_))) {
-                        // Its limits may be others than we know.
+                        // The cached limits may be stale.
                         self.routes.invalidate(&parent);
                     }
                     return response.map(|id| outcome::position(id, number));
                 }
-                // The lane has ended meanwhile, as it was idle.
+                // The lane has just stopped because it was idle. Start a new one.
                 Err(unsent) => unsent,
             };
         }
@@ -124,7 +124,7 @@ impl PulsarPublisher {
         provenance.write(&message.message.native, &mut prepared.message.properties);
         let (found, max) = (prepared.len(), self.config.max_message_size.saturating_sub(BROKER_OVERHEAD));
         if found > max {
-            let reason = format!("key, properties and body have {found} bytes, the most is {max}");
+            let reason = format!("key, properties and body have {found} bytes; the maximum is {max}");
             return Err(PublishError::TooLarge { destination, reason });
         }
         match self.send_verified(&destination, prepared, deadline).await {
@@ -138,7 +138,7 @@ impl PulsarPublisher {
 impl Publisher for PulsarPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         let deadline = Instant::now() + self.config.publish_deadline;
-        // Only retry and dead-letter topics have a known reader.
+        // Only retry and dead-letter topics have a required subscription.
         if self.required.get(&message.destination).is_none() {
             return self.publish_with(&message, Provenance::None, deadline).await;
         }

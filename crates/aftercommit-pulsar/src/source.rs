@@ -1,4 +1,4 @@
-//! A subscription that goes on by itself.
+//! A topic subscription that reconnects automatically.
 
 mod barrier;
 mod buffer;
@@ -32,22 +32,22 @@ use session::SubscriptionSpec;
 
 pub(crate) use buffer::{DeliveryBuffer, Item};
 
-/// How many deliveries are out unsettled if nobody says.
+/// The default maximum number of unsettled deliveries.
 const PREFETCH: u16 = 200;
 
-/// What a source reads, and as what.
+/// A topic to read, with its subscription and subscription type.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicSpec {
     pub(crate) place: Location,
     pub(crate) kind: SubscriptionType,
 }
 
-/// The deliveries of a topic to one member of its subscription, and of a topic that is read beside it.
+/// The deliveries to one consumer from a topic and, optionally, its retry topic.
 pub(crate) struct PulsarSource {
     buffer: Arc<DeliveryBuffer>,
     signal: Signal,
     kind: SubscriptionType,
-    /// The topic, if no other is read beside it.
+    /// The topic, if there is no secondary one.
     sole_topic: Option<Location>,
     config: Arc<Config>,
     supervisors: JoinHandle<Result<(), String>>,
@@ -55,7 +55,7 @@ pub(crate) struct PulsarSource {
 }
 
 impl PulsarSource {
-    /// Subscribes, and answers with an error if that is not possible now.
+    /// Subscribes. The first attempt is not retried.
     pub(crate) async fn open(
         config: Arc<Config>,
         topic: TopicSpec,
@@ -67,7 +67,7 @@ impl PulsarSource {
         let signal = Signal::new("source", "subscribing");
         let health = Arc::new(SourceHealth::new(signal.clone()));
         let stop = CancellationToken::new();
-        // Its own, since brokers share out keys and partitions by these names.
+        // Must be unique, because brokers assign keys and partitions by consumer name.
         let consumer = format!("{}-{:016x}", config.name, rand::random::<u64>());
         let subscribed = |topic_spec: TopicSpec| SubscriptionSpec {
             config: Arc::clone(&config),
@@ -117,7 +117,7 @@ impl Source for PulsarSource {
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         let deliveries = self.buffer.take(max.max(1)).await;
-        // The shelf answers with at least one.
+        // `take` returns at least one delivery.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }
 
@@ -139,17 +139,17 @@ impl Source for PulsarSource {
         let within = config.close_within;
         let failed = |what: String| SourceError::Backend { what, source: None };
         match timeout(within, &mut supervisors).await {
-            Ok(Ok(ended)) => {
-                ended.map_err(|reason| failed(format!("what is settled could not be told: {reason}")))
-            }
+            Ok(Ok(ended)) => ended
+                .map_err(|reason| failed(format!("the last acknowledgements were not confirmed: {reason}"))),
             Ok(Err(error)) => {
-                Err(SourceError::Backend { what: "its supervisor".to_owned(), source: Some(Box::new(error)) })
+                let what = "its supervisor task panicked or was cancelled".to_owned();
+                Err(SourceError::Backend { what, source: Some(Box::new(error)) })
             }
             Err(_) => {
                 supervisors.abort();
                 buffer.end_all();
                 signal.set_down("closed");
-                Err(failed(format!("it did not end within {within:?}")))
+                Err(failed(format!("it did not close within {within:?}")))
             }
         }
     }

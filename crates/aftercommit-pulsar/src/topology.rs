@@ -1,4 +1,4 @@
-//! Topics and subscriptions: making what is ours, and looking at what is there.
+//! Declares and checks topics and subscriptions.
 
 mod admin;
 mod check;
@@ -19,23 +19,23 @@ pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partiti
 pub(crate) use stored::{backlog, cursor, payload};
 pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 
-/// Where this consumer's dead letters go.
+/// The consumer's dead-letter topic.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new(consumer_topic(subscription, "dead"))
 }
 
-/// Where messages go that only this consumer is to have again.
+/// The consumer's retry topic.
 pub(crate) fn retry(subscription: &Subscription) -> Destination {
     Destination::new(consumer_topic(subscription, "retry"))
 }
 
-/// A topic that is one consumer's alone, in the form in which the source is named: consumers of one topic fail on different
+/// Names a per-consumer topic, in the same short or full form as the source. Consumers of one topic fail on different
 /// messages.
 fn consumer_topic(subscription: &Subscription, what: &str) -> String {
     format!("{}.{}.{what}", subscription.source, subscription.consumer.in_letters())
 }
 
-/// What a subscription needs at the broker.
+/// The topics and subscriptions that a consumer needs.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
     pub(crate) source: Location,
@@ -43,26 +43,26 @@ pub(crate) struct Names {
     pub(crate) dead: Location,
 }
 
-/// A topic, and the subscription that keeps this consumer's place in it.
+/// A topic and the consumer's subscription to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
-    /// As it is named where messages come from and go to.
+    /// The name used in origins and destinations.
     pub(crate) name: String,
     pub(crate) topic: Topic,
     pub(crate) subscription: String,
 }
 
-/// Fails before anything is asked where names cannot be, or ask for what Pulsar does not have.
+/// Resolves the names. Rejects invalid names and bindings before any request is sent.
 pub(crate) fn names(config: &Config, subscription: &Subscription) -> Result<Names, BrokerError> {
     if !subscription.bindings.is_empty() {
-        let reason = "Pulsar has no routes: who publishes names the topic".to_owned();
+        let reason = "Pulsar has no bindings: producers publish directly to a topic".to_owned();
         return Err(ConfigError::Invalid { what: "a binding", reason }.into());
     }
-    // Another name is for a subscription that is there already: the other topics are ours.
+    // A configured name adopts an existing subscription, so it does not apply to the retry and dead-letter topics.
     let own = subscription.consumer.in_letters();
     let named = config.subscription.clone().unwrap_or_else(|| own.clone());
     if named.chars().any(char::is_control) || named.contains('/') {
-        let reason = "it has a / or a control character".to_owned();
+        let reason = "it contains a / or a control character".to_owned();
         return Err(ConfigError::Invalid { what: "the subscription's name", reason }.into());
     }
     let place = |name: String, subscription: &str, what| {

@@ -1,4 +1,4 @@
-//! Settling one delivery on the channel it came over.
+//! Settles a delivery on the channel that it arrived on.
 
 use std::sync::Arc;
 
@@ -8,9 +8,8 @@ use async_trait::async_trait;
 use crate::error::{PRODUCT, has_ended};
 use crate::source::{DeliveryBuffer, Item};
 
-const LOST: &str = "its channel or connection has ended";
+const LOST: &str = "its channel or connection was closed";
 
-/// The right to settle one delivery.
 pub(crate) struct RabbitAcker {
     item: Item,
     buffer: Arc<DeliveryBuffer>,
@@ -31,7 +30,8 @@ impl Acker for RabbitAcker {
         }
         match generation.ack(self.item.tag()).await {
             Ok(()) => Ok(Settled::Sent),
-            // The frame was not written whole: the broker has heard nothing. lapin says so before it marks the channel.
+            // The frame was not fully written, so the broker has not received it. lapin reports this before it marks
+            // the channel as closed.
             Err(error) if generation.is_ended() || has_ended(&error) => Err(SettleError::lost(LOST)),
             Err(error) => Err(SettleError::Backend(Box::new(error))),
         }
@@ -42,7 +42,7 @@ impl Acker for RabbitAcker {
         match when {
             Redelivery::After(delay) if delay > longest => Err(SettleError::Unsupported {
                 product: PRODUCT,
-                request: format!("hold a delivery for {delay:?}, the longest is {longest:?}"),
+                request: format!("hold a delivery for {delay:?}; the maximum is {longest:?}"),
             }),
             _ => self.buffer.give_back(self.item, when).map_err(|()| SettleError::lost(LOST)),
         }

@@ -13,33 +13,33 @@ use crate::publisher::RabbitPublisher;
 use crate::source::RabbitSource;
 use crate::topology;
 
-/// RabbitMQ, reached with one configuration.
+/// A RabbitMQ [`Broker`]. Each source and publisher opens its own connection.
 #[derive(Clone, Debug)]
 pub struct RabbitMq {
     config: Arc<Config>,
 }
 
-/// Connects to RabbitMQ once, to see that host, credentials and virtual host are right.
+/// Connects to RabbitMQ once to verify the host, credentials and virtual host.
 ///
 /// # Errors
-/// [`BrokerError::Denied`] for wrong credentials or a virtual host that is missing or closed to the
-/// user, [`BrokerError::Unreachable`] when nothing answers within the connect timeout,
-/// [`BrokerError::Config`] for TLS files that cannot be read.
+/// - [`BrokerError::Denied`] if the credentials are wrong, or the virtual host is missing or inaccessible.
+/// - [`BrokerError::Unreachable`] if no connection is established within the connect timeout.
+/// - [`BrokerError::Config`] if a TLS file cannot be read.
 ///
 /// # Cancel safety
-/// A dropped future leaves nothing behind.
+/// Dropping the future closes the connection.
 pub async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
     Ok(Arc::new(RabbitMq::connect(config).await?))
 }
 
 impl RabbitMq {
-    /// As [`connect`], with the concrete type.
+    /// Like [`connect`], but returns the concrete type.
     ///
     /// # Errors
-    /// As [`connect`].
+    /// See [`connect`].
     ///
     /// # Cancel safety
-    /// As [`connect`].
+    /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
         Client::open(&config, "first connection").await?.close(None).await;
         Ok(Self { config: Arc::new(config) })
@@ -73,7 +73,7 @@ impl Broker for RabbitMq {
             true => subscription.source.clone(),
             false => topology::tier_queue(subscription, after),
         };
-        // The default exchange leads to every queue by its name: nobody else gets it again.
+        // The default exchange routes by queue name, so no other queue receives the retry.
         Some(Outgoing::new(Destination::new("").with_routing_key(queue), message))
     }
 

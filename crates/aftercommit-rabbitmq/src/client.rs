@@ -1,4 +1,4 @@
-//! One AMQP connection of ours.
+//! An AMQP connection.
 
 pub(crate) mod wire;
 
@@ -16,11 +16,10 @@ use crate::config::{Config, Sasl};
 use crate::error::{self, PRODUCT};
 use wire::Captured;
 
-/// How long a farewell may take before the socket is cut.
+/// How long the closing handshake may take before the socket is aborted.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection that ends at the latest when this is dropped: lapin alone would keep its thread and
-/// socket for as long as the peer keeps quiet.
+/// A connection that is aborted on drop. lapin alone would keep its thread and socket while the peer is unresponsive.
 pub(crate) struct Client {
     connection: Connection,
     captured: Arc<Captured>,
@@ -29,7 +28,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Opens a connection, named after what it is for.
+    /// Opens a connection. `purpose` becomes part of its name at the broker.
     pub(crate) async fn open(config: &Config, purpose: &str) -> Result<Self, BrokerError> {
         let tls = tls(config).await?.map(Arc::new);
         let abort = CancellationToken::new();
@@ -55,7 +54,7 @@ impl Client {
         }
     }
 
-    /// Opens a channel. The answer is bounded by the connect timeout of the configuration.
+    /// Opens a channel within the connect timeout.
     pub(crate) async fn channel(&self, config: &Config) -> Result<Channel, BrokerError> {
         let opening = timeout(config.connect_timeout, self.connection.create_channel()).await;
         match opening {
@@ -73,7 +72,7 @@ impl Client {
         &self.captured
     }
 
-    /// Does one thing on a channel of its own, since a failure ends the channel.
+    /// Runs one operation on a temporary channel, because a failure closes the channel.
     pub(crate) async fn on_channel<T>(
         &self,
         config: &Config,
@@ -87,14 +86,14 @@ impl Client {
         Ok(acted)
     }
 
-    /// Says farewell if the broker still listens, and ends the connection in any case.
+    /// Closes the connection, gracefully if the broker responds.
     pub(crate) async fn close(&self, channel: Option<&Channel>) {
-        // lapin takes a connection that is closed over an open channel for broken.
+        // lapin reports an error if a connection is closed while a channel is open.
         if let Some(channel) = channel {
             close(channel).await;
         }
         if self.connection.status().connected() {
-            // Without an answer the socket is cut all the same.
+            // The socket is aborted whether or not the broker responds.
             let _ = timeout(CLOSE_TIMEOUT, self.connection.close(200, "closed".into())).await;
         }
         self.abort.cancel();
@@ -103,7 +102,7 @@ impl Client {
 
 async fn close(channel: &Channel) {
     if channel.status().connected() {
-        // A channel that does not close in time ends with its connection.
+        // A channel that does not close in time is closed with its connection.
         let _ = timeout(CLOSE_TIMEOUT, channel.close(200, "closed".into())).await;
     }
 }
@@ -112,7 +111,7 @@ fn timed_out(config: &Config) -> BrokerError {
     BrokerError::Unreachable {
         product: PRODUCT,
         address: config.address(),
-        reason: format!("no answer within {:?}", config.connect_timeout),
+        reason: format!("no response within {:?}", config.connect_timeout),
         source: None,
     }
 }
@@ -140,7 +139,7 @@ fn uri(config: &Config) -> AMQPUri {
     }
 }
 
-/// Reads the files anew for each connection, so that renewed certificates are taken up.
+/// Rereads the files for each connection, to pick up renewed certificates.
 async fn tls(config: &Config) -> Result<Option<OwnedTLSConfig>, BrokerError> {
     if !config.tls {
         return Ok(None);
@@ -150,12 +149,12 @@ async fn tls(config: &Config) -> Result<Option<OwnedTLSConfig>, BrokerError> {
         let read = |what, path: &std::path::Path| {
             std::fs::read(path).map_err(|error| ConfigError::Invalid {
                 what,
-                reason: format!("{} cannot be read: {error}", path.display()),
+                reason: format!("failed to read {}: {error}", path.display()),
             })
         };
         let mut tls = OwnedTLSConfig::default();
         if let Some(path) = &config.authority {
-            let pem = read("the authority's certificate", path)?;
+            let pem = read("the CA certificate", path)?;
             tls.cert_chain = Some(String::from_utf8_lossy(&pem).into_owned());
         }
         if let Some((certificate, key)) = &config.client_certificate {

@@ -1,4 +1,4 @@
-//! How to reach a broker and how to behave towards it.
+//! Connection and client settings.
 
 mod url;
 
@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use aftercommit_core::{ConfigError, Secret};
 
-/// The queue type of what [`Broker::declare`](aftercommit_core::Broker::declare) makes.
+/// The type of the source queues that [`Broker::declare`](aftercommit_core::Broker::declare) creates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueueType {
-    /// Replicated, always durable.
+    /// A replicated, durable queue.
     #[default]
     Quorum,
-    /// On one node; declared durable.
+    /// A durable queue on a single node.
     Classic,
 }
 
@@ -27,7 +27,7 @@ impl QueueType {
     }
 }
 
-/// How the client proves who it is.
+/// The authentication mechanism.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sasl {
     /// User name and password.
@@ -37,7 +37,7 @@ pub enum Sasl {
     External,
 }
 
-/// Settings of a connection to RabbitMQ. Secrets are shown by neither `Debug` nor any error.
+/// Settings for a RabbitMQ connection. Secrets appear neither in `Debug` output nor in errors.
 #[derive(Clone)]
 pub struct Config {
     pub(crate) host: String,
@@ -61,7 +61,7 @@ pub struct Config {
     pub(crate) management: Option<Management>,
 }
 
-/// The management API, used to look at what AMQP cannot show.
+/// Access to the management API, which shows settings that AMQP does not.
 #[derive(Clone)]
 pub(crate) struct Management {
     /// Without user, password and trailing slash.
@@ -71,19 +71,19 @@ pub(crate) struct Management {
 }
 
 impl Config {
-    /// The defaults for a URL: `amqp://user:password@host:port/vhost`, or `amqps://` for TLS.
+    /// Parses a URL: `amqp://user:password@host:port/vhost`, or `amqps://` for TLS.
     ///
-    /// User and password default to `guest`, the host to `localhost`, the port to 5672 (TLS: 5671).
-    /// As RabbitMQ's URI specification has it, no path means the virtual host `/` and the path `/`
-    /// means the virtual host with the empty name; `/` itself is written `%2f`.
+    /// User and password default to `guest`, the host to `localhost`, and the port to 5672 (5671 with TLS). As in
+    /// RabbitMQ's URI specification, no path selects the virtual host `/`, and the path `/` selects the virtual host
+    /// with the empty name. A `/` in the name is written `%2f`.
     ///
-    /// Query keys: `heartbeat` (seconds), `connection_timeout` (milliseconds), `auth_mechanism`
-    /// (`plain`, `external`), `cacertfile`, `certfile`, `keyfile`, `connection_name`, `queue_type`
-    /// (`quorum`, `classic`), `management` (as [`with_management`](Self::with_management),
-    /// percent-encoded), `assume_no_delivery_limit` (`true`, `false`). Any other key is an error.
+    /// Query keys: `heartbeat` (seconds), `connection_timeout` (milliseconds), `auth_mechanism` (`plain`, `external`),
+    /// `cacertfile`, `certfile`, `keyfile`, `connection_name`, `queue_type` (`quorum`, `classic`), `management` (a
+    /// percent-encoded URL, see [`with_management`](Self::with_management)), `assume_no_delivery_limit` (`true`,
+    /// `false`).
     ///
     /// # Errors
-    /// [`ConfigError`] when the URL cannot be understood; its text never contains the URL.
+    /// Fails if the URL is invalid or has an unknown query key. The error never contains the URL.
     pub fn new(amqp_url: &str) -> Result<Self, ConfigError> {
         url::parse(amqp_url)
     }
@@ -112,7 +112,7 @@ impl Config {
         }
     }
 
-    /// Sets user and password, for callers that keep them apart from the URL.
+    /// Sets the user and password, overriding those in the URL.
     #[must_use]
     pub fn with_credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.user = user.into();
@@ -120,21 +120,21 @@ impl Config {
         self
     }
 
-    /// Sets how the client proves who it is.
+    /// Sets the authentication mechanism (default [`Sasl::Plain`]).
     #[must_use]
     pub const fn with_sasl(mut self, sasl: Sasl) -> Self {
         self.sasl = sasl;
         self
     }
 
-    /// Trusts the certificates in this PEM file besides those of the operating system.
+    /// Trusts the CA certificates in this PEM file in addition to those of the operating system.
     #[must_use]
     pub fn with_authority(mut self, pem: impl Into<PathBuf>) -> Self {
         self.authority = Some(pem.into());
         self
     }
 
-    /// Shows the server this certificate; both files are PEM.
+    /// Sets the TLS client certificate and its private key, both PEM files.
     #[must_use]
     pub fn with_client_certificate(
         mut self,
@@ -152,11 +152,13 @@ impl Config {
         self
     }
 
-    /// Sets the heartbeat (default 10 s, whole seconds). The lower of ours and the server's holds; a
-    /// peer that is silent for twice as long is taken for dead.
+    /// Sets the heartbeat interval, in whole seconds (default 10 s).
+    ///
+    /// The lower of this and the server's value applies. A peer that sends nothing for two intervals is considered
+    /// dead.
     ///
     /// # Errors
-    /// [`ConfigError`] below one second (0 would turn it off) or above 65,535 s.
+    /// Fails below 1 s, which would disable heartbeats, and above 65,535 s.
     pub fn with_heartbeat(mut self, heartbeat: Duration) -> Result<Self, ConfigError> {
         const WHAT: &str = "the heartbeat in seconds";
         const MAX: usize = u16::MAX as usize;
@@ -168,7 +170,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets how long opening a connection may take, handshakes included (default 5 s).
+    /// Sets the timeout for opening a connection, including handshakes (default 5 s).
     ///
     /// # Errors
     /// [`ConfigError::Zero`].
@@ -177,7 +179,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets by when a publish must be answered (default 10 s); after it the answer is `Unknown`.
+    /// Sets how long a publish waits for its confirm before it fails as `Unknown` (default 10 s).
     ///
     /// # Errors
     /// [`ConfigError::Zero`].
@@ -186,9 +188,10 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets the longest delay for which a delivery may be given back (default 10 min); longer ones are for
-    /// tiers. It waits unsettled in the client, so this must stay well below the broker's `consumer_timeout`
-    /// (30 min by default), which counts from the first handing out over all delays together.
+    /// Sets the maximum delay for which a released delivery is held in the client (default 10 min).
+    ///
+    /// Longer delays need retry tiers. A held delivery stays unacknowledged, so keep this well below the broker's
+    /// `consumer_timeout` (30 min by default), which covers all delays of a delivery together.
     ///
     /// # Errors
     /// [`ConfigError::Zero`].
@@ -197,15 +200,17 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets the type of queues that are declared (default quorum). Dead letters are always quorum.
+    /// Sets the type of declared source queues (default quorum). Retry tiers and dead-letter queues are always quorum
+    /// queues.
     #[must_use]
     pub const fn with_queue_type(mut self, queue_type: QueueType) -> Self {
         self.queue_type = queue_type;
         self
     }
 
-    /// Declares source queues with this `x-delivery-limit`. Leave it out for RabbitMQ 3, where quorum
-    /// queues have none; RabbitMQ 4 has 20 by default, and `-1` there means none.
+    /// Declares source queues with this `x-delivery-limit`.
+    ///
+    /// Quorum queues have no limit by default on RabbitMQ 3. On RabbitMQ 4 the default is 20, and `-1` means no limit.
     #[must_use]
     pub const fn with_delivery_limit(mut self, limit: i32) -> Self {
         self.delivery_limit = Some(limit);
@@ -222,31 +227,33 @@ impl Config {
         self
     }
 
-    /// Sets the server's `max_message_size` in bytes (default 128 MiB, as the server's). Larger bodies
-    /// are refused before they are sent, since the broker answers them by closing the channel.
+    /// Sets the server's `max_message_size` in bytes (default 128 MiB, as on RabbitMQ 3; RabbitMQ 4 has 16 MiB).
+    ///
+    /// Larger bodies are rejected before they are sent, because the broker would close the channel.
     ///
     /// # Errors
     /// [`ConfigError::Zero`].
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         if bytes == 0 {
-            return Err(ConfigError::Zero { what: "the largest message" });
+            return Err(ConfigError::Zero { what: "the maximum message size" });
         }
         self.max_message_size = bytes;
         Ok(self)
     }
 
-    /// Lets [`Broker::check`](aftercommit_core::Broker::check) look at bindings, arguments and policies
-    /// by the management API: `http://user:password@host:15672`. User and password default to those
-    /// of AMQP as they are now.
+    /// Sets the URL of the management API, such as `http://user:password@host:15672`.
+    ///
+    /// [`Broker::check`](aftercommit_core::Broker::check) uses it to inspect bindings, arguments and policies. User and
+    /// password default to the AMQP credentials at the time of this call.
     ///
     /// # Errors
-    /// [`ConfigError`] when the URL cannot be understood.
+    /// Fails if the URL is invalid.
     pub fn with_management(mut self, management_url: &str) -> Result<Self, ConfigError> {
         self.management = Some(url::management(management_url, &self)?);
         Ok(self)
     }
 
-    /// Host and port, for messages.
+    /// Host and port, for error messages.
     pub(crate) fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)

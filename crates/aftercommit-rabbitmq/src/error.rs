@@ -1,11 +1,11 @@
-//! lapin's errors in the words of the contracts.
+//! Maps lapin's errors to those of `aftercommit-core`.
 
 use aftercommit_core::BrokerError;
 use lapin::ErrorKind;
 
 pub(crate) const PRODUCT: &str = "rabbitmq";
 
-/// AMQP reply codes that decide something.
+/// The AMQP reply codes that this crate acts on.
 pub(crate) mod code {
     pub(crate) const ACCESS_REFUSED: u16 = 403;
     pub(crate) const NOT_FOUND: u16 = 404;
@@ -23,7 +23,7 @@ pub(crate) fn reply_code(error: &lapin::Error) -> Option<u16> {
     }
 }
 
-/// Whether the error says that the channel, or the connection under it, is no more.
+/// Whether the error means that the channel or its connection is closed.
 pub(crate) fn has_ended(error: &lapin::Error) -> bool {
     let state = matches!(
         error.kind(),
@@ -32,11 +32,11 @@ pub(crate) fn has_ended(error: &lapin::Error) -> bool {
             | ErrorKind::InvalidConnectionState(_)
             | ErrorKind::MissingHeartbeatError
     );
-    // An error of AMQP closes the one or the other.
+    // An AMQP error always closes the channel or the connection.
     state || error.is_io_error() || error.is_amqp_error()
 }
 
-/// What happened, for a person: the broker's own words where it gave some.
+/// A readable description, using the broker's reply text if there is one.
 pub(crate) fn reason(error: &lapin::Error) -> String {
     match error.kind() {
         ErrorKind::ProtocolError(error) => error.get_message().to_string(),
@@ -45,7 +45,7 @@ pub(crate) fn reason(error: &lapin::Error) -> String {
     }
 }
 
-/// Why a connection could not be opened.
+/// Maps a failure to open a connection or channel.
 pub(crate) fn connect_failed(address: String, error: lapin::Error) -> BrokerError {
     let reason = reason(&error);
     match reply_code(&error) {
@@ -56,7 +56,7 @@ pub(crate) fn connect_failed(address: String, error: lapin::Error) -> BrokerErro
     }
 }
 
-/// Why something could not be done with a queue or exchange over an open connection.
+/// Maps the failure of an operation on a queue or exchange.
 pub(crate) fn operation_failed(
     address: &str,
     place: impl FnOnce() -> String,

@@ -1,4 +1,4 @@
-//! Messages ↔ AMQP properties and headers. The README says which field travels where.
+//! Converts between messages and AMQP properties and headers. `docs/rabbitmq.md` lists the mapping.
 
 mod copy_mark;
 mod envelope;
@@ -13,15 +13,15 @@ pub(crate) use outgoing::{Prepared, Unsendable, prepare};
 pub(crate) use packed::{pack, unpack};
 pub(crate) use value::short;
 
-/// Names of the headers that are ours between publisher and source. They are not shown to handlers.
+/// Internal headers, written by the publisher and hidden from handlers by the source.
 pub(crate) mod own {
-    /// Which publish this was, so that a returned message is matched to it.
+    /// Identifies a publish, so that a returned message can be matched to it.
     pub(crate) const NONCE: &str = "aftercommit-nonce";
-    /// There was no body, which AMQP cannot tell from an empty one.
+    /// The body is absent. AMQP cannot distinguish an absent body from an empty one.
     pub(crate) const ABSENT_BODY: &str = "aftercommit-absent-body";
-    /// The id, where it is not text and has no place in `message_id`.
+    /// The id, if it is not UTF-8 or is too long for `message_id`.
     pub(crate) const RAW_ID: &str = "aftercommit-raw-message-id";
-    /// The headers above, which a publish cannot do without.
+    /// The headers above, which must never be dropped from a publish.
     pub(crate) const REQUIRED: [&str; 3] = [NONCE, ABSENT_BODY, RAW_ID];
     /// The body starts with the rest of the header table.
     pub(crate) const PACKED: &str = "aftercommit-headers-in-body";
@@ -31,7 +31,7 @@ pub(crate) mod own {
     pub(crate) const REDELIVERED: &str = "aftercommit-redelivered";
 }
 
-/// Native properties that are kept under these names.
+/// The names of AMQP properties in `Message::native`.
 mod native {
     pub(super) const CONTENT_TYPE: &str = "content_type";
     pub(super) const CONTENT_ENCODING: &str = "content_encoding";
@@ -43,7 +43,7 @@ mod native {
     pub(super) const CLUSTER_ID: &str = "cluster_id";
 }
 
-/// Whether a header commands a broker: resent, it lost or copied messages.
+/// Whether the broker acts on this header. Republishing it could lose or duplicate messages.
 fn is_command(name: &str) -> bool {
     matches!(name, "x-death" | "x-delivery-count" | "x-acquired-count" | "CC" | "BCC")
         || name.starts_with("x-first-death-")

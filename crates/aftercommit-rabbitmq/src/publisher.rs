@@ -1,4 +1,4 @@
-//! Publishing with a positive answer.
+//! Publishes with publisher confirms.
 
 mod exchange_probe;
 mod lane;
@@ -17,10 +17,10 @@ use crate::config::Config;
 use crate::message::prepare;
 use supervisor::{Command, Supervisor};
 
-/// How many publishes wait for the owner before callers do.
+/// How many publishes can queue for the supervisor before callers have to wait.
 const QUEUE_CAPACITY: usize = 64;
 
-/// One connection and channel with confirms, owned by one task.
+/// A handle to the task that owns one connection and its confirm-mode channel.
 pub(crate) struct RabbitPublisher {
     config: Arc<Config>,
     commands: mpsc::Sender<Command>,
@@ -33,7 +33,7 @@ impl RabbitPublisher {
         let state = Signal::new("rabbitmq publisher", "connecting");
         let (commands, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let supervisor = Supervisor::open(Arc::clone(&config), state.clone()).await?;
-        // It ends with the last sender of commands, which is this publisher.
+        // The task ends when this publisher, the only sender of commands, is dropped.
         tokio::spawn(supervisor.run(receiver));
         Ok(Self { config, commands, state, nonces: Nonces::new() })
     }
@@ -47,10 +47,10 @@ impl RabbitPublisher {
         let unknown = |reason| PublishError::Unknown { destination, reason, source: None };
         match timeout(self.config.publish_deadline, submission).await {
             Ok(Some(response)) => response,
-            Ok(None) => Err(unknown("the channel ended before the answer".to_owned())),
+            Ok(None) => Err(unknown("the channel was closed before the confirm arrived".to_owned())),
             Err(_) => {
                 let why = self.state.reason().map(|reason| format!(" ({reason})")).unwrap_or_default();
-                Err(unknown(format!("no answer within {:?}{why}", self.config.publish_deadline)))
+                Err(unknown(format!("no confirm within {:?}{why}", self.config.publish_deadline)))
             }
         }
     }
@@ -64,7 +64,7 @@ impl Publisher for RabbitPublisher {
         let found = message.message.body.as_ref().map_or(0, bytes::Bytes::len);
         let max = self.config.max_message_size;
         if found > max {
-            let reason = format!("the body has {found} bytes, the most is {max}");
+            let reason = format!("the body has {found} bytes; the maximum is {max}");
             return Err(PublishError::TooLarge { destination: message.destination, reason });
         }
         let nonce = self.nonces.next();
@@ -81,7 +81,7 @@ const fn refused(destination: Destination, reason: String) -> PublishError {
     PublishError::Refused { destination, reason, later: false }
 }
 
-/// Names for publishes that nobody else can have chosen.
+/// Generates unique publish identifiers. The random prefix keeps other publishers' values from colliding.
 struct Nonces {
     prefix: u64,
     next: AtomicU64,

@@ -1,4 +1,4 @@
-//! A subscription that goes on by itself.
+//! A queue subscription that reconnects automatically.
 
 mod buffer;
 mod delivery_limit;
@@ -27,7 +27,7 @@ use supervisor::Supervisor;
 pub(crate) use buffer::{DeliveryBuffer, Item};
 pub(crate) use session::SubscriptionSpec;
 
-/// How many deliveries are out unsettled if nobody says.
+/// The default maximum number of unsettled deliveries.
 pub(crate) const PREFETCH: u16 = 200;
 
 /// The deliveries of one queue.
@@ -42,12 +42,12 @@ pub(crate) struct RabbitSource {
 }
 
 impl RabbitSource {
-    /// Subscribes, and answers with an error if that is not possible now.
+    /// Subscribes to the source queue. The first attempt is not retried.
     pub(crate) async fn open(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
         Self::start(SubscriptionSpec::source(config, subscription)?).await
     }
 
-    /// The same for the dead-letter queue. Also fails if reading could destroy dead letters.
+    /// Subscribes to the dead-letter queue. Also fails if reading could destroy dead letters.
     pub(crate) async fn open_dead_letters(
         config: Arc<Config>,
         subscription: &Subscription,
@@ -89,21 +89,21 @@ impl Source for RabbitSource {
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         let items = self.buffer.take(max.max(1)).await;
         let deliveries = items.into_iter().map(|item| item.into_delivery(&self.buffer)).collect();
-        // The shelf answers with at least one.
+        // `take` returns at least one item.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }
 
     async fn backlog(&mut self) -> Result<Backlog, SourceError> {
         let (query, response) = oneshot::channel();
         self.backlog_queries.send(query).await.map_err(|_| SourceError::Closed)?;
-        // No answer: the subscription was lost, and the next one delivers again.
+        // No reply means that the subscription was lost, and the next one redelivers.
         Ok(response.await.unwrap_or(Backlog::Remaining))
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         self.stop.cancel();
         self.supervisor.await.map_err(|error| SourceError::Backend {
-            what: "its supervisor".to_owned(),
+            what: "its supervisor task panicked or was cancelled".to_owned(),
             source: Some(Box::new(error)),
         })
     }

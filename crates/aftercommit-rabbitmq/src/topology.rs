@@ -1,4 +1,4 @@
-//! Queues, exchanges and bindings: making what is ours, and looking at what is there.
+//! Declares and checks queues, exchanges and bindings.
 
 mod admin;
 mod check;
@@ -23,22 +23,22 @@ pub(crate) use inspect::has_no_delivery_limit;
 pub(crate) use replicas::lost_majority;
 pub(crate) use tier::tier_queue;
 
-/// AMQP's limit for names.
+/// AMQP's limit for names, in bytes.
 const MAX_NAME_LEN: usize = 255;
 
-/// A name as AMQP has it.
+/// Converts a name to an AMQP short string.
 pub(crate) fn name(text: &str, what: &'static str) -> Result<ShortString, BrokerError> {
     let too_large = || ConfigError::TooLarge { what, found: text.len(), most: MAX_NAME_LEN };
     short(text, what).map_err(|_| too_large().into())
 }
 
-/// The queue of one consumer's dead letters. Each consumer has its own, since consumers of one queue
-/// give up on different messages.
+/// The name of a consumer's dead-letter queue. Each consumer has its own, because consumers of one queue fail on
+/// different messages.
 pub(crate) fn dead_letter_queue(subscription: &Subscription) -> String {
     format!("{}.{}.dead", subscription.source, subscription.consumer)
 }
 
-/// Fails before anything is sent if a name is too long for AMQP, or a delay for the broker.
+/// Rejects names that are too long for AMQP and delays that are too long for the broker, before any request is sent.
 fn check_settings(subscription: &Subscription) -> Result<(), BrokerError> {
     name(&subscription.source, "the queue's name")?;
     name(&dead_letter_queue(subscription), "the dead-letter queue's name")?;
@@ -52,7 +52,7 @@ fn check_settings(subscription: &Subscription) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// The default exchange leads to every queue by its name and cannot be unbound.
+/// Uses the default exchange, which routes by queue name and cannot be unbound.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new("").with_routing_key(dead_letter_queue(subscription))
 }

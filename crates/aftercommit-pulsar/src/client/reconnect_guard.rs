@@ -9,17 +9,18 @@ use tokio::time::{Instant, interval_at, sleep_until};
 use super::tasks::{Task, Tasks};
 
 tokio::task_local! {
-    /// Set in the tasks that the library starts.
+    /// Set in the tasks that the library spawns.
     static IN_LIBRARY_TASK: ();
 }
 
-/// Keeps the library from reconnecting behind our back.
+/// An executor that stops the library from reconnecting implicitly.
 ///
-/// Its consumers subscribe anew by themselves when a connection ends or the broker closes them, silently: deliveries of
-/// before would be settled on another subscription, and a topic or subscription that was deleted would be made again.
-/// Every request and every connection waits in one of the library's tasks for an answer *or a delay of its executor*. From
-/// [`arm`](Self::hold) on, these delays are over at once, so that the attempt fails before it is answered, and the
-/// consumer's stream tells us. What our own tasks wait for has its time as before.
+/// The library's consumers silently resubscribe when a connection is lost or the broker closes them. Earlier deliveries
+/// would then be settled on a different subscription, and a deleted topic or subscription would be recreated.
+///
+/// In the library's tasks, every request and connection attempt races against a delay from the executor. After
+/// [`arm`](Self::hold), those delays expire immediately, so the attempt times out and the consumer's stream reports
+/// the error. Delays in this crate's own tasks are unaffected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReconnectGuard {
     armed: Arc<AtomicBool>,
@@ -27,7 +28,7 @@ pub(crate) struct ReconnectGuard {
 }
 
 impl ReconnectGuard {
-    /// From now on, nothing is connected or subscribed by the library itself.
+    /// Makes every later connection attempt or request in the library's tasks fail.
     pub(crate) fn arm(&self) {
         self.armed.store(true, Ordering::Release);
     }
@@ -50,7 +51,7 @@ impl Executor for ReconnectGuard {
         TokioExecutor.spawn_blocking(work)
     }
 
-    /// Without the tick at the beginning, at which a connection would be asked whether it is there.
+    /// Skips the immediate first tick, on which the library would ping the connection.
     fn interval(&self, period: Duration) -> Interval {
         Interval::Tokio(interval_at(Instant::now() + period, period))
     }
@@ -73,7 +74,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a delay of a minute is over when it is first looked at, in a task of the library.
+    /// Whether a one-minute delay in a library task has expired at its first poll.
     async fn expires_immediately(guard: &ReconnectGuard) -> bool {
         let (report, reported) = oneshot::channel();
         let inside = guard.clone();

@@ -1,17 +1,16 @@
-//! The library's tasks at the end of the runtime.
+//! Keeps the library's tasks from hanging the runtime's shutdown.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
-/// What the library has its executor run.
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The tasks of one client, which end together.
+/// The tasks of one client, whose futures are dropped together.
 ///
-/// A runtime that ends drops its tasks one after another, while some still run. Where the library's writer goes first, its
-/// consumer sends to a closed channel again and again without ever waiting (seen with 6.9.1): it never ends, and the runtime
-/// waits for it with a processor at full load. So what is in a task that was dropped stays until the last one is gone.
+/// A runtime that shuts down drops its tasks one by one while others still run. If the library's writer is dropped
+/// first, its consumer sends to a closed channel in a loop that never yields (seen with 6.9.1), and the runtime waits
+/// for it forever at full CPU load. So the future of a dropped task is kept until the last task is gone.
 #[derive(Clone, Default)]
 pub(super) struct Tasks(Arc<Mutex<State>>);
 
@@ -23,7 +22,7 @@ struct State {
 
 impl std::fmt::Debug for Tasks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tasks").field("there", &self.lock().running).finish_non_exhaustive()
+        f.debug_struct("Tasks").field("running", &self.lock().running).finish_non_exhaustive()
     }
 }
 
@@ -38,7 +37,6 @@ impl Tasks {
     }
 }
 
-/// One task.
 pub(super) struct TrackedTask {
     task: Option<Task>,
     tasks: Tasks,
@@ -63,7 +61,7 @@ impl Drop for TrackedTask {
         state.running -= 1;
         state.dropped.extend(self.task.take());
         let finished = if state.running == 0 { std::mem::take(&mut state.dropped) } else { Vec::new() };
-        // A task that is dropped may start another one.
+        // Release the lock first: dropping a future may spawn another task.
         drop(state);
         drop(finished);
     }
@@ -78,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether the runtime drops what one task holds while another one runs, for so long at most.
+    /// Whether the runtime drops one task's future while another task runs for up to `timeout`.
     fn is_dropped_beside_a_running_one(timeout: Duration, wrap: impl Fn(Task) -> Task) -> bool {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
         let (mut sender, receiver) = oneshot::channel::<()>();
@@ -87,7 +85,7 @@ mod tests {
         let (begin, begun) = mpsc::channel();
         runtime.spawn(wrap(Box::pin(async move {
             begin.send(()).unwrap();
-            // Never waits, as the library's consumer does not.
+            // Never yields, like the library's consumer.
             let end = Instant::now() + timeout;
             while !sender.is_closed() && Instant::now() < end {}
             report.send(sender.is_closed()).unwrap();
@@ -102,7 +100,7 @@ mod tests {
     fn what_a_task_holds_outlives_the_others() {
         assert!(
             is_dropped_beside_a_running_one(Duration::from_secs(60), |task| task),
-            "a runtime that does not drop it tells nothing"
+            "without tracking, the runtime must drop the future, or this test proves nothing"
         );
         let tasks = Tasks::default();
         let timeout = Duration::from_millis(500);

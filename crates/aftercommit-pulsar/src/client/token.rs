@@ -4,13 +4,13 @@ use pulsar::error::AuthenticationError;
 
 use crate::config::Config;
 
-/// Who we are. A file is read anew for each connection and each time that the broker asks again.
+/// Token authentication. A token file is reread for each connection and each authentication challenge.
 pub(super) struct Token {
     config: Config,
 }
 
 impl Token {
-    /// `None`: we do not say who we are.
+    /// Returns `None` if no token is configured.
     pub(super) fn of(config: &Config) -> Option<Self> {
         let has_one = config.token.is_some() || config.token_file.is_some();
         has_one.then(|| Self { config: config.clone() })

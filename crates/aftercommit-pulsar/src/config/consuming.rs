@@ -8,32 +8,34 @@ use aftercommit_core::settings::between;
 use super::{Config, SubscriptionType};
 
 impl Config {
-    /// Sets how messages are shared out among the members of the subscription (default shared).
+    /// Sets the subscription type (default [`SubscriptionType::Shared`]).
     #[must_use]
     pub const fn with_subscription_type(mut self, kind: SubscriptionType) -> Self {
         self.subscription_type = kind;
         self
     }
 
-    /// Sets the name of the subscription (default: the consumer's name). Members of one subscription share its messages;
-    /// **two consumers in one subscription take messages from each other**, so this is for a subscription that is there
-    /// already, and for a connection with one consumer. Dead letters have a subscription of their own in any case.
+    /// Sets the subscription name (default: the consumer's name).
+    ///
+    /// **Two consumers in one subscription each receive only part of the messages.** Use this to adopt an existing
+    /// subscription, with one consumer per configuration. The retry and dead-letter topics keep their own
+    /// subscriptions.
     #[must_use]
     pub fn with_subscription(mut self, name: impl Into<String>) -> Self {
         self.subscription = Some(name.into());
         self
     }
 
-    /// Sets how long closing a source may take, the last acknowledgements included (default 10 s).
+    /// Sets the timeout for closing a source, including its last acknowledgements (default 10 s).
     ///
     /// # Errors
-    /// [`ConfigError::Zero`].
+    /// Fails below 1 ms and above 24 h.
     pub fn with_close_within(mut self, longest: Duration) -> Result<Self, ConfigError> {
-        self.close_within = between(longest, "the time to close in milliseconds", 1, 86_400_000)?;
+        self.close_within = between(longest, "the close timeout in milliseconds", 1, 86_400_000)?;
         Ok(self)
     }
 
-    /// Sets the longest delay for which a delivery may be given back (default 10 min). It waits in the client.
+    /// Sets the maximum delay for which a released delivery is held in the client (default 10 min).
     ///
     /// # Errors
     /// [`ConfigError::Zero`].
@@ -42,10 +44,10 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets how often a silent connection is asked whether it is still there (default 2 s).
+    /// Sets how often an idle connection is probed for liveness (default 2 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, and above an hour.
+    /// Fails below 10 ms and above 1 h.
     pub fn with_probe(mut self, interval: Duration) -> Result<Self, ConfigError> {
         self.probe = between(interval, "the probe interval in milliseconds", 10, 3_600_000)?;
         Ok(self)

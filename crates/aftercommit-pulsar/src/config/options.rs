@@ -1,19 +1,19 @@
-/// How a topic's messages are shared out among the members of a subscription. All members must have the same.
+/// How a subscription distributes messages among its consumers, which must all use the same type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SubscriptionType {
-    /// Each message to any member: no order.
+    /// Any consumer can receive any message. There is no ordering.
     #[default]
     Shared,
-    /// Messages of a key to one member, in order. Who publishes must not batch, or batch by key.
+    /// Messages with the same key go to one consumer, in order. Producers must batch by key or not at all.
     KeyShared,
-    /// One member has a partition, others stand by: messages of a key in order.
+    /// Each partition has one active consumer and the others stand by. Messages with the same key stay in order.
     Failover,
-    /// One member only; a second one is refused.
+    /// Only one consumer can connect.
     Exclusive,
 }
 
 impl SubscriptionType {
-    /// As the REST API writes it.
+    /// The name used by the REST API.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "Shared",
@@ -24,17 +24,18 @@ impl SubscriptionType {
     }
 }
 
-/// How what is published is compressed. Every reader must know the method. Snappy is left out: the client library writes
-/// a form of it that other clients do not read.
+/// The compression of published messages, which every consumer must support.
+///
+/// Snappy is not offered, because the client library writes a format that other clients cannot read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// Fast.
+    /// LZ4: fast.
     Lz4,
-    /// Small and slow.
+    /// zlib: compact but slow.
     Zlib,
-    /// Small, and faster than zlib.
+    /// Zstandard: compact, and faster than zlib.
     Zstd,
 }

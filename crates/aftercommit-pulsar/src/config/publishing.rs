@@ -8,30 +8,32 @@ use aftercommit_core::settings::{between, most};
 use super::{Compression, Config};
 
 impl Config {
-    /// Sets by when a publish must be answered (default 10 s); after it the answer is `Unknown`.
+    /// Sets how long a publish waits for its receipt before it fails as `Unknown` (default 10 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, and above an hour.
+    /// Fails below 100 ms and above 1 h.
     pub fn with_publish_deadline(mut self, deadline: Duration) -> Result<Self, ConfigError> {
         self.publish_deadline = between(deadline, "the publish deadline in milliseconds", 100, 3_600_000)?;
         Ok(self)
     }
 
-    /// Sets how many bytes a message has at most, with key and properties and 1 KiB for what brokers add (default
-    /// 5,242,880, the brokers' own default of `maxMessageSize`). What is larger is refused before it is sent: a broker
-    /// closes the connection over it, and a bookie that refuses what its broker let in brings the topic to a standstill.
+    /// Sets the maximum message size in bytes (default 5,242,880, the brokers' default `maxMessageSize`).
     ///
-    /// Where the bookies have `nettyMaxFrameSizeBytes=5253120`, as Pulsar's own `bookkeeper.conf` has it, 5,251,072 is
-    /// possible: then a message of the largest size still becomes a dead letter.
+    /// The size includes the key, the properties and 1 KiB of broker overhead. Larger messages are rejected before they
+    /// are sent: a broker would close the connection, and a bookie that rejects an entry that its broker accepted
+    /// stalls the topic.
+    ///
+    /// If the bookies have `nettyMaxFrameSizeBytes=5253120`, as in Pulsar's own `bookkeeper.conf`, set 5,251,072 so
+    /// that a message of the maximum size can still be dead-lettered.
     ///
     /// # Errors
-    /// [`ConfigError`] below 10,000, and above 1,000,000,000.
+    /// Fails below 10,000 and above 1,000,000,000.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the largest message in bytes";
+        const WHAT: &str = "the maximum message size in bytes";
         const MIN: usize = 10_000;
         self.max_message_size = match most(bytes, WHAT, 1_000_000_000)? {
             found if found < MIN => {
-                let because = "what is sent beside the body";
+                let because = "the message metadata";
                 return Err(ConfigError::TooSmall { what: WHAT, found, least: MIN, because });
             }
             bytes => bytes,
@@ -39,7 +41,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets how what is published is compressed (default not at all).
+    /// Sets the compression of published messages (default none).
     #[must_use]
     pub const fn with_compression(mut self, compression: Compression) -> Self {
         self.compression = compression;

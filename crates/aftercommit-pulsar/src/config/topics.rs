@@ -1,4 +1,4 @@
-//! Settings of topics that are declared, looked for and checked.
+//! Settings for declaring, resolving and checking topics.
 
 use std::time::Duration;
 
@@ -8,40 +8,43 @@ use aftercommit_core::settings::{between, most};
 use super::{Config, url};
 
 impl Config {
-    /// Sets the base of the REST API (default: the first host, `http` and port 8080, with TLS `https` and port 8443). It is
-    /// asked for topics and subscriptions, since Pulsar's own protocol would make what is missing.
+    /// Sets the REST API's base URL (default: the first host with `http` and port 8080, or `https` and 8443 with TLS).
+    ///
+    /// Topics and subscriptions are looked up there, because Pulsar's binary protocol would create missing ones.
     ///
     /// # Errors
-    /// [`ConfigError`] when it is no `http://` or `https://` URL, or has a user, a query or a fragment.
+    /// Fails unless the URL is `http://` or `https://` and has no user, query or fragment.
     pub fn with_admin(mut self, url: &str) -> Result<Self, ConfigError> {
         self.admin = Some(url::admin(url)?);
         Ok(self)
     }
 
-    /// Declares topics with this many partitions (default: a topic without partitions). A topic that is there with another
-    /// number is an error. Dead letters have no partitions.
+    /// Declares source topics with this many partitions (default: not partitioned).
+    ///
+    /// Declaring fails if the topic exists with a different number. Retry and dead-letter topics are never partitioned.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, and above 10,000.
+    /// Fails for 0 and above 10,000.
     pub fn with_partitions(mut self, partitions: u32) -> Result<Self, ConfigError> {
         let found = usize::try_from(partitions).unwrap_or(usize::MAX);
-        most(found, "the partitions of a topic", 10_000)?;
+        most(found, "the number of partitions", 10_000)?;
         self.partitions = Some(partitions);
         Ok(self)
     }
 
-    /// Sets how old what is known of a topic's partitions may become (default 30 s): a partition that is added is read, and
-    /// published to, within this time.
+    /// Sets how often partition counts are refreshed (default 30 s). A new partition is used within this time.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, which would turn it off, and above an hour.
+    /// Fails below 10 ms and above 1 h.
     pub fn with_partitions_refresh(mut self, refresh: Duration) -> Result<Self, ConfigError> {
         self.partitions_refresh = between(refresh, "the partitions refresh in milliseconds", 10, 3_600_000)?;
         Ok(self)
     }
 
-    /// Sets for how long the inbox remembers ids (default 7 days): a topic that keeps read messages longer is warned of,
-    /// since one that is read anew from its beginning would be handled again.
+    /// Sets how long the inbox is assumed to remember message ids if it has no retention (default 7 days).
+    ///
+    /// The startup check warns about a topic that retains acknowledged messages for longer, because rereading it would
+    /// handle them again.
     ///
     /// # Errors
     /// [`ConfigError::Zero`].

@@ -1,4 +1,4 @@
-//! URLs as configuration. No error here repeats what it was given: it may contain a token.
+//! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a token.
 
 mod query;
 
@@ -16,7 +16,7 @@ fn invalid(reason: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { what: WHAT, reason: reason.into() }
 }
 
-/// Several hosts are no URL by the letter, so it is taken apart by hand.
+/// Parsed by hand, because a list of hosts is not a valid URL.
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     let (tls, rest) = if let Some(rest) = text.strip_prefix("pulsar://") {
         (false, rest)
@@ -26,11 +26,11 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         return Err(invalid("it must start with pulsar:// or pulsar+ssl://"));
     };
     if rest.contains('#') {
-        return Err(invalid("there is a #: in a value it is written %23"));
+        return Err(invalid("it contains a #, which must be written as %23 in a value"));
     }
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     if place.contains('@') {
-        return Err(invalid(format!("it has neither user nor password, only a token: {FORM}")));
+        return Err(invalid(format!("it must have neither user nor password, only a token; {FORM}")));
     }
     let (hosts, path) = place.split_once('/').unwrap_or((place, ""));
     let hosts = if hosts.is_empty() { "localhost" } else { hosts };
@@ -54,7 +54,7 @@ fn namespace(path: &str) -> Result<Option<(String, String)>, ConfigError> {
         Some((tenant, namespace)) if is_part(tenant) && is_part(namespace) => {
             Ok(Some((tenant.to_owned(), namespace.to_owned())))
         }
-        _ => Err(invalid(format!("its path is no tenant and namespace: {FORM}"))),
+        _ => Err(invalid(format!("its path must be a tenant and namespace; {FORM}"))),
     }
 }
 
@@ -69,15 +69,15 @@ pub(super) fn admin(text: &str) -> Result<String, ConfigError> {
         return Err(invalid("it must start with http:// or https://"));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(invalid("it must have neither user nor password: the token is used"));
+        return Err(invalid("it must not have a user or password; the token is used instead"));
     }
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(invalid("it must have neither query nor fragment"));
+        return Err(invalid("it must not have a query or a fragment"));
     }
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-/// The REST API beside a broker, where nobody says where it is.
+/// The default REST API URL for a broker.
 pub(super) fn default_admin(host: Option<&String>, tls: bool) -> String {
     let host = host.and_then(|host| host.rsplit_once(':')).map_or("localhost", |(host, _)| host);
     if tls { format!("https://{host}:8443") } else { format!("http://{host}:8080") }

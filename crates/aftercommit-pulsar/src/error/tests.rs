@@ -35,7 +35,7 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
 fn a_reason_is_the_brokers_words_without_its_stack() {
     assert_eq!(reason(&Error::Connection(server(Code::TopicNotFound))), "words (TopicNotFound)");
     let gone = Error::Producer(ProducerError::Connection(ConnectionError::Disconnected));
-    assert_eq!((reason(&gone).as_str(), kind(&gone)), ("the connection ended", Kind::Unreachable));
+    assert_eq!((reason(&gone).as_str(), kind(&gone)), ("the connection was closed", Kind::Unreachable));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Times as Pulsar tells them: milliseconds since the Unix epoch.
+//! Pulsar timestamps: milliseconds since the Unix epoch.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ pub(crate) fn now() -> i64 {
     millis(since_epoch)
 }
 
-/// More than there is room for is as good as never.
+/// Saturates on overflow.
 pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

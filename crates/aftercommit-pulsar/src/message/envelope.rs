@@ -1,4 +1,4 @@
-//! Envelope fields, which travel as properties except the key and the time.
+//! Envelope fields. All but the key and the event time are carried in properties.
 
 use aftercommit_core::envelope::{self, header};
 use aftercommit_core::{HeaderValue, Headers, Message};
@@ -8,7 +8,7 @@ use super::{CONTENT_TYPE, native};
 
 const NANOS: i128 = 1_000_000;
 
-/// Fills the fields from headers that came in. `event_time`: of the message's own metadata.
+/// Fills the fields from incoming headers and the metadata's `event_time`.
 pub(super) fn read(message: &mut Message, event_time: Option<u64>) {
     envelope::read(message);
     let headers = &message.headers;
@@ -18,7 +18,7 @@ pub(super) fn read(message: &mut Message, event_time: Option<u64>) {
     if let Some(text) = envelope::text(headers, CONTENT_TYPE) {
         message.native.set(native::CONTENT_TYPE, HeaderValue::ShortText(text));
     }
-    // Clients write 0 for none.
+    // Clients write 0 for an unset event time.
     let Some(millis) = event_time.filter(|millis| *millis > 0) else { return };
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(millis) * NANOS).ok();
     message.occurred_at = message.occurred_at.or(at);
@@ -29,7 +29,7 @@ pub(super) fn read(message: &mut Message, event_time: Option<u64>) {
     }
 }
 
-/// Writes the fields that the headers, as they go out, do not say already. Answers the event time.
+/// Writes the fields that the outgoing headers do not contain yet. Returns the event time.
 pub(super) fn write(message: &Message, headers: &mut Headers) -> Option<u64> {
     if let Some(id) = message.id.as_ref().filter(|id| std::str::from_utf8(id).is_ok()) {
         envelope::write_bytes(headers, header::MESSAGE_ID, Some(id));
@@ -53,12 +53,12 @@ pub(super) fn write(message: &Message, headers: &mut Headers) -> Option<u64> {
     event_time
 }
 
-/// What of a time Pulsar's own field can say: milliseconds after the Unix epoch, where 0 is none.
+/// Converts to Pulsar's event time, which must be positive because 0 means unset.
 fn whole_millis(at: OffsetDateTime) -> Option<u64> {
     u64::try_from(at.unix_timestamp_nanos() / NANOS).ok().filter(|millis| *millis > 0)
 }
 
-/// Whether the event time says all of it.
+/// Whether the event time represents `at` without losing precision or its offset.
 fn is_exact(event_time: Option<u64>, at: OffsetDateTime) -> bool {
     event_time.is_some_and(|millis| i128::from(millis) * NANOS == at.unix_timestamp_nanos())
         && at.offset().is_utc()

@@ -7,8 +7,8 @@ use pulsar::proto::{MessageIdData, MessageMetadata};
 
 use super::{envelope, native, own, provenance};
 
-/// Why what came is no whole message that anybody here can read. To pass it off as one would make a dead letter of it, which
-/// lacks what is needed to read it.
+/// Why a message cannot be read, if so. Delivering it would produce a dead letter that lacks the data needed to decode
+/// it.
 pub(crate) fn unreadable(metadata: &MessageMetadata) -> Option<&'static str> {
     if metadata.num_chunks_from_msg.is_some_and(|chunks| chunks > 1) {
         return Some("the client library does not reassemble chunked messages");
@@ -19,7 +19,7 @@ pub(crate) fn unreadable(metadata: &MessageMetadata) -> Option<&'static str> {
     None
 }
 
-/// What the client hands out as a message. `topic`: as the subscription names it.
+/// Converts a received payload to a message. `topic` is the name that the subscription uses.
 pub(crate) fn incoming(topic: &str, id: &MessageIdData, payload: Payload) -> Message {
     let Payload { metadata, data } = payload;
     let mut headers: Headers =
@@ -41,7 +41,7 @@ pub(crate) fn incoming(topic: &str, id: &MessageIdData, payload: Payload) -> Mes
     message
 }
 
-/// `ledger:entry:partition`, as other clients write it, and the place in a batch.
+/// Formats `ledger:entry:partition` as other clients do, followed by the index within a batch.
 pub(crate) fn position(id: &MessageIdData) -> String {
     let place = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.partition.unwrap_or(-1));
     match id.batch_index {
@@ -50,7 +50,7 @@ pub(crate) fn position(id: &MessageIdData) -> String {
     }
 }
 
-/// The key, else the ordering key, which then is the only one.
+/// The partition key, or the ordering key if there is none.
 fn key(metadata: &MessageMetadata, native: &mut Headers) -> Option<Bytes> {
     let Some(key) = metadata.partition_key.as_ref().filter(|_| !metadata.null_partition_key()) else {
         return metadata.ordering_key.clone().map(Bytes::from);
@@ -82,7 +82,7 @@ fn native_of(metadata: &MessageMetadata) -> Headers {
     kept
 }
 
-/// What told the broker to do something with the message.
+/// The metadata that the broker acts on.
 fn commands(metadata: &MessageMetadata) -> Headers {
     let mut commands = Headers::new();
     if let Some(millis) = metadata.deliver_at_time {

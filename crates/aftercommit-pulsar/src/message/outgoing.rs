@@ -13,25 +13,27 @@ use crate::topology::{NOT_A_TOPIC, Topic};
 #[derive(Clone, Debug)]
 pub(crate) struct Prepared {
     pub(crate) topic: Topic,
-    /// `None`: by the key.
+    /// `None` selects the partition by key.
     pub(crate) partition: Option<u32>,
     pub(crate) message: pulsar::producer::Message,
 }
 
-/// Why a message has no form in Pulsar.
+/// Why a message cannot be represented in Pulsar.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unsendable {
-    #[error("{0:?} is no topic's name: {NOT_A_TOPIC}")]
+    #[error("{0:?} is not a valid topic name: {NOT_A_TOPIC}")]
     Topic(String),
-    #[error("the routing key {0:?} is no partition's number; empty, the message's key decides")]
+    #[error(
+        "the routing key {0:?} is not a partition number; leave it empty to partition by the message key"
+    )]
     Partition(String),
-    #[error("{} is no time in whole milliseconds since the Unix epoch", native::DELIVER_AT_TIME)]
+    #[error("{} must be a whole number of milliseconds since the Unix epoch", native::DELIVER_AT_TIME)]
     Time,
     #[error(transparent)]
     TooDeep(#[from] TooDeep),
 }
 
-/// Maps a message to Pulsar's. Names without a namespace are in that of `config`.
+/// Converts a message for Pulsar. Short topic names use the configured namespace.
 pub(crate) fn prepare(outgoing: &Outgoing, config: &crate::config::Config) -> Result<Prepared, Unsendable> {
     let (to, message) = (&outgoing.destination, &outgoing.message);
     let topic = Topic::parse(&to.name, config).ok_or_else(|| Unsendable::Topic(to.name.clone()))?;
@@ -63,7 +65,7 @@ fn deliver_at_time(message: &Message) -> Result<Option<i64>, Unsendable> {
     wanted.map(|time| time.as_i64().ok_or(Unsendable::Time)).transpose()
 }
 
-/// Headers as they travel: each value a text. Of a null, an empty one is left.
+/// Converts every header value to text. Null becomes the empty string.
 fn as_text(headers: &Headers) -> Result<Headers, TooDeep> {
     let text = |value: &HeaderValue| match value {
         HeaderValue::Null => Ok(String::new()),
@@ -72,7 +74,8 @@ fn as_text(headers: &Headers) -> Result<Headers, TooDeep> {
     headers.iter().map(|(name, value)| Ok((name.to_owned(), HeaderValue::text(text(value)?)))).collect()
 }
 
-/// The client library takes a map: of a repeated name the last value is left, which is the one that counts.
+/// The client library takes a map, so only the last value of a repeated name is kept. That is also the one that readers
+/// use.
 fn properties(headers: Headers) -> HashMap<String, String> {
     headers
         .into_iter()
@@ -103,11 +106,11 @@ fn partition(routing_key: &str) -> Result<Option<u32>, Unsendable> {
 }
 
 impl Prepared {
-    /// The bytes that the message and what is said of it take on the wire, a little more rather than less.
+    /// An upper estimate of the encoded size, including metadata.
     pub(crate) fn len(&self) -> usize {
-        /// Producer's name, sequence, times and what stands before each field.
+        /// The producer name, sequence id, timestamps and field tags.
         const METADATA: usize = 256;
-        /// Before each field that repeats: two names, two lengths.
+        /// Two tags and two lengths.
         const PER_PROPERTY: usize = 16;
         let message = &self.message;
         let optional = |bytes: Option<usize>| bytes.unwrap_or(0);

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use super::native;
 use crate::message::clock;
 
-/// The message as it is sent to come again after this time, or up to a tenth later: messages that failed together do not come back
+/// Delays a message's delivery by `after` plus up to 10% jitter, so that messages that failed together do not return
 /// together.
 pub(crate) fn with_retry_delay(mut message: Message, after: Duration) -> Message {
     message.native.remove(native::DELIVER_AT_TIME);
@@ -18,7 +18,7 @@ pub(crate) fn with_retry_delay(mut message: Message, after: Duration) -> Message
     message
 }
 
-/// The longest that a message waits which is to come again after this time.
+/// The longest actual delay for a requested delay of `after`.
 pub(crate) fn with_max_jitter(after: Duration) -> Duration {
     after.saturating_add(after / 10)
 }
@@ -40,7 +40,7 @@ mod tests {
             seen.push(sent);
         }
         seen.sort_unstable();
-        assert!(seen[49] - seen[0] > 1000, "they come back together");
+        assert!(seen[49] - seen[0] > 1000, "the delays have no jitter");
         let delayed = with_retry_delay(Message::new("x"), second);
         assert_eq!(at(&with_retry_delay(delayed, Duration::ZERO)), None);
         assert!(at(&with_retry_delay(Message::new("x"), Duration::MAX)).is_some());

@@ -26,7 +26,7 @@ const ID: MessageIdData = MessageIdData {
     first_chunk_message_id: None,
 };
 
-/// As the client library writes it, with what it adds.
+/// The message as the client library sends it, including the fields that it adds.
 fn metadata(sent: &pulsar::producer::Message) -> MessageMetadata {
     let properties = sent.properties.iter();
     MessageMetadata {

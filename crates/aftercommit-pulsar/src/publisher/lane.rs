@@ -1,4 +1,4 @@
-//! The way to one topic, or one partition of it: one session after the other.
+//! Publishes to one topic or partition, opening a new session whenever one is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use super::session::{Sent, Session, is_transient};
 use crate::config::Config;
 use crate::topology::Topic;
 
-/// How many publishes wait for the lane before callers do.
+/// How many publishes can queue for the lane before callers have to wait.
 const QUEUE_CAPACITY: usize = 64;
-/// How long a producer stays that nobody uses.
+/// How long an unused producer stays open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) struct Lane {
     state: Signal,
 }
 
-/// One publish on its way to the producer.
+/// A publish request sent to the supervisor.
 struct Command {
     message: Message,
     deadline: Instant,
@@ -42,7 +42,7 @@ impl Lane {
         let (commands, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let state = Signal::new("pulsar publisher", "connecting");
         let supervisor = Supervisor { config, topic, state: state.clone(), session: None };
-        // It ends when it is idle, and with the last sender of commands, which is the publisher.
+        // The task ends when it is idle, or when the publisher and its senders are dropped.
         tokio::spawn(supervisor.run(waiting));
         Self { commands, state }
     }
@@ -51,7 +51,7 @@ impl Lane {
         self.commands.is_closed()
     }
 
-    /// Sends one message and waits for the answer. Gives the message back if the lane has ended.
+    /// Sends a message and waits for its receipt. Returns the message as `Err` if the lane has stopped.
     pub(super) async fn send(
         &self,
         message: Message,
@@ -73,7 +73,7 @@ impl Lane {
     ) -> Result<CommandSendReceipt, Failure> {
         let sent = match timeout_at(deadline, response).await {
             Ok(Ok(sent)) => sent?,
-            // The lane looks at the deadline, too, and lets go of what it cannot send in time.
+            // The supervisor also checks the deadline, and drops commands that it cannot send in time.
             Ok(Err(_)) | Err(_) => return Err(self.timed_out()),
         };
         let Sent { receipt, closed } = sent;
@@ -82,7 +82,7 @@ impl Lane {
             receipt = receipt => receipt.map_err(Failure::from_library),
             () = closed.cancelled() => Err(Failure::Ended),
             () = sleep_until(deadline) => {
-                // A connection on which an answer is missing is not trusted with the next message.
+                // A connection that has missed a receipt is not used for further messages.
                 closed.cancel();
                 Err(self.timed_out())
             }
@@ -113,25 +113,25 @@ impl Supervisor {
                     let Some(command) = command else { return };
                     self.serve(command).await;
                 }
-                // What was sent into the lane meanwhile is served.
+                // Commands that are already queued are still served.
                 () = sleep(IDLE_TIMEOUT), if !commands.is_closed() => {
-                    debug!(topic = %self.topic, "nobody publishes: the producer is closed");
+                    debug!(topic = %self.topic, "closing the idle producer");
                     commands.close();
                 }
             }
         }
     }
 
-    /// Drops what the library would make anew.
+    /// Drops the producer before the library can recreate it.
     fn end(&mut self) {
         if self.session.take().is_some() {
-            let reason = "the broker closed the producer, or the connection ended";
+            let reason = "the broker closed the producer, or the connection was lost";
             warn!(topic = %self.topic, reason, "publisher lost its producer");
             self.state.set_down(reason);
         }
     }
 
-    /// Hands one message to a session, and opens one until it is too late.
+    /// Passes a message to the session, reconnecting as needed until the deadline.
     async fn serve(&mut self, command: Command) {
         let Command { message, deadline, reply } = command;
         let mut backoff = MIN_BACKOFF;
@@ -139,7 +139,7 @@ impl Supervisor {
             match self.session(deadline).await {
                 Ok(session) => {
                     if let Some(sent) = session.send(message.clone(), deadline).await {
-                        // A caller whose deadline has passed does not listen any more.
+                        // The caller may have timed out.
                         let _ = reply.send(Ok(sent));
                         return;
                     }
@@ -159,7 +159,7 @@ impl Supervisor {
                 }
             }
         }
-        // The caller's own deadline tells him.
+        // The caller reports the timeout from its own deadline.
     }
 
     async fn session(&mut self, deadline: Instant) -> Result<&mut Session, Failure> {

@@ -1,4 +1,4 @@
-//! What it means that a publish had no positive answer.
+//! Classifies failed publishes.
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{BrokerError, Destination, PublishError};
@@ -9,45 +9,47 @@ use pulsar::{CommandSendReceipt, Error};
 use crate::error::{code, connection, reason};
 use crate::message;
 
+const NO_TOPIC: &str = "the topic does not exist, and publishing does not create it";
+
 /// Why a message was not confirmed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// A check of ours found it.
+    /// Rejected locally, before sending.
     #[error("{0}")]
     TooLarge(String),
     #[error("{0}")]
     Missing(&'static str),
-    /// There was no way to the broker, or none for us.
+    /// The broker or its REST API is unreachable or denied access.
     #[error(transparent)]
     Connect(BrokerError),
-    /// The broker did not let us open a producer.
+    /// The broker refused to create a producer.
     #[error("{}", reason(.0))]
     OpenProducer(Error),
-    /// The broker answered that it did not keep it.
+    /// The broker rejected the message and did not store it.
     #[error("{0}")]
     Rejected(String),
-    /// The library reported this for it.
+    /// The client library reported an error for the message.
     #[error("{}", reason(.0))]
     Library(Error),
-    /// The producer or its connection ended before the answer.
-    #[error("the broker closed the producer, or the connection ended")]
+    /// The producer or its connection closed before the receipt arrived.
+    #[error("the broker closed the producer, or the connection was lost")]
     Ended,
-    #[error("no answer by the deadline{0}")]
+    #[error("no receipt by the deadline{0}")]
     TimedOut(String),
 }
 
 impl Failure {
     pub(super) const fn missing() -> Self {
-        Self::Missing("the topic does not exist, and is not made by publishing to it")
+        Self::Missing(NO_TOPIC)
     }
 
     pub(super) const fn missing_subscription() -> Self {
         Self::Missing(
-            "its consumer's subscription is missing there, so nobody would have it: declare the subscription",
+            "the consumer's subscription to this topic is missing, so the message would be lost; declare the subscription",
         )
     }
 
-    /// The library takes the broker's refusal of a message for an answer that it does not expect, and writes it out.
+    /// The library reports a rejected message as an unexpected response, with the command in `Debug` format.
     pub(super) fn from_library(error: Error) -> Self {
         match connection(&error) {
             Some(ConnectionError::UnexpectedResponse(text)) => Self::Rejected(refusal_text(text)),
@@ -59,7 +61,6 @@ impl Failure {
         Self::TimedOut(why.map(|why| format!(" ({why})")).unwrap_or_default())
     }
 
-    /// The answer to who published it.
     pub(super) fn into_error(self, destination: Destination) -> PublishError {
         let reason = self.to_string();
         let refused = |destination, reason, later| PublishError::Refused { destination, reason, later };
@@ -81,7 +82,7 @@ impl Failure {
     }
 }
 
-/// Whether a producer that the broker does not let us open may be opened later; `None`: it does not say.
+/// Whether a refused producer may be accepted later. `None` if the code is not a definite refusal.
 const fn is_retryable_refusal(code: Option<Code>) -> Option<bool> {
     match code {
         Some(
@@ -101,13 +102,13 @@ const fn is_retryable_refusal(code: Option<Code>) -> Option<bool> {
     }
 }
 
-/// The broker's words, with what they mean where that is not plain.
+/// The broker's message, with an explanation for the less obvious codes.
 fn explained(error: &Error) -> String {
     let meaning = match code(error) {
-        Some(Code::TopicNotFound) => "the topic does not exist, and is not made by publishing to it",
-        Some(Code::TopicTerminatedError) => "the topic is terminated: it takes no message any more",
+        Some(Code::TopicNotFound) => NO_TOPIC,
+        Some(Code::TopicTerminatedError) => "the topic is terminated and accepts no more messages",
         Some(Code::IncompatibleSchema) => {
-            "the topic's namespace takes messages with a schema only, and these have none"
+            "the topic's namespace requires a schema, and this publisher sends messages without one"
         }
         Some(Code::ProducerBlockedQuotaExceededError | Code::ProducerBlockedQuotaExceededException) => {
             "the topic is full: its backlog quota is exceeded"
@@ -117,19 +118,19 @@ fn explained(error: &Error) -> String {
     format!("{meaning} ({})", reason(error))
 }
 
-/// What is for a person in a refusal that is written out: nothing is decided by it.
+/// Extracts the message and code from a `Debug`-formatted rejection, for display only.
 fn refusal_text(text: &str) -> String {
     let parts = text
         .split_once(", message: \"")
         .and_then(|(before, rest)| Some((before.rsplit_once("error: ")?.1, rest.split_once('"')?.0)));
     let text = parts.map(|(code, message)| format!("{message} ({code})"));
-    readable(text.as_deref().unwrap_or("the broker did not keep it"), MAX_FIELD)
+    readable(text.as_deref().unwrap_or("the broker did not store the message"), MAX_FIELD)
 }
 
-/// The place that the receipt names.
+/// The message's position, from its receipt.
 pub(super) fn position(receipt: CommandSendReceipt, partition: Option<u32>) -> Option<String> {
     let mut id = receipt.message_id?;
-    // The broker leaves out which partition it is.
+    // The broker omits the partition number.
     id.partition = partition.and_then(|number| i32::try_from(number).ok()).or(id.partition);
     Some(message::position(&id))
 }

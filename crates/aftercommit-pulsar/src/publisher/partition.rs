@@ -1,4 +1,4 @@
-//! Which partition a message goes to.
+//! Selects the partition for a message.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -8,8 +8,8 @@ pub(super) struct Partitioner {
 }
 
 impl Partitioner {
-    /// The partition of a key is that which the Java clients choose by default; without a key, each in turn. `None`: the
-    /// topic has no partitions.
+    /// Hashes the key as the Java client does by default, or uses round robin without a key. Returns `None` for a
+    /// non-partitioned topic.
     pub(super) fn choose(&self, key: Option<&str>, partitions: u32) -> Option<u32> {
         if partitions == 0 {
             return None;
@@ -19,7 +19,8 @@ impl Partitioner {
     }
 }
 
-/// `JavaStringHash`: a string's own hash in Java, over UTF-16, without its sign. A key that is bytes is hashed by its base64.
+/// `JavaStringHash`: Java's `String.hashCode` over UTF-16, without the sign bit. A binary key is hashed in its base64
+/// form.
 fn java_hash(key: &str) -> u32 {
     let hash = key.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
     hash & 0x7fff_ffff

@@ -8,16 +8,16 @@ use pulsar::{Executor, TokioExecutor};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// What the library waits for before it makes a producer anew, and for nothing else.
+/// The delay that the library requests before it recreates a producer, and for nothing else.
 const RECREATE_DELAY: Duration = Duration::from_millis(100);
-/// How long it has to wait then: by that time the producer is closed, and the library gives up.
+/// The delay that it gets instead. By then the producer is closed, and the library gives up.
 const BLOCKING_DELAY: Duration = Duration::from_secs(5);
 
-/// Tells when the library is about to make its producer anew and to send again what was not answered, and does not let it.
+/// An executor that detects and prevents the library's attempt to recreate a producer and resend unconfirmed messages.
 ///
-/// It does so when the connection ends, when the broker closes the producer, and when it fails to store *one* message: all that
-/// are open are sent again, though the broker may have kept them, and knows copies only where deduplication is on. A topic
-/// that was deleted would be made again, too.
+/// The library does this when the connection is lost, the broker closes the producer, or the broker fails to store
+/// *one* message. It resends everything in flight, although the broker may have stored it and detects duplicates only
+/// if deduplication is enabled. A deleted topic would be recreated too.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResendGuard {
     armed: Arc<AtomicBool>,
@@ -25,7 +25,6 @@ pub(super) struct ResendGuard {
 }
 
 impl ResendGuard {
-    /// From now on.
     pub(super) fn arm(&self) {
         self.armed.store(true, Ordering::Release);
     }

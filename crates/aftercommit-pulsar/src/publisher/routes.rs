@@ -1,4 +1,4 @@
-//! What is known of the topics that are published to.
+//! Caches the partition count and size limit of each destination topic.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,9 +12,9 @@ use super::outcome::Failure;
 use crate::config::Config;
 use crate::topology::{self, Target, Topic};
 
-/// Between two tries to ask for a topic.
+/// The delay between two attempts to look up a topic.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How many refreshes a topic stays known that nobody publishes to.
+/// How many refresh intervals an unused topic stays cached.
 const IDLE_REFRESHES: u32 = 10;
 
 pub(super) struct Routes {
@@ -22,10 +22,9 @@ pub(super) struct Routes {
     known: Mutex<HashMap<Topic, Arc<Route>>>,
 }
 
-/// One topic.
 struct Route {
     topic: Topic,
-    /// Held by the one who asks first; the others wait for what he learns.
+    /// Held during the first lookup, so that concurrent publishes share its result.
     lookup: AsyncMutex<()>,
     known: Mutex<Option<Cached>>,
 }
@@ -33,7 +32,7 @@ struct Route {
 #[derive(Clone, Copy)]
 struct Cached {
     target: Target,
-    /// When it was asked for, or is being asked for.
+    /// When the last lookup was made or started.
     at: Instant,
 }
 
@@ -53,7 +52,7 @@ impl Routes {
         }
     }
 
-    /// To be asked for anew.
+    /// Forces a lookup on the next publish.
     pub(super) fn invalidate(&self, topic: &Topic) {
         self.route(topic).store(None);
     }
@@ -73,7 +72,7 @@ impl Routes {
 }
 
 impl Route {
-    /// What is known. What is old is asked for again meanwhile.
+    /// The cached value. A stale one is returned too, and refreshed in the background.
     fn known(self: &Arc<Self>, config: &Arc<Config>) -> Option<Target> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let found = known.as_mut()?;
@@ -87,12 +86,12 @@ impl Route {
     async fn refresh(self: Arc<Self>, config: Arc<Config>) {
         match topology::target(&config, &self.topic).await {
             Ok(target) => self.store(target),
-            // What was known is most likely still so.
-            Err(error) => debug!(%error, topic = %self.topic, "could not look for the topic's partitions"),
+            // The cached value is probably still correct.
+            Err(error) => debug!(%error, topic = %self.topic, "failed to refresh the topic's partitions"),
         }
     }
 
-    /// Asks until there is an answer.
+    /// Looks up the topic, retrying transient errors.
     async fn find(self: &Arc<Self>, config: &Arc<Config>) -> Result<Target, Failure> {
         let _lookup = self.lookup.lock().await;
         if let Some(target) = self.known(config) {
@@ -105,7 +104,7 @@ impl Route {
                     return target.ok_or_else(Failure::missing);
                 }
                 Err(error) if error.is_retryable() => {
-                    debug!(%error, topic = %self.topic, "could not look for the topic");
+                    debug!(%error, topic = %self.topic, "failed to look up the topic");
                     sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) => return Err(Failure::Connect(error)),

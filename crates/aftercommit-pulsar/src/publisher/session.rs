@@ -1,4 +1,4 @@
-//! One connection and producer, until the first of them ends.
+//! One connection and its producer. The session ends when either closes.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::client;
 use crate::config::{Compression, Config};
 use crate::topology::{self, Topic};
 
-/// How often the library asks a connection whether it is still there.
+/// The library's ping interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// The library gives a message up after us.
+/// Makes the library's own timeout expire after the publish deadline.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
@@ -25,15 +25,15 @@ pub(super) struct Session {
     pub(super) closed: CancellationToken,
 }
 
-/// A message that was handed over.
+/// A message that the library has accepted for sending.
 pub(super) struct Sent {
     pub(super) receipt: SendFuture,
-    /// The session is over: there will be no receipt.
+    /// Cancelled when the session ends, after which no receipt arrives.
     pub(super) closed: CancellationToken,
 }
 
 impl Session {
-    /// Looks for the topic first: the broker would make one for a producer.
+    /// Checks that the topic exists first, because the broker would create it for a producer.
     pub(super) async fn open(config: &Config, topic: &Topic, deadline: Instant) -> Result<Self, Failure> {
         let opening = async {
             if topology::partitions(config, topic).await.map_err(Failure::Connect)?.is_none() {
@@ -52,13 +52,13 @@ impl Session {
         timeout_at(deadline, opening).await.unwrap_or_else(|_| Err(Failure::timed_out(None)))
     }
 
-    /// Hands a message over. `None`: it was not sent and will not be, since the session is over.
+    /// Passes a message to the library. `None` means that the session has ended and the message will not be sent.
     pub(super) async fn send(&mut self, message: Message, deadline: Instant) -> Option<Sent> {
         let queued = tokio::select! {
             biased;
             () = self.closed.cancelled() => None,
             queued = self.producer.send_non_blocking(message) => queued.ok(),
-            // The connection takes nothing.
+            // The connection is stalled.
             () = sleep_until(deadline) => None,
         };
         if queued.is_none() {
@@ -70,12 +70,13 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // Who waits for a receipt waits in vain.
+        // Wakes the callers that wait for a receipt.
         self.closed.cancel();
     }
 }
 
-/// Not in batches: one refused message would take the others of its batch along, and members of a batch are settled together.
+/// Batching stays off: one rejected message would fail its whole batch, and consumers can acknowledge only whole
+/// batches.
 fn options(config: &Config) -> ProducerOptions {
     let compression = match config.compression {
         Compression::None => None,
@@ -86,7 +87,7 @@ fn options(config: &Config) -> ProducerOptions {
     ProducerOptions { compression, block_queue_if_full: true, ..ProducerOptions::default() }
 }
 
-/// Whether it may be tried again before the deadline.
+/// Whether the failure is worth retrying before the deadline.
 pub(super) fn is_transient(failure: &Failure) -> bool {
     match failure {
         Failure::Connect(error) => BrokerError::is_retryable(error),

@@ -1,5 +1,7 @@
-//! Topics that are one consumer's alone. Pulsar keeps a message for the subscriptions that there are, and without one for nobody:
-//! what was moved there and confirmed would be lost.
+//! Verifies that a retry or dead-letter topic has its consumer's subscription.
+//!
+//! Pulsar retains a message only for existing subscriptions. Without one, a message that was moved there and confirmed
+//! would be lost.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,16 +14,16 @@ use super::outcome::Failure;
 use crate::config::Config;
 use crate::topology::{self, Topic};
 
-/// The topics that were asked for, by their names as destinations.
+/// The required subscriptions, by destination name.
 #[derive(Debug, Default)]
 pub(crate) struct RequiredSubscriptions(Mutex<HashMap<String, Arc<RequiredSubscription>>>);
 
-/// The subscription that has to be there.
+/// A subscription that must exist for a publish to count.
 #[derive(Debug)]
 pub(super) struct RequiredSubscription {
     topic: Topic,
     subscription: String,
-    /// Held by the one who asks: the others wait for what he learns.
+    /// Locked during a check, so that concurrent publishes share its result.
     last: AsyncMutex<Option<Check>>,
 }
 
@@ -32,10 +34,10 @@ struct Check {
 }
 
 impl RequiredSubscriptions {
-    /// This topic is the consumer's alone.
+    /// Records that publishes to `to` require this consumer's subscription.
     pub(crate) fn register(&self, config: &Config, owner: &Subscription, to: Destination) -> Destination {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Nothing can be published to a name that is none.
+        // An invalid name is not recorded, because publishing to it fails anyway.
         if !known.contains_key(&to.name)
             && let Some(topic) = Topic::parse(&to.name, config)
         {
@@ -56,7 +58,8 @@ impl RequiredSubscriptions {
 }
 
 impl RequiredSubscription {
-    /// Before something is published: where nobody was there the last time, no copies shall pile up.
+    /// Checks before a publish unless the last check succeeded, so that copies do not pile up while the subscription is
+    /// missing.
     pub(super) async fn verify_before_publish(
         &self,
         config: &Config,
@@ -66,13 +69,13 @@ impl RequiredSubscription {
         if existed { Ok(()) } else { self.verify(config, deadline).await }
     }
 
-    /// Whether the subscription is there now. After a receipt that means that it has the message: one that was made since begins at the
-    /// oldest message there is.
+    /// Checks that the subscription exists now. After a receipt, this proves that it has the message, because a
+    /// subscription created in the meantime starts at the oldest message.
     pub(super) async fn verify(&self, config: &Config, deadline: Instant) -> Result<(), Failure> {
         let now = Instant::now();
         let checking = async {
             let mut last = self.last.lock().await;
-            // Somebody began to look while we waited for our turn.
+            // Reuse a check that started while this one waited for the lock.
             let check = if let Some(check) = last.filter(|check| check.started >= now) {
                 check
             } else {

@@ -1,4 +1,4 @@
-//! What was told to the broker counts once it has answered a later question.
+//! Confirms acknowledgements. The broker has read them once it responds to a later request on the same connection.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -12,19 +12,19 @@ use super::buffer::{DeliveryBuffer, Load};
 use super::session::{Client, Session};
 use crate::error;
 
-/// How long the library's own task may take for what needs no broker, before it is taken to wait for us to read.
+/// How long the library's task may take for a local operation before it is assumed to be blocked on unread messages.
 const STALL_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// How long a question to the broker waits before we read what has come meanwhile, which may stand before it.
+/// How long to wait for the broker's response before draining new messages, which may be queued ahead of it.
 const REQUEST_SLICE: Duration = Duration::from_millis(500);
 
-/// How long after an answer nobody asks again where many settle.
+/// The minimum interval between flushes while many deliveries are being settled.
 const MIN_FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long settlements wait for company, at first, while there is too much on the shelf.
+/// The initial time for which settlements are batched while the buffer is overloaded.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// The broker's view of a consumer. Another one is another subscription.
+/// The broker's view of a consumer. It changes if the library has resubscribed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     address: Option<String>,
@@ -32,7 +32,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// With the permits that the broker has left for the consumer, which can be negative.
+    /// Also returns the consumer's remaining permits at the broker, which can be negative.
     async fn of(consumer: &mut Client) -> Result<(Self, i64), pulsar::Error> {
         let stats = consumer.get_stats().await?.into_iter().next().unwrap_or_default();
         let permits = stats.available_permits().cast_signed();
@@ -41,14 +41,14 @@ impl Identity {
 }
 
 impl Session {
-    /// Sends a question whose answer nobody waits for, ahead of acknowledgements and the question after them.
+    /// Sends a request without waiting for its response, ahead of the acknowledgements and the barrier.
     ///
-    /// The library leaves Nagle's algorithm on: a small packet waits until the one before is known to have arrived, and a
-    /// broker that has nothing to answer lets us know of that after 40 ms only. To an acknowledgement it answers nothing, to
-    /// a question at once.
+    /// The library leaves Nagle's algorithm on, so a small packet waits for the TCP acknowledgement of the previous
+    /// one. A broker with nothing to send delays that by 40 ms. It does not respond to an acknowledgement, but responds
+    /// to a request immediately.
     pub(super) async fn prime_connection(&mut self) {
         let mut request = pin!(self.consumer.get_stats());
-        // It first waits for the library's own task, then sends, and then waits for the broker.
+        // The future first waits for the library's task, then sends, and then waits for the broker.
         let mut is_sent = false;
         let sent = poll_fn(|context| match request.as_mut().poll(context) {
             Poll::Pending if !is_sent => {
@@ -57,21 +57,21 @@ impl Session {
             }
             Poll::Pending | Poll::Ready(_) => Poll::Ready(()),
         });
-        // Else the library's task stands still: the barrier sees to that.
+        // A timeout means that the library's task is blocked, which the barrier resolves.
         let _ = timeout(STALL_TIMEOUT, sent).await;
     }
 
-    /// Returns when the broker has read all that was told to it before, over the subscription that this session has.
+    /// Returns once the broker has read everything sent so far on this session's subscription.
     ///
-    /// The library has one task for a consumer: what we tell and ask stands in line behind the messages that came before,
-    /// and does not move on unless we read those. So they are read, also beyond what there is room for.
+    /// The library runs one task per consumer. Commands queue behind the messages that arrived earlier and make no
+    /// progress until those are read, so this reads them even if the buffer is full.
     pub(super) async fn barrier(&mut self, buffer: &DeliveryBuffer, within: Duration) -> Result<(), String> {
         let result = match timeout(within, self.round_trip(buffer)).await {
             Ok(result) => result,
-            Err(_) => Err(format!("the broker did not answer within {within:?}")),
+            Err(_) => Err(format!("the broker did not respond within {within:?}")),
         };
         let errors = std::mem::take(&mut self.errors);
-        // Of a subscription that has ended they say that, each in its way.
+        // If the barrier failed, these errors only reflect the lost subscription.
         if result.is_ok() {
             errors.iter().for_each(|reason| self.record_unreadable(reason));
         }
@@ -81,7 +81,7 @@ impl Session {
     async fn round_trip(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
         loop {
             self.drain(buffer)?;
-            // Answered by the library alone: it has come to the end of what stood before.
+            // The library handles this locally, so a response shows that its task has caught up.
             match timeout(STALL_TIMEOUT, self.consumer.connections()).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return Err(error::reason(&error)),
@@ -94,14 +94,14 @@ impl Session {
                     self.record_permits(permits);
                     return Ok(());
                 }
-                Ok(Ok(_)) => return Err("the client subscribed anew by itself".to_owned()),
+                Ok(Ok(_)) => return Err("the client library resubscribed implicitly".to_owned()),
                 Ok(Err(error)) => return Err(error::reason(&error)),
                 Err(_) => {}
             }
         }
     }
 
-    /// Lays down all that is here.
+    /// Buffers every message that has already arrived.
     fn drain(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
         while let Some(next) = self.consumer.next().now_or_never() {
             if let Err(error) = self.put(next, buffer)? {
@@ -112,24 +112,24 @@ impl Session {
     }
 }
 
-/// When the broker is told what is settled, or asked whether it is there.
+/// Decides when to flush settlements to the broker, or to probe it if there are none.
 ///
-/// It is told at once of what is settled alone. Where the last time was about more than one, and others are in hand, the
-/// next has its time, in which settlements gather: nothing else is read until the broker has answered.
+/// A lone settlement is flushed immediately. If the last flush had several and more deliveries are in flight, the next
+/// one waits briefly to collect a batch, because nothing else is read until the broker responds.
 ///
-/// Each time brings messages that there may be no room for. While there are too many of them, the broker is told of so
-/// many at once as the last time brought, or after a time that doubles with each such number on the shelf: so what is
-/// held in memory stays within a few times of what is asked for, whoever is slow.
+/// Each flush drains messages for which there may be no room. While the buffer is overloaded, a flush waits for as many
+/// settlements as the last one brought in messages, or for a delay that doubles with each such number of excess
+/// messages. This keeps memory within a small multiple of the prefetch, however slow the handler is.
 #[derive(Debug)]
 pub(super) struct FlushSchedule {
     probe: Duration,
-    /// So many on the shelf are none too many.
+    /// The buffer is overloaded above this many ready messages.
     max_ready: usize,
-    /// How many messages came the last time.
+    /// How many messages arrived during the last flush.
     last_inflow: usize,
     min_inflow: usize,
     last: Instant,
-    /// It was told of more than one settlement the last time.
+    /// Whether the last flush had more than one settlement.
     was_batched: bool,
 }
 
@@ -139,22 +139,21 @@ impl FlushSchedule {
         Self { probe, max_ready, last_inflow: permits, min_inflow: permits, last, was_batched: false }
     }
 
-    /// The broker was told of so many settlements, and has answered.
+    /// Records a completed flush.
     pub(super) fn flushed(&mut self, last_inflow: usize, settlements: usize) {
         self.last = Instant::now();
         self.was_batched = settlements > 1;
-        // Never less than what may come.
+        // The next flush can bring in at least the permits.
         self.last_inflow = last_inflow.max(self.min_inflow);
     }
 
-    /// More is on the shelf than there is room for.
     pub(super) const fn is_overloaded(&self, load: &Load) -> bool {
         load.ready > self.max_ready
     }
 
     pub(super) fn due(&self, load: &Load) -> Instant {
         let excess = load.ready.saturating_sub(self.max_ready);
-        // 2¹⁰ times is as good as never, and some such time it must be.
+        // The factor needs some cap, and 2¹⁰ is effectively never.
         let factor = 1 << (excess / self.last_inflow).min(10);
         match load.since {
             Some(since) if excess == 0 && self.was_batched && load.has_others => {
@@ -185,7 +184,7 @@ mod tests {
         assert_eq!(schedule.due(&load(200, 1, now)), now);
         assert_eq!(schedule.due(&load(201, 1, now)), now + BATCH_DELAY);
         assert_eq!(schedule.due(&load(200 + 3 * 50, 1, now)), now + BATCH_DELAY * 8);
-        assert_eq!(schedule.due(&load(200 + 3 * 50, 50, now)), now, "as many as the last time brought");
+        assert_eq!(schedule.due(&load(200 + 3 * 50, 50, now)), now, "as many as the last flush brought in");
     }
 
     #[tokio::test(start_paused = true)]
@@ -194,18 +193,18 @@ mod tests {
         schedule.flushed(0, 2);
         assert_eq!(schedule.due(&load(0, 1, began)), began + MIN_FLUSH_INTERVAL);
         let later = began + MIN_FLUSH_INTERVAL * 2;
-        assert_eq!(schedule.due(&load(0, 1, later)), later, "there was none for long");
+        assert_eq!(schedule.due(&load(0, 1, later)), later, "the last flush was long ago");
         let last = Load { has_others: false, ..load(0, 1, began) };
-        assert_eq!(schedule.due(&last), began, "nothing else is in hand");
+        assert_eq!(schedule.due(&last), began, "nothing else is in flight");
         schedule.flushed(0, 1);
-        assert_eq!(schedule.due(&load(0, 1, began)), began, "the last came alone");
+        assert_eq!(schedule.due(&load(0, 1, began)), began, "the last flush had one settlement");
     }
 
-    /// The README's figures.
+    /// The figures in `docs/pulsar.md`.
     #[tokio::test(start_paused = true)]
     async fn what_waits_beyond_the_prefetch_grows_ever_more_slowly() {
         let (prefetch, permits, began) = (200, 100, Instant::now());
-        // What the library holds, and so what each sign of life brings.
+        // What the library buffers, and therefore what each probe drains.
         let full = 2 * permits + 2;
         let (mut schedule, mut ready) = (FlushSchedule::new(PROBE, prefetch, permits), 0);
         for (seconds, max_ready) in [(10, 1050), (60, 1500), (3600, 2700)] {

@@ -1,4 +1,4 @@
-//! Deliveries between the sessions and `recv`, and the account of what is settled.
+//! Buffers deliveries between the sessions and `recv`, and tracks their settlements.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,25 +12,25 @@ use super::generation::Generation;
 use crate::acker::PulsarAcker;
 use crate::source::entries::{Entries, EntryId, Member, Settling};
 
-/// A message as it came.
+/// A message received from the broker.
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) member: Member,
     /// How many messages its entry has.
     pub(super) size: u32,
     pub(super) message: Message,
-    /// Before this nobody is to have it, as its producer wished.
+    /// The earliest delivery time, if the producer set one.
     pub(super) due: Option<Instant>,
     pub(super) redelivered: Redelivered,
 }
 
-/// A delivery that nobody holds.
+/// A delivery with the state needed to settle it.
 #[derive(Debug)]
 pub(crate) struct Item {
     message: Arc<Message>,
     member: Member,
     generation: Arc<Generation>,
-    /// Whether it has a place of the prefetch.
+    /// Whether it counts against the prefetch.
     is_outstanding: bool,
     /// Whether `recv` has returned it before.
     was_returned: bool,
@@ -49,7 +49,7 @@ impl Item {
     }
 }
 
-/// An entry that is settled whole, and that the broker has not heard of.
+/// A fully settled entry that has not been acknowledged to the broker yet.
 #[derive(Debug)]
 pub(super) struct Settlement {
     pub(super) entry: EntryId,
@@ -60,7 +60,7 @@ pub(super) struct Settlement {
 }
 
 impl Settlement {
-    /// Tells who waits for it how far it got. Nobody may.
+    /// Resolves the pending `ack` call, if it is still waiting.
     pub(super) fn respond(&mut self, settled: Settled) {
         if let Some(reply) = self.reply.take() {
             let _ = reply.send(settled);
@@ -68,23 +68,23 @@ impl Settlement {
     }
 }
 
-/// How things stand for one session.
+/// A snapshot of the buffer for one session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
-    /// How many messages wait to be handed out, of all sessions.
+    /// How many messages wait for `recv`, over all sessions.
     pub(super) ready: usize,
-    /// How many messages are settled without the broker knowing, of this session.
+    /// How many of this session's messages are settled but not flushed.
     pub(super) settled: usize,
-    /// Since when the first of them.
+    /// When the first of them was settled.
     pub(super) since: Option<Instant>,
-    /// Whether others are in hand that may settle soon.
+    /// Whether other deliveries may be settled soon.
     pub(super) has_others: bool,
     /// Whether another message may be taken from the client.
     pub(super) has_room: bool,
 }
 
-/// Everything that is unsettled in this client: no more than the prefetch is handed out. What waits here beyond it came
-/// while the broker was told of settlements.
+/// All unsettled deliveries of a source. At most `prefetch` are outstanding; any excess arrived during a flush and
+/// waits here.
 #[derive(Debug)]
 pub(crate) struct DeliveryBuffer {
     prefetch: usize,
@@ -98,16 +98,15 @@ struct State {
     waiting: Waiting<Item, Instant>,
     generations: HashMap<u64, GenerationState>,
     next_number: u64,
-    /// A session left messages where they were, because there was no room.
+    /// A session has stopped reading because there was no room.
     starved: bool,
 }
 
-/// What is known of one generation.
 #[derive(Debug)]
 struct GenerationState {
     generation: Arc<Generation>,
     entries: Entries,
-    /// Handed out and not settled, held ones included.
+    /// Delivered and not settled, including held deliveries.
     outstanding: usize,
     /// Arrived and never returned by `recv`.
     unreturned: usize,
@@ -119,7 +118,7 @@ impl DeliveryBuffer {
         Self { prefetch, longest, state: Mutex::default(), filled: Notify::new() }
     }
 
-    /// The longest delay that a delivery may be given back for.
+    /// The maximum delay for which a released delivery is held.
     pub(crate) const fn longest(&self) -> Duration {
         self.longest
     }
@@ -128,7 +127,7 @@ impl DeliveryBuffer {
         self.prefetch
     }
 
-    /// A generation begins.
+    /// Starts a generation.
     pub(super) fn begin(&self) -> Arc<Generation> {
         let mut state = self.lock();
         let number = state.next_number;
@@ -145,13 +144,13 @@ impl DeliveryBuffer {
         generation
     }
 
-    /// Lays down a message, unless it is here already.
+    /// Adds a message, unless it is a duplicate of one that is already tracked.
     pub(super) fn put(&self, generation: &Arc<Generation>, arrival: Arrival) {
         let Arrival { member, size, message, due, redelivered } = arrival;
         let mut state = self.lock();
         let Some(entry) = state.generations.get_mut(&generation.number()) else { return };
         if !entry.entries.arrive(member, size) {
-            tracing::debug!(?member, "a message that is in hand came once more");
+            tracing::debug!(?member, "ignoring a duplicate of a message in flight");
             return;
         }
         entry.unreturned += 1;
@@ -170,7 +169,7 @@ impl DeliveryBuffer {
         self.filled.notify_one();
     }
 
-    /// Waits for deliveries. Cancel safe: nothing is taken before the answer.
+    /// Waits for deliveries. Cancel safe: nothing is removed before it returns.
     pub(super) async fn take(self: &Arc<Self>, max: usize) -> Vec<Delivery> {
         loop {
             let due = {
@@ -190,8 +189,8 @@ impl DeliveryBuffer {
         }
     }
 
-    /// Notes that a delivery is settled. Its place is free. `Ok(None)`: others of its entry are open; `Err`: its line has
-    /// ended.
+    /// Settles a delivery and frees its prefetch slot. Returns `Ok(None)` while other members of its entry are
+    /// unsettled, and `Err` if its generation has ended.
     pub(crate) fn settle(&self, item: &Item) -> Result<Option<oneshot::Receiver<Settled>>, ()> {
         let mut state = self.lock();
         let ready = state.waiting.ready();
@@ -211,8 +210,8 @@ impl DeliveryBuffer {
             }
         };
         entry.outstanding = entry.outstanding.saturating_sub(1);
-        // What the session does next hangs on the first one and the last one, and on how many there are where too many
-        // messages wait.
+        // The flush schedule changes with the first and the last settlement, and with every one while the buffer is
+        // overloaded.
         let is_first = confirmation.is_some() && entry.settled.len() == 1;
         if is_first
             || entry.outstanding == 0 && !entry.settled.is_empty()
@@ -228,7 +227,7 @@ impl DeliveryBuffer {
         Ok(confirmation)
     }
 
-    /// Takes a delivery back, to hand it out again from here; `Err` if its line has ended.
+    /// Releases a delivery for redelivery from this buffer. Fails if its generation has ended.
     pub(crate) fn give_back(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
         let mut state = self.lock();
         if !state.generations.contains_key(&item.generation.number()) {
@@ -269,7 +268,7 @@ impl DeliveryBuffer {
         held as u64 >= backlog && state.generations.values().all(|entry| entry.unreturned == 0)
     }
 
-    /// What is to be told to the broker.
+    /// Takes the settlements to flush.
     pub(super) fn settled(&self, generation: &Generation) -> Vec<Settlement> {
         let mut state = self.lock();
         state
@@ -279,7 +278,7 @@ impl DeliveryBuffer {
             .unwrap_or_default()
     }
 
-    /// The broker is told later: nobody waits for it.
+    /// Resolves the pending `ack` calls as staged, because the flush is postponed.
     pub(super) fn stage(&self, generation: &Generation) {
         let mut state = self.lock();
         if let Some(entry) = state.generations.get_mut(&generation.number()) {
@@ -287,7 +286,7 @@ impl DeliveryBuffer {
         }
     }
 
-    /// Ends a line: what it brought and nobody holds is dropped, ackers that are out are lost.
+    /// Ends a generation. Its buffered deliveries are dropped and its outstanding ackers become lost.
     pub(super) fn end(&self, generation: &Generation) {
         let mut state = self.lock();
         generation.end();
@@ -298,7 +297,7 @@ impl DeliveryBuffer {
         self.filled.notify_one();
     }
 
-    /// Ends all lines.
+    /// Ends all generations.
     pub(super) fn end_all(&self) {
         let lines: Vec<_> =
             self.lock().generations.values().map(|entry| Arc::clone(&entry.generation)).collect();
@@ -326,7 +325,7 @@ impl State {
                         entry.outstanding += 1;
                     }
                 }
-                // It waits with a place of the prefetch: else any number of them would be taken from the broker.
+                // A delayed message keeps its prefetch slot, or an unbounded number would be fetched from the broker.
                 if let Some(due) = item.due.take().filter(|due| *due > now) {
                     self.waiting.hold(item, due);
                     continue;
@@ -348,7 +347,7 @@ impl State {
         self.waiting.ready() + self.outstanding() < prefetch
     }
 
-    /// Wakes the sessions that found no room, if there is some.
+    /// Wakes the starved sessions if there is room again.
     fn wake_starved(&mut self, prefetch: usize) {
         if self.starved && self.has_room(prefetch) {
             self.starved = false;

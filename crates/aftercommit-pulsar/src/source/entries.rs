@@ -1,8 +1,8 @@
-//! Which members of a producer's batches are settled. The broker takes the acknowledgement of a whole entry only.
+//! Tracks which members of a producer batch are settled, because only whole entries can be acknowledged.
 
 use std::collections::HashMap;
 
-/// What a producer sent at once: one message, or a batch. Within one partition.
+/// Identifies an entry within a partition. An entry is one message or one producer batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct EntryId {
     pub(crate) ledger: u64,
@@ -16,18 +16,18 @@ pub(crate) struct Member {
     pub(crate) index: u32,
 }
 
-/// What a settled member means for its entry.
+/// The state of an entry after one of its members is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settling {
-    /// Others of it are open: the broker must not hear of it yet.
+    /// Other members are unsettled, so the entry must not be acknowledged yet.
     Open,
-    /// All are settled. The entry had so many.
+    /// All members are settled. Contains their number.
     Complete(u32),
-    /// This member is not out.
+    /// The member has not arrived, or is already settled.
     Unknown,
 }
 
-/// The entries of one subscription's generation of which a member is open.
+/// The entries of one generation that have unsettled members.
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
     open: HashMap<EntryId, Entry>,
@@ -41,8 +41,8 @@ struct Entry {
 }
 
 impl Entries {
-    /// A member came, of an entry of this size. `false`: it is known already, in hand or settled, and must not be handed
-    /// out a second time.
+    /// Records a member of an entry with `size` members. Returns `false` for a duplicate, which must not be delivered
+    /// again.
     pub(crate) fn arrive(&mut self, member: Member, size: u32) -> bool {
         let entry = self.open.entry(member.entry).or_insert_with(|| Entry {
             size,
@@ -58,7 +58,6 @@ impl Entries {
         self.open.values().filter(|entry| entry.arrived.count == entry.size).count()
     }
 
-    /// A member that came is done with.
     pub(crate) fn settle(&mut self, member: Member) -> Settling {
         let Some(entry) = self.open.get_mut(&member.entry) else { return Settling::Unknown };
         if !entry.arrived.has(member.index) || !entry.settled.set(member.index) {
@@ -73,7 +72,6 @@ impl Entries {
     }
 }
 
-/// A set of small numbers.
 #[derive(Debug, Default)]
 struct BitSet {
     words: Vec<u64>,
@@ -81,7 +79,7 @@ struct BitSet {
 }
 
 impl BitSet {
-    /// Whether it was not in it.
+    /// Returns whether the index was newly inserted.
     fn set(&mut self, index: u32) -> bool {
         let (word, bit) = locate(index);
         if self.words.len() <= word {

@@ -2,12 +2,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
 
-/// One generation of the subscription to one partition. It ends once and for all.
+/// One generation of the subscription to one partition. Once ended, it is never reused.
 #[derive(Debug)]
 pub(crate) struct Generation {
     number: u64,
     ended: AtomicBool,
-    /// For its session: there is room, or something to tell the broker.
+    /// Wakes the session when the buffer has room or there are settlements to flush.
     wake_up: Notify,
 }
 

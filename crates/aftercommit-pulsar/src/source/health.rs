@@ -5,11 +5,11 @@ use aftercommit_core::Signal;
 
 use crate::topology::Topic;
 
-/// Whether all partitions are subscribed; the signal shows the first that is not.
+/// Combines the health of all partitions. The signal is up if all are, and otherwise shows the first reason.
 #[derive(Debug)]
 pub(super) struct SourceHealth {
     signal: Signal,
-    /// Why each of those does not work that do not.
+    /// The reason for each partition that is down.
     reasons: Mutex<BTreeMap<String, String>>,
 }
 
@@ -22,7 +22,7 @@ impl SourceHealth {
         self.change(|reasons| drop(reasons.insert(topic.to_string(), reason.into())));
     }
 
-    /// It works, or is none of ours any more.
+    /// The partition is subscribed, or is no longer part of the source.
     pub(super) fn set_up(&self, topic: &Topic) {
         self.change(|reasons| drop(reasons.remove(&topic.to_string())));
     }
@@ -41,7 +41,7 @@ impl SourceHealth {
         self.change(|_| {});
     }
 
-    /// For good: nothing is said afterwards.
+    /// Sets the signal down permanently.
     pub(super) fn close(&self) {
         self.change(|reasons| drop(reasons.insert(String::new(), "closed".to_owned())));
     }
@@ -49,7 +49,7 @@ impl SourceHealth {
     fn change(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) {
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut reasons);
-        // The empty name comes first.
+        // The empty key, which `close` uses, sorts first.
         match reasons.values().next() {
             Some(reason) => self.signal.set_down(reason),
             None => self.signal.set_up(),

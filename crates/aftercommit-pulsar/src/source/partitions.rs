@@ -1,4 +1,4 @@
-//! The supervisors of a topic's partitions, which can become more while they are read.
+//! Runs one supervisor per partition, and follows changes in the partition count.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,19 +19,19 @@ use crate::topology::{self, Topic};
 pub(super) struct PartitionSupervisors {
     /// The topic as a whole.
     spec: SubscriptionSpec,
-    /// Another one that is read beside it, without partitions.
+    /// A non-partitioned topic that is read as well: the retry topic.
     secondary: Option<SubscriptionSpec>,
     buffer: Arc<DeliveryBuffer>,
     health: Arc<SourceHealth>,
     stop: CancellationToken,
-    /// What stops each of them.
+    /// The stop token of each partition's supervisor.
     running: HashMap<Topic, CancellationToken>,
-    /// Ended at once when this is dropped.
+    /// Aborted when this is dropped.
     tasks: JoinSet<Result<(), String>>,
 }
 
 impl PartitionSupervisors {
-    /// Subscribes to all partitions, and to what is read beside them; fails if one of them cannot be subscribed now.
+    /// Subscribes to all partitions and the secondary topic. Fails if any subscription fails.
     pub(super) async fn open(
         spec: SubscriptionSpec,
         secondary: Option<SubscriptionSpec>,
@@ -43,7 +43,7 @@ impl PartitionSupervisors {
         let (running, tasks) = (HashMap::new(), JoinSet::new());
         let mut supervisors = Self { spec, secondary, buffer, health, stop, running, tasks };
         supervisors.subscribe_all(supervisors.partitions(count)).await?;
-        // Whoever is not let in there takes nothing here.
+        // Subscribed last, so that a consumer that the main topic rejects receives no retries.
         supervisors.subscribe_all(supervisors.secondary_specs(count)).await?;
         Ok(supervisors)
     }
@@ -60,8 +60,8 @@ impl PartitionSupervisors {
         Ok(())
     }
 
-    /// Looks for other partitions now and then, until it is told to stop. `Err`: why what was settled last could not be
-    /// told to the broker.
+    /// Refreshes the partition count periodically until shutdown. Fails if the last acknowledgements were not
+    /// confirmed.
     pub(super) async fn run(mut self) -> Result<(), String> {
         let mut refresh = interval(self.spec.config.partitions_refresh);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -71,9 +71,9 @@ impl PartitionSupervisors {
             let lookup = topology::partitions(&self.spec.config, &self.spec.topic);
             match stop.run_until_cancelled(lookup).await {
                 Some(Ok(Some(count))) => self.resize(count),
-                // Its supervisors say so, and wait for it.
+                // The topic is missing. Its supervisors report that and keep retrying.
                 Some(Ok(None)) => {}
-                Some(Err(error)) => tracing::debug!(%error, "the number of partitions is not known now"),
+                Some(Err(error)) => tracing::debug!(%error, "failed to refresh the number of partitions"),
                 None => break,
             }
         }
@@ -85,7 +85,7 @@ impl PartitionSupervisors {
         flushed
     }
 
-    /// What to subscribe to where the topic has so many partitions.
+    /// The subscriptions for a topic with `count` partitions.
     fn partitions(&self, count: u32) -> Vec<SubscriptionSpec> {
         let permits = permits(self.buffer.prefetch(), count);
         let spec = |topic: Topic| SubscriptionSpec { topic, permits, ..self.spec.clone() };
@@ -95,7 +95,7 @@ impl PartitionSupervisors {
         }
     }
 
-    /// What is read beside them, as one of them.
+    /// The secondary topic, with the permits of one partition.
     fn secondary_specs(&self, count: u32) -> Vec<SubscriptionSpec> {
         let permits = permits(self.buffer.prefetch(), count);
         self.secondary.iter().map(|other| SubscriptionSpec { permits, ..other.clone() }).collect()
@@ -106,7 +106,7 @@ impl PartitionSupervisors {
         self.running.retain(|topic, stop| {
             let stays = specs.iter().any(|spec| spec.topic == *topic);
             if !stays {
-                tracing::info!(%topic, "no part of the source any more");
+                tracing::info!(%topic, "the partition is no longer part of the source");
                 stop.cancel();
             }
             stays
@@ -135,8 +135,8 @@ impl PartitionSupervisors {
     }
 }
 
-/// How many messages the broker may send ahead of what is read, for each partition. While the broker is told of
-/// settlements, so many and more come whether there is room or not: few, but enough for a way there and back.
+/// How many messages the broker may send ahead, per partition. At least this many arrive during a flush even if the
+/// buffer is full, so the number is small, but large enough to cover a round trip.
 fn permits(prefetch: usize, partitions: u32) -> u32 {
     let share = u32::try_from(prefetch).unwrap_or(u32::MAX) / partitions.max(1);
     share.min(100).max(share / 2).max(1)

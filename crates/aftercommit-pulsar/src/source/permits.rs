@@ -9,7 +9,7 @@ pub(super) struct Permits {
     window: i64,
     /// `None` after an entry of unknown size.
     remaining: Option<i64>,
-    /// The broker's previous answer, if no entry has arrived since.
+    /// The broker's previous count, if no entry has arrived since.
     previous: Option<i64>,
     reported: i64,
 }
@@ -28,7 +28,7 @@ impl Permits {
 
     /// Takes the broker's count. Returns a lower bound of the acknowledged members delivered since the last report.
     pub(super) fn surplus(&mut self, available: i64) -> Option<i64> {
-        // A single answer can include a refill for entries that have not arrived here yet.
+        // A single count can include a refill for entries that have not arrived here yet.
         let is_idle = self.previous.replace(available) == Some(available);
         let expected = self.remaining.filter(|_| is_idle).unwrap_or(self.window);
         let new = available.saturating_sub(expected).saturating_sub(self.reported);

@@ -1,4 +1,4 @@
-//! One generation of the subscription to one partition: a client and a consumer of its own.
+//! One generation of the subscription to one partition, with its own client and consumer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,20 +27,20 @@ use crate::message::{incoming, unreadable};
 use crate::source::entries::{EntryId, Member};
 use crate::topology::{self, Topic};
 
-/// How long a consumer that is closed may take to say so: the broker notices by itself.
+/// How long to wait for a consumer to close. After that, the broker notices the dropped connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a session subscribes to.
 #[derive(Clone, Debug)]
 pub(crate) struct SubscriptionSpec {
     pub(super) config: Arc<Config>,
-    /// As the subscription names it.
+    /// The topic name that the subscription uses.
     pub(super) source: Arc<str>,
-    /// The partition, or the topic that has none.
+    /// The partition, or the whole topic if it is not partitioned.
     pub(super) topic: Topic,
     pub(super) subscription: String,
     pub(super) kind: SubscriptionType,
-    /// Under which the broker lists it.
+    /// The consumer name that the broker lists.
     pub(super) consumer: String,
     /// How many messages the broker may send ahead.
     pub(super) permits: u32,
@@ -60,14 +60,14 @@ pub(super) struct Session {
     spec: SubscriptionSpec,
     pub(super) consumer: Client,
     pub(super) generation: Arc<Generation>,
-    /// As the broker told it first.
+    /// The identity from the broker's first response.
     pub(super) identity: Option<Identity>,
     pub(super) schedule: FlushSchedule,
-    /// How many messages came.
+    /// How many messages have arrived.
     pub(super) arrived: usize,
-    /// What the library said was wrong since it was last found out whether we are subscribed.
+    /// The errors that the library has reported since the last barrier.
     pub(super) errors: Vec<String>,
-    /// Why the last unreadable entry was unreadable, until health is told.
+    /// Why the last unreadable entry was unreadable, until it is reported to health.
     unreadable: Option<String>,
     /// A member of a batch that may be a null value, and the messages behind it, in order.
     undecided: VecDeque<Message<Vec<u8>>>,
@@ -78,14 +78,15 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Subscribes, to what is there: neither a topic nor a subscription is made. `before`: of the session before.
+    /// Subscribes without creating the topic or subscription. `before` is the previous session's watermark.
     pub(super) async fn open(
         spec: &SubscriptionSpec,
         buffer: &DeliveryBuffer,
         before: Watermark,
     ) -> Result<Self, BrokerError> {
         let SubscriptionSpec { config, topic, subscription, .. } = spec;
-        // Asked now, since a broker begins anew with all that is not settled when the first member comes.
+        // Read before subscribing, because the broker rewinds to the unacknowledged messages when the first consumer
+        // connects.
         let read_up_to = topology::read_up_to(config, topic, subscription).await?;
         let watermark = before.next(read_up_to, buffer.prefetch());
         let guard = ReconnectGuard::default();
@@ -93,18 +94,18 @@ impl Session {
         let failed = |error| error::operation_failed(&config.address(), &topic.place(), "subscribe", error);
         let opening = async {
             let consumer = subscribe(spec, &client).await?;
-            // Only now, since it was the library that subscribed.
+            // Not earlier, because the first subscription also runs in the library's tasks.
             guard.arm();
             Ok(consumer)
         };
-        // The library bounds its requests, and not what goes on within it.
+        // The library's timeouts cover its requests, but not its internal waits.
         let opened = timeout(config.connect_timeout + config.request_timeout, opening).await;
         let consumer =
             opened.map_err(|elapsed| client::timed_out(config, Box::new(elapsed)))?.map_err(failed)?;
         Self::from_consumer(spec, consumer, buffer, watermark).await
     }
 
-    /// By a consumer that has just subscribed.
+    /// Builds a session around a consumer that has just subscribed.
     async fn from_consumer(
         spec: &SubscriptionSpec,
         consumer: Client,
@@ -127,8 +128,8 @@ impl Session {
             partition: None,
             watermark,
         };
-        // A subscription that was lost before is found out here: the library may have subscribed anew until now. What
-        // comes meanwhile is read, else the library's task stands still before it gets to the question.
+        // Detects a subscription that was lost before the guard was armed. The barrier also drains early messages,
+        // which would otherwise block the library's task before it sends the request.
         match session.barrier(buffer, config.request_timeout).await {
             Ok(()) => Ok(session),
             Err(reason) => {
@@ -151,7 +152,7 @@ impl Session {
         self.watermark
     }
 
-    /// Puts messages on the shelf and tells the broker what is settled, until the subscription ends.
+    /// Buffers messages and flushes settlements until the subscription ends.
     pub(super) async fn serve(
         &mut self,
         buffer: &DeliveryBuffer,
@@ -187,7 +188,7 @@ impl Session {
         }
     }
 
-    /// What came, and what else is here already, as far as there is room.
+    /// Buffers `first` and any further messages that have already arrived, while there is room.
     async fn take(&mut self, first: Next, buffer: &DeliveryBuffer) -> Result<(), String> {
         let mut next = first;
         loop {
@@ -204,7 +205,7 @@ impl Session {
         }
     }
 
-    /// Lays down what came. `Ok(Err)`: the library says that something is wrong, and goes on.
+    /// Buffers one item of the stream. `Ok(Err)` is an error after which the library continues.
     pub(super) fn put(
         &mut self,
         next: Next,
@@ -216,7 +217,7 @@ impl Session {
                 self.permits.spend(None);
                 return Ok(Err(error));
             }
-            None => return Err("the connection or the subscription ended".to_owned()),
+            None => return Err("the connection or the subscription was closed".to_owned()),
         };
         self.arrived += 1;
         if member(&message).index == 0 {
@@ -234,7 +235,7 @@ impl Session {
         Ok(Ok(()))
     }
 
-    /// Shelves the messages that wait for the REST API. If this is cancelled, the session must end.
+    /// Buffers the messages that wait for the REST API. If this is cancelled, the session must end.
     async fn resolve_nulls(&mut self, buffer: &DeliveryBuffer) -> Result<(), BrokerError> {
         while let Some(message) = self.undecided.pop_front() {
             let is_null = may_be_null(&message) && self.nulls.is_null(&self.spec, member(&message)).await?;
@@ -253,7 +254,10 @@ impl Session {
         let id = message_id.id;
         self.partition = id.partition;
         let SubscriptionSpec { topic, .. } = &self.spec;
-        tracing::trace!(%topic, line = self.generation.number(), position = crate::message::position(&id), "a message came");
+        tracing::trace!(
+            target: "aftercommit_pulsar::source::session",
+            %topic, line = self.generation.number(), position = crate::message::position(&id), "message received"
+        );
         let deliver_at = payload.metadata.deliver_at_time;
         let arrival = Arrival {
             member,
@@ -265,7 +269,7 @@ impl Session {
         buffer.put(&self.generation, arrival);
     }
 
-    /// The library could not make a message of what came, or it could not subscribe anew: then we are not subscribed.
+    /// Uses a barrier to distinguish an undecodable entry from a failed resubscription, which ends the session.
     async fn on_stream_error(
         &mut self,
         error: &pulsar::Error,
@@ -281,7 +285,7 @@ impl Session {
         self.unreadable = Some(format!("the client library failed to decode an entry ({reason})"));
     }
 
-    /// Takes the permits that the broker has left for this consumer.
+    /// Compares the broker's remaining permits with the expected number.
     pub(super) fn record_permits(&mut self, available: i64) {
         // On Failover the library also counts a permit for each change of the active consumer.
         if self.spec.kind != SubscriptionType::Failover
@@ -296,7 +300,7 @@ impl Session {
         }
     }
 
-    /// Tells the broker what is settled, and answers who waits for it. With nothing settled, it is a sign of life.
+    /// Acknowledges the settled entries and resolves their `ack` calls. With nothing settled, this is a liveness probe.
     pub(super) async fn flush(&mut self, buffer: &DeliveryBuffer, within: Duration) -> Result<(), String> {
         let settled = buffer.settled(&self.generation);
         let before = self.arrived;
@@ -305,9 +309,9 @@ impl Session {
         }
         for settlement in &settled {
             let queued = self.consumer.ack_with_id("", self.entry_id(settlement.entry)).await;
-            queued.map_err(|_| "the subscription ended".to_owned())?;
+            queued.map_err(|_| "the subscription was closed".to_owned())?;
         }
-        // Dropped without an answer if this fails: lost.
+        // On failure the settlements are dropped, and their ackers report them as lost.
         self.barrier(buffer, within).await?;
         self.schedule.flushed(self.arrived - before, settled.len());
         for mut settlement in settled {
@@ -341,8 +345,8 @@ fn may_be_null(message: &Message<Vec<u8>>) -> bool {
     message.message_id.batch_size.is_some() && message.payload.data.is_empty()
 }
 
-/// When a message is to be handed out, by our clock. The broker keeps it until then on some subscriptions only, not if it came in
-/// a batch, and up to a second less than it should.
+/// When a delayed message is due, by the local clock. The broker enforces the delay only on some subscription types,
+/// never within a batch, and can deliver up to a second early.
 fn due(deliver_at_time: i64) -> Option<Instant> {
     let left = u64::try_from(deliver_at_time.saturating_sub(clock::now())).ok()?;
     Instant::now().checked_add(Duration::from_millis(left))
@@ -358,10 +362,10 @@ async fn subscribe(
         SubscriptionType::Failover => SubType::Failover,
         SubscriptionType::Exclusive => SubType::Exclusive,
     };
-    // Should the subscription be deleted between our look and this, it begins anew without leaving anything out.
+    // If the subscription was deleted since it was checked, it is recreated without skipping any message.
     let options = ConsumerOptions::default()
         .with_initial_position(InitialPosition::Earliest)
-        // As many as may be on their way: else the library stands still, and with it what we tell the broker.
+        // Room for every message in transit. Otherwise the library blocks, and the acknowledgements with it.
         .with_receiver_queue_size(spec.permits + 1);
     client
         .consumer()

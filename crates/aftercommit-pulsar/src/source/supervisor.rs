@@ -11,7 +11,7 @@ use super::session::{End, Session, SubscriptionSpec};
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
 
-/// Keeps the subscription to one partition alive: generation after generation, for ever.
+/// Keeps the subscription to one partition alive, opening a new session whenever one is lost.
 pub(super) struct Supervisor {
     pub(super) spec: SubscriptionSpec,
     pub(super) buffer: Arc<DeliveryBuffer>,
@@ -20,14 +20,14 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Until it is told to stop. `Err`: what was settled last could not be told to the broker.
+    /// Runs until shutdown. Fails if the last acknowledgements were not confirmed.
     pub(super) async fn run(self, first: Option<Session>) -> Result<(), String> {
         let unreadable = Unreadable::default();
         let flushed = tokio::select! {
             flushed = self.generations(first, &unreadable) => flushed,
             never = unreadable.watch(&self.spec, &self.health) => match never {},
         };
-        // It is none of ours any more.
+        // The partition no longer affects the source's health.
         self.health.set_unreadable(&self.spec.topic, None);
         self.health.set_up(&self.spec.topic);
         flushed
@@ -54,7 +54,7 @@ impl Supervisor {
         }
     }
 
-    /// One generation from up to down. `Some`: it was the last.
+    /// Runs one session to its end. Returns `Some` on shutdown, with the result of the last flush.
     async fn generation(&self, session: &mut Session, unreadable: &Unreadable) -> Option<Result<(), String>> {
         let topic = &self.spec.topic;
         self.health.set_up(topic);
@@ -71,11 +71,11 @@ impl Supervisor {
         if matches!(last, Some(Ok(()))) {
             session.close().await;
         }
-        // Else the connection is gone, or nobody answers: the broker notices when it is dropped.
+        // Otherwise the connection is lost or unresponsive, and dropping the session closes it.
         last
     }
 
-    /// Tries until it succeeds; `None` if told to stop.
+    /// Retries until a session opens. Returns `None` on shutdown.
     async fn open(&self, backoff: &mut ReconnectBackoff, watermark: Watermark) -> Option<Session> {
         let attempts = async {
             loop {

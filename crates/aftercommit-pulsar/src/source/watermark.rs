@@ -1,43 +1,44 @@
-//! Which messages nobody can have had before.
+//! Determines which messages cannot have been delivered before.
 
 use aftercommit_core::Redelivered;
 
 use crate::message::clock;
 use crate::source::entries::EntryId;
 
-/// How exactly a broker keeps to the time of a message, and clocks agree, in milliseconds.
+/// The tolerance for the broker's delayed-delivery timer and for clock skew, in milliseconds.
 const CLOCK_TOLERANCE: i64 = 2000;
 
-/// For so many messages that come in their order, one more that comes late may be suspected.
+/// How many in-order messages earn the budget to suspect one more late message.
 const LATE_COST: usize = 100;
 
-/// Up to where members of a subscription may have had messages of one partition.
+/// The position up to which one partition's messages may already have been delivered to some consumer.
 ///
-/// The broker's count of redeliveries would not help if the client library told it: it does not grow when a member dies. But a
-/// broker knows how far it has read, also when no member is left. What comes after that is new. Messages that have to wait for
-/// their time come in the order of their times, and nobody has them before.
+/// The broker's redelivery count would not help even if the client library exposed it, because it does not grow when a
+/// consumer crashes. But the broker knows its read position, even with no consumer connected, and everything after it
+/// is new. Delayed messages arrive in the order of their delivery times and are not delivered earlier.
 ///
-/// When another member dies while this one is there, nothing says so. What it had comes late here, if newer messages came
-/// before it; but brokers also put off what a member has no room for, on Key_Shared a good part of all. So as many that come
-/// late are suspected as a member can have had; where it goes on like that, being late says nothing.
+/// Nothing signals that another consumer has crashed while this one is connected. Its messages arrive here late, that
+/// is, after newer ones. But brokers also postpone messages for which a consumer has no room, on Key_Shared a large
+/// share of them. So only as many late messages are suspected as one consumer can have held. Beyond that, lateness is
+/// not evidence.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Watermark {
-    /// All before this may have come to somebody until the session began.
+    /// Entries before this may have been delivered before the session began.
     read: EntryId,
-    /// Whether the broker said how far it was.
+    /// Whether the broker reported its read position.
     is_known: bool,
-    /// The furthest that came.
+    /// The highest entry received.
     last: Option<EntryId>,
-    /// What was due before this may have come to somebody.
+    /// Delayed messages that were due before this time may have been delivered.
     due: i64,
-    /// How many that come late may be suspected, [`LATE_COST`] times; and the most that may be.
+    /// How many late messages may still be suspected, multiplied by [`LATE_COST`].
     budget: usize,
     max_budget: usize,
 }
 
 impl Watermark {
-    /// Of the next session, before it subscribes. `read`: how far the broker says that it is. It forgets that when a topic is
-    /// moved: what came here before counts, too. `prefetch`: so many one member has at once.
+    /// The watermark for the next session, computed before it subscribes. `read` is the broker's read position. The
+    /// broker forgets it when a topic moves, so the entries received earlier count too.
     pub(super) fn next(self, read: Option<EntryId>, prefetch: usize) -> Self {
         let received = self.last.map(|last| EntryId { entry: last.entry + 1, ..last });
         Self {
@@ -50,7 +51,8 @@ impl Watermark {
         }
     }
 
-    /// A message came. `due`: the time that it had to wait for, if any.
+    /// Records a received entry and returns whether it may be a redelivery. `due` is its delivery time, if it was
+    /// delayed.
     pub(super) fn classify(&mut self, entry: EntryId, due: Option<i64>) -> Redelivered {
         let is_late = self.last.is_some_and(|last| entry < last);
         let was_read = entry < self.read || !self.is_known;
@@ -66,7 +68,7 @@ impl Watermark {
         Redelivered::No
     }
 
-    /// Whether one that comes late is suspected.
+    /// Spends the budget for suspecting one late message, if there is enough.
     const fn spend_budget(&mut self) -> bool {
         let has_budget = self.budget >= LATE_COST;
         if has_budget {
@@ -96,7 +98,7 @@ mod tests {
         for (id, expected) in [
             (entry(3, 9), Unknown),
             (entry(3, 10), No),
-            // Others of its batch.
+            // Another member of the same batch.
             (entry(3, 10), No),
             (entry(3, 15), No),
             (entry(3, 12), Unknown),
@@ -138,7 +140,7 @@ mod tests {
         let began = clock::now();
         assert_eq!(watermark.classify(entry(3, 1), Some(began - 1)), Unknown);
         assert_eq!(watermark.classify(entry(3, 2), Some(began + 60_000)), No);
-        // That one was not kept back: no reason to suspect others.
+        // The broker did not delay that message, which is no reason to suspect others.
         assert_eq!(watermark.classify(entry(3, 1), Some(began + 30_000)), No);
     }
 }

@@ -1,4 +1,4 @@
-//! The REST API. What is here blocks, for a bounded time.
+//! A blocking client for the REST API. Every request has a timeout.
 
 use aftercommit_core::{BoxError, BrokerError, ConfigError, Secret};
 use serde_json::Value;
@@ -10,7 +10,7 @@ use ureq::{Agent, Body};
 use crate::config::Config;
 use crate::error::{PRODUCT, without_stack_trace};
 
-/// A broker sends on to the one that has the topic.
+/// Brokers redirect requests to the owner of the topic.
 const MAX_REDIRECTS: usize = 5;
 
 pub(super) struct Api {
@@ -19,30 +19,26 @@ pub(super) struct Api {
     token: Option<Secret>,
 }
 
-/// What the API answered.
 #[derive(Debug)]
 pub(super) enum ApiResponse {
-    /// Nothing in it is null.
+    /// Success. An empty body is `Value::Null`.
     Done(Value),
-    /// It is not there.
+    /// The resource does not exist.
     Missing(String),
-    /// It is there already.
+    /// The resource already exists.
     Exists,
-    /// It cannot be asked for: a name, a feature that is switched off.
+    /// The request was rejected, for example because of an invalid name or a disabled feature.
     Invalid(String),
 }
 
-/// Asks the API on a thread that may block.
-///
-/// # Cancel safety
-/// A dropped future leaves the request to its end.
+/// Runs requests on a blocking thread. If the future is dropped, they still run to completion.
 pub(super) async fn with_api<T: Send + 'static>(
     config: &Config,
     act: impl FnOnce(&Api) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
     let config = config.clone();
     let result = spawn_blocking(move || act(&Api::new(&config)?)).await;
-    // It panicked, or the runtime ends.
+    // The closure panicked, or the runtime is shutting down.
     result.unwrap_or_else(|error| Err(backend(Box::new(error))))
 }
 
@@ -51,8 +47,8 @@ impl Api {
         let mut tls = TlsConfig::builder();
         if let Some(path) = &config.authority {
             let pem = std::fs::read(path).map_err(|error| {
-                let reason = format!("{} cannot be read: {error}", path.display());
-                ConfigError::Invalid { what: "the authority's file", reason }
+                let reason = format!("failed to read {}: {error}", path.display());
+                ConfigError::Invalid { what: "the CA certificate file", reason }
             })?;
             let certificates: Vec<_> = parse_pem(&pem)
                 .filter_map(|item| match item {
@@ -66,7 +62,7 @@ impl Api {
             .timeout_global(Some(config.request_timeout))
             .timeout_connect(Some(config.connect_timeout))
             .http_status_as_error(false)
-            // By hand: the library takes the token away where another broker is the right one.
+            // Redirects are followed by hand, because ureq drops the token when it is redirected to another broker.
             .max_redirects(0)
             .max_redirects_will_error(false)
             .tls_config(tls.build())
@@ -102,7 +98,7 @@ impl Api {
         }
     }
 
-    /// A policy of a topic or namespace; `None` where it is not set, or may not be seen.
+    /// Fetches a topic or namespace policy. Returns `None` if it is unset or not visible to this role.
     pub(super) fn policy(&self, path: &str) -> Result<Option<Value>, BrokerError> {
         let unseen = match self.get(path) {
             Ok(ApiResponse::Done(value)) => return Ok(Some(value).filter(|value| !value.is_null())),
@@ -110,18 +106,18 @@ impl Api {
             Err(error @ BrokerError::Denied { .. }) => error.to_string(),
             Err(error) => return Err(error),
         };
-        tracing::debug!(path, unseen, "a policy is not checked");
+        tracing::debug!(path, unseen, "skipping a policy that cannot be read");
         Ok(None)
     }
 
-    /// Fails with [`BrokerError::Denied`] if the API does not take us for who we say we are. What we may do is not asked.
+    /// Fails with [`BrokerError::Denied`] if the API rejects the token. Does not check authorisation.
     pub(super) fn authenticate(&self) -> Result<(), BrokerError> {
         let response = self.call(&Method::GET, &format!("{}/admin/v2/clusters", self.base), None)?;
         match response.status() {
-            // Whether we are known is all that was asked.
+            // Only 401 concerns authentication.
             status @ StatusCode::UNAUTHORIZED => Err(self.denied(status, "")),
             status if status.is_server_error() => {
-                Err(self.unreachable(format!("the REST API answered {status}"), None))
+                Err(self.unreachable(format!("the REST API returned {status}"), None))
             }
             _ => Ok(()),
         }
@@ -147,7 +143,7 @@ impl Api {
             }
             url = self.redirect_target(&response)?;
         }
-        Err(self.unreachable(format!("it sends on more than {MAX_REDIRECTS} times"), None))
+        Err(self.unreachable(format!("the REST API redirected more than {MAX_REDIRECTS} times"), None))
     }
 
     fn call(&self, method: &Method, url: &str, body: Option<&Value>) -> Result<Response<Body>, BrokerError> {
@@ -162,13 +158,16 @@ impl Api {
         response.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))
     }
 
-    /// Where it is sent on to. Never from TLS to none: the token goes along.
+    /// Never follows a redirect from TLS to plain HTTP, because the token is sent along.
     fn redirect_target(&self, response: &Response<Body>) -> Result<String, BrokerError> {
         let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
         match location {
             Some(url) if url.starts_with("https://") => Ok(url.to_owned()),
             Some(url) if url.starts_with("http://") && self.base.starts_with("http://") => Ok(url.to_owned()),
-            _ => Err(self.unreachable("it sends on to where this client does not go".to_owned(), None)),
+            _ => {
+                Err(self
+                    .unreachable("the REST API redirected to an insecure or invalid URL".to_owned(), None))
+            }
         }
     }
 
@@ -178,10 +177,10 @@ impl Api {
         response: &mut Response<Body>,
     ) -> Result<ApiResponse, BrokerError> {
         let text = response.body_mut().read_to_string().map_err(|error| backend(Box::new(error)))?;
-        let reason = || api_reason(&text).unwrap_or_else(|| format!("the REST API answered {status}"));
+        let reason = || api_reason(&text).unwrap_or_else(|| format!("the REST API returned {status}"));
         match status.as_u16() {
             200..=299 if text.is_empty() => Ok(ApiResponse::Done(Value::Null)),
-            // Health is said in a word that is no JSON.
+            // The health endpoint returns plain text.
             200..=299 => Ok(ApiResponse::Done(serde_json::from_str(&text).unwrap_or(Value::String(text)))),
             401 | 403 => Err(self.denied(status, &text)),
             404 => Ok(ApiResponse::Missing(reason())),
@@ -201,20 +200,20 @@ impl Api {
     }
 }
 
-/// What the API says in its own words, if it does.
+/// The `reason` field of an error response, if there is one.
 fn api_reason(text: &str) -> Option<String> {
     let json: Value = serde_json::from_str(text).ok()?;
     json["reason"].as_str().map(without_stack_trace).filter(|api_reason| !api_reason.is_empty())
 }
 
-/// A token that is taken and may not do this is answered 401 as one that is not: only the words tell them apart.
+/// The API returns 401 both for an invalid token and for a missing permission. Only the message distinguishes them.
 fn refusal(status: StatusCode, text: &str) -> String {
     let api_reason = api_reason(text).map(|api_reason| format!(": {api_reason}")).unwrap_or_default();
-    format!("the REST API answered {status}{api_reason}")
+    format!("the REST API returned {status}{api_reason}")
 }
 
 fn backend(source: BoxError) -> BrokerError {
-    BrokerError::Backend { product: PRODUCT, action: "ask the REST API", source }
+    BrokerError::Backend { product: PRODUCT, action: "call the REST API", source }
 }
 
 #[cfg(test)]
@@ -226,10 +225,10 @@ mod tests {
         let missing =
             r#"{"reason":"Unauthorized to do [CREATE_TOPIC] on [sales/eu]\n\tat com.example.Stack"}"#;
         let text = refusal(StatusCode::UNAUTHORIZED, missing);
-        assert!(text.starts_with("the REST API answered 401 Unauthorized: "), "{text}");
+        assert!(text.starts_with("the REST API returned 401 Unauthorized: "), "{text}");
         assert!(text.contains("[CREATE_TOPIC] on [sales/eu]"), "{text}");
         for other in ["", "<html>401</html>", "{}", r#"{"reason":""}"#, r#"{"reason":null}"#] {
-            assert_eq!(refusal(StatusCode::FORBIDDEN, other), "the REST API answered 403 Forbidden");
+            assert_eq!(refusal(StatusCode::FORBIDDEN, other), "the REST API returned 403 Forbidden");
         }
     }
 }

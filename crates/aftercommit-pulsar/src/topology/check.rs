@@ -1,4 +1,4 @@
-//! Looks for settings that break the promise and changes nothing.
+//! Checks, without changing anything, for settings that break the delivery guarantee.
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
@@ -9,10 +9,8 @@ use super::{Location, Names, findings, names};
 use crate::config::Config;
 use crate::message::with_max_jitter;
 
-const DECLARE: &str = "declare the subscription, or make it as your operators do";
+const DECLARE: &str = "declare the subscription, or create it with your provisioning tools";
 
-/// # Cancel safety
-/// Cancel safe.
 pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     let names = names(config, subscription)?;
     let (prefetch, inbox) = (subscription.prefetch, subscription.inbox_retention);
@@ -40,15 +38,15 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
     .await
 }
 
-/// How many partitions there are, if the topic is there; what is missing becomes a finding.
+/// Returns the partition count if the topic exists, and adds a finding for a missing topic or subscription.
 fn check_exists(api: &Api, place: &Location, found: &mut Vec<Finding>) -> Result<Option<u32>, BrokerError> {
     let Location { topic, subscription, .. } = place;
     let partitions = partitions_of(api, topic)?;
     if partitions.is_none() {
-        let what = "it is missing: nothing can be published to it and nothing consumed";
+        let what = "it is missing: nothing can be published to it or consumed from it";
         found.push(Finding::refuse(topic.place(), what, DECLARE));
     } else if !is_subscribed(api, topic, subscription)? {
-        let what = "it is missing: messages that are published now are not kept for it";
+        let what = "it is missing: messages published now are not retained for it";
         found.push(Finding::refuse(subscription_place(topic, subscription), what, DECLARE));
     }
     Ok(partitions)

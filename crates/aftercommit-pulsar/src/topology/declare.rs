@@ -10,20 +10,18 @@ use super::names;
 use super::topic::{Topic, escaped};
 use crate::config::Config;
 
-/// How often a subscription is tried that somebody else makes at the same time.
+/// How often to try creating a subscription that another client is creating concurrently.
 const MAX_ATTEMPTS: u32 = 100;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Makes the topic and those beside it, each with its subscription, which begins at the oldest message there is.
-///
-/// # Cancel safety
-/// A dropped future leaves the requests to their end.
+/// Creates the source, retry and dead-letter topics, each with a subscription that starts at the oldest message. If the
+/// future is dropped, the requests still run to completion.
 pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Result<(), BrokerError> {
     let names = names(config, subscription)?;
     let partitions = config.partitions;
     with_api(config, move |api| {
         for (place, partitions) in [(&names.source, partitions), (&names.retry, None), (&names.dead, None)] {
-            // The topic first: making a subscription may make one of the broker's choice.
+            // The topic first: creating a subscription could auto-create it with the broker's defaults.
             topic(api, &place.topic, partitions)?;
             subscribed(api, &place.topic, &place.subscription)?;
         }
@@ -32,7 +30,7 @@ pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Res
     .await
 }
 
-/// `wanted`: as many partitions; `None`: none where it is made, any where it is there.
+/// `wanted` is the partition count. `None` creates a non-partitioned topic and accepts any existing one.
 fn topic(api: &Api, topic: &Topic, wanted: Option<u32>) -> Result<(), BrokerError> {
     if let Some(found) = partitions_of(api, topic)? {
         return check_partitions(topic, wanted, found);
@@ -44,7 +42,7 @@ fn topic(api: &Api, topic: &Topic, wanted: Option<u32>) -> Result<(), BrokerErro
     };
     match created {
         ApiResponse::Done(_) => Ok(()),
-        // Somebody else was quicker.
+        // Another client has just created it.
         ApiResponse::Exists => match partitions_of(api, topic)? {
             Some(found) => check_partitions(topic, wanted, found),
             None => Err(unexpected(topic, ApiResponse::Exists)),
@@ -57,7 +55,7 @@ fn check_partitions(topic: &Topic, wanted: Option<u32>, found: u32) -> Result<()
     match wanted {
         Some(wanted) if wanted != found => {
             let reason =
-                format!("it has {found} partitions (0 is a topic without), and {wanted} are configured");
+                format!("it has {found} partitions (0 means not partitioned), but {wanted} are configured");
             Err(BrokerError::Topology { place: topic.place(), reason, source: None })
         }
         _ => Ok(()),
@@ -71,7 +69,7 @@ fn subscribed(api: &Api, topic: &Topic, subscription: &str) -> Result<(), Broker
         match api.put(&path, Some(&Value::from("earliest")))? {
             ApiResponse::Done(_) | ApiResponse::Exists => return Ok(()),
             _ if is_subscribed(api, topic, subscription)? => return Ok(()),
-            // While somebody else makes it, it cannot be made, and is not there yet.
+            // While another client is creating it, the request is rejected although it does not exist yet.
             ApiResponse::Invalid(_) if attempts < MAX_ATTEMPTS => sleep(RETRY_INTERVAL),
             response => return Err(unexpected(topic, response)),
         }

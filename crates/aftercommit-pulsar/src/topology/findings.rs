@@ -1,4 +1,4 @@
-//! What settings can do to messages.
+//! Finds the topic settings that can lose or repeat messages.
 
 mod retry;
 
@@ -11,7 +11,7 @@ use crate::config::Config;
 
 pub(super) use retry::retry;
 
-/// What the topic's settings may do to messages that are not read yet, or were.
+/// All findings for a source topic.
 pub(super) fn source(
     place: &str,
     settings: &Settings,
@@ -19,15 +19,15 @@ pub(super) fn source(
     prefetch: Option<u16>,
 ) -> Vec<Finding> {
     let mut found = unread(place, settings);
-    found.extend(lifetime(place, settings, "a message that is not read by then"));
+    found.extend(lifetime(place, settings, "a message that is not consumed by then"));
     found.extend(expiry(place, settings));
     if let Some(kept) = settings.retention
         && kept > config.dedup_window
     {
         let what = format!(
-            "messages that were read are kept {}, and the inbox knows them for {}: when the subscription is reset or made \
-             anew, older ones are handled again",
-            if kept == Duration::MAX { "without end".to_owned() } else { format!("for {}", time(kept)) },
+            "acknowledged messages are retained {}, but the inbox remembers them for {}: if the subscription is reset or \
+             recreated, older ones are handled again",
+            if kept == Duration::MAX { "indefinitely".to_owned() } else { format!("for {}", time(kept)) },
             time(config.dedup_window)
         );
         let fix = "raise the inbox retention (without one, Config::with_dedup_window), or lower the topic's";
@@ -36,15 +36,17 @@ pub(super) fn source(
     if let (Some(max), Some(prefetch)) = (settings.unsettled_per_member, prefetch)
         && max < u64::from(prefetch)
     {
-        let what = format!("a member may have {max} unsettled messages, and the prefetch is {prefetch}");
+        let what =
+            format!("a consumer may have {max} unacknowledged messages, but the prefetch is {prefetch}");
         found.push(Finding::warn(place, what, "set maxUnackedMessagesOnConsumer to the prefetch or more"));
     }
     if let (Some(max), Some(prefetch)) = (settings.unsettled_of_all, prefetch)
         && max < u64::from(prefetch)
     {
-        let what =
-            format!("all members together may have {max} unsettled messages, and the prefetch is {prefetch}");
-        let fix = "set maxUnackedMessagesOnSubscription to the prefetch of all members or more";
+        let what = format!(
+            "all consumers together may have {max} unacknowledged messages, but the prefetch is {prefetch}"
+        );
+        let fix = "set maxUnackedMessagesOnSubscription to at least the total prefetch of all consumers";
         found.push(Finding::warn(place, what, fix));
     }
     found.extend(members(place, settings, config));
@@ -57,7 +59,7 @@ pub(super) fn replay(place: &str, settings: &Settings, inbox: Duration) -> Optio
     Finding::replay_after_downtime(place, inbox, settings.retention?, expiry)
 }
 
-/// What keeps us from subscribing.
+/// Whether the subscription type prevents subscribing.
 fn members(place: &str, settings: &Settings, config: &Config) -> Option<Finding> {
     let own = config.subscription_type;
     if !settings.allows(own) {
@@ -67,19 +69,19 @@ fn members(place: &str, settings: &Settings, config: &Config) -> Option<Finding>
     }
     let other = settings.type_in_use.as_ref().filter(|kind| *kind != own.as_str())?;
     let what = format!(
-        "the subscription has members of the type {other}, and one of the type {} is not let in beside them",
+        "the subscription has consumers of the type {other}, so one of the type {} cannot join",
         own.as_str()
     );
-    Some(Finding::refuse(place, what, "give all members the same type, or end the others first"))
+    Some(Finding::refuse(place, what, "use the same type for all consumers, or stop the others first"))
 }
 
-/// What the settings of the dead-letter topic may do to letters, which wait for a person.
+/// All findings for a dead-letter topic, which usually has no consumer connected.
 pub(super) fn dead_letters(place: &str, settings: &Settings) -> Vec<Finding> {
     let mut found = unread(place, settings);
     found.extend(lifetime(place, settings, "a dead letter"));
     if let Some(expiry) = settings.subscription_expiry {
         let what = format!(
-            "a subscription without a member is removed after {}, and with it all dead letters: nobody reads them all the time",
+            "its subscription, which is usually idle, is deleted after {} without a consumer, and all dead letters with it",
             time(expiry)
         );
         found.push(Finding::refuse(place, what, "set subscriptionExpirationTime of the namespace to 0"));
@@ -96,16 +98,16 @@ pub(super) fn dead_letters(place: &str, settings: &Settings) -> Vec<Finding> {
     found
 }
 
-/// What takes messages away before they are read.
+/// Settings that remove messages before they are consumed.
 fn unread(place: &str, settings: &Settings) -> Vec<Finding> {
     let mut found = Vec::new();
     if settings.evicts_unread {
-        let what = "its backlog quota removes what is not read (consumer_backlog_eviction)";
+        let what = "its backlog quota evicts unconsumed messages (consumer_backlog_eviction)";
         found.push(Finding::refuse(place, what, "set the quota's policy to producer_request_hold"));
     }
     if settings.deleted_when_read {
-        let what = "it is removed with its subscriptions whenever all is read and nobody is connected: what is published \
-                    then has no subscription";
+        let what = "it is deleted with its subscriptions once it has no backlog and no connected client: messages \
+                    published afterwards have no subscription";
         found.push(Finding::refuse(
             place,
             what,
@@ -117,20 +119,20 @@ fn unread(place: &str, settings: &Settings) -> Vec<Finding> {
 
 fn lifetime(place: &str, settings: &Settings, subject: &str) -> Option<Finding> {
     let ttl = time(settings.time_to_live?);
-    let what = format!("messages live for {ttl} (messageTTL): {subject} vanishes");
+    let what = format!("messages expire after {ttl} (messageTTL): {subject} is lost");
     Some(Finding::warn(place, what, "set messageTTL to 0"))
 }
 
-/// For a subscription that has members, usually.
+/// Subscription expiry, for a subscription that usually has consumers.
 fn expiry(place: &str, settings: &Settings) -> Option<Finding> {
     let expiry = time(settings.subscription_expiry.or(settings.applied_expiry)?);
     let what = format!(
-        "a subscription without a member is removed after {expiry}: when its consumer comes back, what was published before is lost"
+        "its subscription is deleted after {expiry} without a consumer: messages published before the consumer returns are lost"
     );
     Some(Finding::warn(place, what, "set subscriptionExpirationTime to more than the longest outage"))
 }
 
-/// In the largest unit that is exact.
+/// Formats a duration in the largest exact unit.
 fn time(duration: Duration) -> String {
     match duration.as_secs() {
         secs if secs > 0 && secs % 86_400 == 0 => format!("{} d", secs / 86_400),

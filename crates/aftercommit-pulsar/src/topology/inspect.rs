@@ -1,3 +1,6 @@
+//! Looks up topics and subscriptions over the REST API, which, unlike the binary protocol, never creates them. All async
+//! functions are cancel safe.
+
 use aftercommit_core::BrokerError;
 use serde_json::Value;
 use url::form_urlencoded::byte_serialize;
@@ -7,30 +10,18 @@ use super::topic::Topic;
 use crate::config::Config;
 use crate::source::entries::EntryId;
 
-/// How many partitions a topic has, 0 for one without; `None`: there is no such topic. Makes nothing, which Pulsar's own
-/// protocol would.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// The partition count, 0 for a non-partitioned topic, or `None` if the topic does not exist.
 pub(crate) async fn partitions(config: &Config, topic: &Topic) -> Result<Option<u32>, BrokerError> {
     let topic = topic.clone();
     with_api(config, move |api| partitions_of(api, &topic)).await
 }
 
-/// How many partitions a topic has, 0 for one without. Fails with [`BrokerError::Topology`] if the topic or its
-/// subscription is missing: subscribing would make them.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// Like [`partitions`], but fails with [`BrokerError::Topology`] if the topic or the subscription is missing.
 pub(crate) async fn exists(config: &Config, topic: &Topic, subscription: &str) -> Result<u32, BrokerError> {
     let (topic, subscription) = (topic.clone(), subscription.to_owned());
     with_api(config, move |api| both_exist(api, &topic, &subscription)).await
 }
 
-/// Whether a subscription is there.
-///
-/// # Cancel safety
-/// Cancel safe.
 pub(crate) async fn has_subscription(
     config: &Config,
     topic: &Topic,
@@ -40,11 +31,8 @@ pub(crate) async fn has_subscription(
     with_api(config, move |api| is_subscribed(api, &topic, &subscription)).await
 }
 
-/// How far a subscription was read: what comes before this entry was sent to a member, or is about to be. The broker forgets it when
-/// it ends, and when the topic is moved. `None`: it does not say. Fails as [`exists`] does.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// The subscription's read position: earlier entries have been dispatched or are about to be. The broker forgets it on
+/// a restart and when the topic moves. Returns `None` if it is not reported. Fails like [`exists`].
 pub(crate) async fn read_up_to(
     config: &Config,
     topic: &Topic,
@@ -63,11 +51,11 @@ pub(crate) async fn read_up_to(
     .await
 }
 
-/// The broker's storage knows subscriptions by names as they are in forms of web pages.
+/// Cursors are named after their subscriptions, in form URL encoding.
 pub(super) fn read_position(stats: &Value, subscription: &str) -> Option<EntryId> {
     let name: String = byte_serialize(subscription.as_bytes()).collect();
     let (ledger, entry) = stats["cursors"][name]["readPosition"].as_str()?.split_once(':')?;
-    // Before the first entry, it is at -1.
+    // The entry is -1 before the first one is written.
     let entry = entry.parse::<i64>().ok()?;
     Some(EntryId { ledger: ledger.parse().ok()?, entry: u64::try_from(entry).unwrap_or(0) })
 }
@@ -80,27 +68,21 @@ pub(super) fn both_exist(api: &Api, topic: &Topic, subscription: &str) -> Result
     Ok(partitions)
 }
 
-/// Fails with [`BrokerError::Denied`] if the cluster does not take us for who we say we are.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// Fails with [`BrokerError::Denied`] if the cluster rejects the token.
 pub(crate) async fn authenticate(config: &Config) -> Result<(), BrokerError> {
     with_api(config, Api::authenticate).await
 }
 
-/// What a publisher must know of a topic.
+/// What a publisher needs to know about a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// 0: a topic without.
+    /// 0 for a non-partitioned topic.
     pub(crate) partitions: u32,
     /// The topic's own limit, in bytes.
     pub(crate) max_message_size: Option<usize>,
 }
 
-/// `None`: there is no such topic.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// Returns `None` if the topic does not exist.
 pub(crate) async fn target(config: &Config, topic: &Topic) -> Result<Option<Target>, BrokerError> {
     let topic = topic.clone();
     with_api(config, move |api| {
@@ -116,7 +98,8 @@ pub(crate) async fn target(config: &Config, topic: &Topic) -> Result<Option<Targ
 }
 
 pub(super) fn missing(place: String) -> BrokerError {
-    let reason = "it does not exist: declare the subscription, or make it as your operators do".to_owned();
+    let reason =
+        "it does not exist: declare the subscription, or create it with your provisioning tools".to_owned();
     BrokerError::Topology { place, reason, source: None }
 }
 
@@ -136,18 +119,19 @@ pub(super) fn is_subscribed(api: &Api, topic: &Topic, subscription: &str) -> Res
             Ok(names.iter().any(|name| name.as_str() == Some(subscription)))
         }
         ApiResponse::Missing(_) => Ok(false),
-        // The name was in order before: no broker has the topic at the moment, since it is moved or a broker has just started.
+        // The name was valid before, so no broker owns the topic at the moment: it is moving, or a broker has just
+        // started.
         ApiResponse::Invalid(reason) => Err(api.unreachable(reason, None)),
         response => Err(unexpected(topic, response)),
     }
 }
 
-/// An answer that says no, for another reason than that something is missing.
+/// Maps a response that the caller does not expect.
 pub(super) fn unexpected(topic: &Topic, response: ApiResponse) -> BrokerError {
     let reason = match response {
         ApiResponse::Invalid(reason) | ApiResponse::Missing(reason) => reason,
         ApiResponse::Exists => "it exists with other settings".to_owned(),
-        ApiResponse::Done(_) => "the REST API answered what this client does not know".to_owned(),
+        ApiResponse::Done(_) => "the REST API returned an unexpected response".to_owned(),
     };
     BrokerError::Topology { place: topic.place(), reason, source: None }
 }

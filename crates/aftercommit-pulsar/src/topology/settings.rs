@@ -7,28 +7,28 @@ use super::admin::{Api, ApiResponse};
 use super::topic::Topic;
 use crate::config::SubscriptionType;
 
-/// What applies to a topic, whoever set it: the topic, its namespace or the broker. What is not limited, not set or not to
-/// be seen is `None`.
+/// A topic's effective settings, whether from the topic, its namespace or the broker. `None` means unlimited, unset or
+/// not visible.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     pub(super) time_to_live: Option<Duration>,
-    /// Whether a quota removes messages that nobody has read.
+    /// Whether a backlog quota evicts unconsumed messages.
     pub(super) evicts_unread: bool,
-    /// How long messages are kept that were read; `Duration::MAX` without end.
+    /// How long acknowledged messages are retained. `Duration::MAX` means indefinitely.
     pub(super) retention: Option<Duration>,
-    /// After how long a subscription without a member is removed.
+    /// After how long the namespace deletes a subscription without consumers.
     pub(super) subscription_expiry: Option<Duration>,
     /// The same, including the topic's policy and the broker's default, on brokers that report it.
     pub(super) applied_expiry: Option<Duration>,
-    /// Whether the topic is removed with its subscriptions once all is read.
+    /// Whether the topic is deleted with its subscriptions once it has no backlog.
     pub(super) deleted_when_read: bool,
-    /// How many unsettled messages one member may have.
+    /// `maxUnackedMessagesOnConsumer`.
     pub(super) unsettled_per_member: Option<u64>,
-    /// How many unsettled messages all members of a subscription together may have.
+    /// `maxUnackedMessagesOnSubscription`.
     pub(super) unsettled_of_all: Option<u64>,
-    /// The types that may be used, if not all.
+    /// The enabled subscription types, if they are restricted.
     pub(super) types: Option<Vec<String>>,
-    /// The type that members have who are there now.
+    /// The subscription type of the connected consumers.
     pub(super) type_in_use: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl Settings {
         })
     }
 
-    /// With what is known of a subscription's members.
+    /// Adds the subscription type of the connected consumers.
     pub(super) fn with_members(
         mut self,
         api: &Api,
@@ -71,12 +71,11 @@ impl Settings {
     }
 }
 
-/// What the broker does with messages that are not to be had before their time.
+/// A topic's delayed-delivery policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Delays {
-    /// Whether it keeps them back.
     pub(super) enabled: bool,
-    /// It takes none that is to wait longer.
+    /// The broker rejects messages with a longer delay.
     pub(super) longest: Option<Duration>,
 }
 
@@ -92,7 +91,7 @@ impl Delays {
     }
 }
 
-/// A limit; 0 and less is none.
+/// Parses a limit. Zero and negative values mean no limit.
 fn positive(value: &Value) -> Option<u64> {
     value.as_u64().filter(|number| *number > 0)
 }
@@ -131,8 +130,8 @@ fn names(types: &Value) -> Option<Vec<String>> {
     (!types.is_empty()).then_some(types)
 }
 
-/// What the broker calls the type of a subscription that nobody has opened. Of several partitions it tells one's type, and
-/// the members of all.
+/// The type that the broker reports for a subscription that was never opened. Partitioned statistics combine the type
+/// of one partition with the consumers of all.
 const UNOPENED: &str = "None";
 
 pub(super) fn in_use(subscription: &Value) -> Option<String> {
@@ -140,7 +139,7 @@ pub(super) fn in_use(subscription: &Value) -> Option<String> {
     subscription["type"].as_str().filter(|kind| members > 0 && *kind != UNOPENED).map(str::to_owned)
 }
 
-/// A subscription's own path.
+/// Names a subscription in errors and findings.
 pub(super) fn subscription_place(topic: &Topic, subscription: &str) -> String {
     format!("subscription {} of {}", subscription, topic.place())
 }

@@ -78,7 +78,7 @@ fn what_cannot_be_is_found_before_anything_is_asked() {
     let longer = refused(&config(), &subscription("c", &"x".repeat(248)));
     assert!(longer.to_string().contains("retry topic"), "{longer}");
     let routed = refused(&config(), &subscription("c", "t").with_binding("exchange", "key"));
-    assert!(routed.to_string().contains("no routes"), "{routed}");
+    assert!(routed.to_string().contains("no bindings"), "{routed}");
     assert!(names(&config().with_subscription("a/b"), &subscription("c", "t")).is_err());
 }
 
@@ -104,16 +104,20 @@ fn each_threat_to_a_source_is_found() {
         settings
     };
     for (settings, severity, what) in [
-        (Settings { time_to_live: hour, ..Settings::default() }, Severity::Warn, "live for 1 h"),
+        (Settings { time_to_live: hour, ..Settings::default() }, Severity::Warn, "expire after 1 h"),
         (one(|s| s.evicts_unread = true), Severity::Refuse, "consumer_backlog_eviction"),
-        (one(|s| s.retention = Some(Duration::MAX)), Severity::Warn, "without end"),
+        (one(|s| s.retention = Some(Duration::MAX)), Severity::Warn, "indefinitely"),
         (one(|s| s.retention = Some(Duration::from_secs(8 * 86_400))), Severity::Warn, "for 8 d"),
         (Settings { subscription_expiry: hour, ..Settings::default() }, Severity::Warn, "after 1 h"),
-        (one(|s| s.deleted_when_read = true), Severity::Refuse, "removed with its subscriptions"),
-        (one(|s| s.unsettled_per_member = Some(19)), Severity::Warn, "a member may have 19"),
-        (one(|s| s.unsettled_of_all = Some(19)), Severity::Warn, "all members together may have 19"),
+        (one(|s| s.deleted_when_read = true), Severity::Refuse, "deleted with its subscriptions"),
+        (one(|s| s.unsettled_per_member = Some(19)), Severity::Warn, "a consumer may have 19"),
+        (one(|s| s.unsettled_of_all = Some(19)), Severity::Warn, "all consumers together may have 19"),
         (one(|s| s.types = Some(vec!["Failover".into()])), Severity::Refuse, "not enabled"),
-        (one(|s| s.type_in_use = Some("Failover".into())), Severity::Refuse, "members of the type Failover"),
+        (
+            one(|s| s.type_in_use = Some("Failover".into())),
+            Severity::Refuse,
+            "consumers of the type Failover",
+        ),
     ] {
         let findings = source("topic t", &settings, &config(), Some(20));
         let [(found, text)] = found(&findings)[..] else { panic!("{what}: {findings:?}") };
@@ -160,8 +164,8 @@ fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
     let off = Delays { enabled: false, ..plain };
     let short = Delays { longest: Some(minute), ..plain };
     for (settings, delays, severity, what) in [
-        (lives(hour), plain, Severity::Refuse, "live for 1 h (messageTTL), and some wait up to 1 h"),
-        (lives(hour * 2), plain, Severity::Warn, "live for 2 h"),
+        (lives(hour), plain, Severity::Refuse, "expire after 1 h (messageTTL), but some wait up to 1 h"),
+        (lives(hour * 2), plain, Severity::Warn, "expire after 2 h"),
         (typed("Failover"), plain, Severity::Refuse, "Shared are not enabled"),
         (Settings { evicts_unread: true, ..Settings::default() }, plain, Severity::Refuse, "eviction"),
         (
@@ -170,7 +174,7 @@ fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
             Severity::Warn,
             "after 1 h",
         ),
-        (Settings::default(), off, Severity::Warn, "switched off"),
+        (Settings::default(), off, Severity::Warn, "is disabled"),
         (Settings::default(), short, Severity::Refuse, "longer than 1 min"),
     ] {
         let findings = findings::retry("topic t", &settings, delays, Some(hour));

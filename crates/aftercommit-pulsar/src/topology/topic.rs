@@ -4,14 +4,14 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::config::Config;
 
-/// Names of files, too, which the brokers' storage may make of them.
+/// The brokers' storage may use topic names as file names.
 const MAX_NAME_LEN: usize = 255;
 
-/// What is wrong with a name.
+/// The naming rule, for error messages.
 pub(crate) const NOT_A_TOPIC: &str = "a topic is named topic, tenant/namespace/topic or \
                                       persistent://tenant/namespace/topic, in at most 255 bytes, without control characters";
 
-/// A persistent topic by its full name.
+/// The fully qualified name of a persistent topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
     tenant: String,
@@ -20,7 +20,7 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    /// `None`: it is no name of a persistent topic. Names without a namespace are in that of `config`.
+    /// Returns `None` unless `text` names a persistent topic. Short names use the configured namespace.
     pub(crate) fn parse(text: &str, config: &Config) -> Option<Self> {
         let (rest, is_full) = match text.strip_prefix("persistent://") {
             Some(rest) => (rest, true),
@@ -37,23 +37,23 @@ impl Topic {
         (is_part(tenant) && is_part(namespace) && is_local(name)).then_some(topic)
     }
 
-    /// One partition of it, which is a topic, too.
+    /// One partition, which is itself a topic.
     pub(crate) fn partition(&self, number: u32) -> Self {
         Self { name: format!("{}-partition-{number}", self.name), ..self.clone() }
     }
 
-    /// Where the REST API has it.
+    /// The topic's path in the REST API.
     pub(super) fn path(&self) -> String {
         let [tenant, namespace, name] = [&self.tenant, &self.namespace, &self.name].map(|part| escaped(part));
         format!("persistent/{tenant}/{namespace}/{name}")
     }
 
-    /// Where the REST API has its namespace.
+    /// The namespace's path in the REST API.
     pub(super) fn namespace_path(&self) -> String {
         format!("namespaces/{}/{}", escaped(&self.tenant), escaped(&self.namespace))
     }
 
-    /// How errors and findings name it.
+    /// Names the topic in errors and findings.
     pub(crate) fn place(&self) -> String {
         format!("topic {self}")
     }
@@ -65,7 +65,7 @@ impl fmt::Display for Topic {
     }
 }
 
-/// Whether this may be a tenant or a namespace.
+/// Whether this is a valid tenant or namespace name.
 pub(crate) fn is_part(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_part_byte)
 }
@@ -74,7 +74,7 @@ const fn is_part_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'=' | b':' | b'.' | b'_')
 }
 
-/// Whether Pulsar takes this as a topic's own name.
+/// Whether this is a valid topic name within a namespace.
 fn is_local(name: &str) -> bool {
     (1..=MAX_NAME_LEN).contains(&name.len())
         && !matches!(name, "." | "..")

@@ -1,4 +1,4 @@
-//! What goes wrong at the server, on the way to it, or with what it lets us do.
+//! Server, network and access failures.
 
 mod access;
 mod expiring;

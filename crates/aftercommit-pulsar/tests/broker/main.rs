@@ -1,4 +1,4 @@
-//! Against the shared Pulsar server, and nodes of one's own where the server itself must be another.
+//! Tests against the shared Pulsar server, and against private nodes where they need other server settings.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod faults;

@@ -32,7 +32,7 @@ fn partition(receipt: &aftercommit_core::Receipt) -> u32 {
 
 #[tokio::test]
 async fn keys_choose_the_partition_that_java_clients_choose() {
-    // String.hashCode() & Integer.MAX_VALUE, as Java answers it.
+    // Java's `String.hashCode() & Integer.MAX_VALUE`.
     const HASHES: [(&[u8], u32); 5] = [
         (b"a", 97),
         (b"order-1001", 708_180_863),
@@ -143,7 +143,7 @@ async fn a_topic_that_wants_a_schema_refuses_and_harms_no_other() {
     operate(move |operator| operator.delete_namespace(&namespace)).await;
 }
 
-/// A topic with a schema, in a namespace where whoever publishes to such a one must have it.
+/// A topic with a schema, in a namespace that enforces schemas for producers.
 async fn with_schema() -> (String, String) {
     let namespace = format!("public/{}", unique("schema"));
     let name = format!("{namespace}/orders");
@@ -201,7 +201,7 @@ async fn a_full_topic_refuses_for_now() {
     };
     let (later, reason) = tokio::time::timeout(PATIENCE, full).await.expect("it is full");
     assert!(later && reason.contains("is full"), "{reason}");
-    // Repaired: there is room.
+    // The quota has room again.
     let name = topic.0.clone();
     operate(move |operator| operator.remove_from_topic(&name, "backlogQuota")).await;
     let before = topic.count().await;
@@ -237,7 +237,7 @@ async fn a_limit_that_comes_later_refuses_one_message_and_harms_no_other() {
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
     let name = topic.0.clone();
     operate(move |operator| operator.set_on_topic(&name, "maxMessageSize", &json!(2000))).await;
-    // The publisher still knows the topic as it was.
+    // The publisher still has the old limit cached.
     let body = |number: u32| vec![7; if number == 20 { 5000 } else { 900 }];
     let sending = (0..50).map(|number| send(&*publisher, topic.to(), Message::new(body(number))));
     for (number, answer) in join_all(sending).await.into_iter().enumerate() {
@@ -258,7 +258,7 @@ async fn a_limit_that_comes_later_refuses_one_message_and_harms_no_other() {
 async fn what_is_over_our_own_limit_is_not_sent_and_what_is_at_it_is_kept() {
     let topic = Topic::new("large", None).await;
     let publisher = publisher().await;
-    // 1 KiB is left for what brokers add, and each message has 256 bytes for what is said of it.
+    // 1 KiB is reserved for broker overhead, and 256 bytes per message for metadata.
     let largest = 5_242_880 - 1024 - 256;
     let body = |bytes: usize| Message::new(vec![7; bytes]);
     let answer = send(&*publisher, topic.to(), body(largest + 1)).await;
@@ -318,7 +318,7 @@ async fn an_unloaded_topic_keeps_one_copy_at_most_of_what_was_in_flight() {
     topic.end().await;
 }
 
-/// Pulsar would take it and keep it for nobody.
+/// Pulsar would accept the message and retain it for no subscription.
 #[tokio::test]
 async fn what_is_moved_to_a_place_without_its_subscription_is_refused() {
     let broker = broker(config()).await;
@@ -344,7 +344,7 @@ async fn what_is_moved_to_a_place_without_its_subscription_is_refused() {
         publisher.publish(what()).await.unwrap();
     }
     let mut letters = broker.dead_letters(&subscription).await.unwrap();
-    // The first one went with its subscription; of the refused ones the broker had taken one.
+    // The first message was deleted with its subscription; the broker had accepted one of the refused ones.
     let found = many(&mut letters, 1).await;
     assert_eq!(found[0].message.body.as_deref(), Some(&b"letter"[..]));
 }

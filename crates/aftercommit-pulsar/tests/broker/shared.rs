@@ -33,7 +33,7 @@ pub(crate) async fn publisher() -> Box<dyn Publisher> {
     broker(config()).await.publisher().await.unwrap()
 }
 
-/// A client of the library itself, for what is done and seen by others.
+/// A plain client of the library, standing in for other applications.
 pub(crate) async fn client() -> pulsar::Pulsar<pulsar::TokioExecutor> {
     let url = xtask::services::pulsar::url().unwrap();
     let url = url.split('?').next().unwrap();
@@ -44,7 +44,7 @@ pub(crate) fn unique(what: &str) -> String {
     format!("test.{what}.{}", uuid::Uuid::new_v4().simple())
 }
 
-/// Does something that blocks with the operator's hand.
+/// Runs a blocking administrative operation.
 pub(crate) async fn operate<T: Send + 'static>(
     act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
 ) -> T {
@@ -53,7 +53,7 @@ pub(crate) async fn operate<T: Send + 'static>(
     acted.unwrap_or_else(|error| panic!("{error}\n{START}"))
 }
 
-/// A topic that the operator made, gone at the end of the test.
+/// A topic created by the operator and deleted at the end of the test.
 pub(crate) struct Topic(pub(crate) String);
 
 impl Topic {
@@ -75,13 +75,13 @@ impl Topic {
         Destination::new(&self.0)
     }
 
-    /// How many messages were kept, from outside.
+    /// How many messages the broker has stored.
     pub(crate) async fn count(&self) -> u64 {
         let topic = self.0.clone();
         operate(move |operator| operator.backlog(&topic, KEEPER)).await.entries
     }
 
-    /// The bodies in the order in which they were kept.
+    /// The bodies, in stored order.
     pub(crate) async fn bodies(&self) -> Vec<String> {
         let topic = self.0.clone();
         operate(move |operator| {
@@ -133,8 +133,7 @@ pub(crate) fn refused(answer: Result<Receipt, PublishError>) -> (bool, String) {
     }
 }
 
-/// Publishes until it is taken, and answers how many copies there are at most. Only what may pass may come in
-/// between.
+/// Publishes until the message is accepted, allowing only transient failures. Returns the maximum number of copies.
 pub(crate) async fn send_again(publisher: &dyn Publisher, to: &Destination, body: &'static str) -> u64 {
     let again = async {
         let mut copies = 1;

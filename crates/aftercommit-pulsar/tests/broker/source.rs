@@ -1,4 +1,4 @@
-//! A source against a node that works.
+//! A source against a healthy node.
 
 mod again;
 mod batches;
@@ -33,7 +33,7 @@ async fn what_is_acked_does_not_come_again() {
         for answer in ack_all(many(&mut source, 20).await).await {
             assert_eq!(answer.unwrap(), Settled::Confirmed);
         }
-        // Nothing is flushed by this: what was answered holds.
+        // This flushes nothing, so the confirmed acknowledgements must already have been applied.
         drop(source);
         topic.until_entries(0).await;
         let mut source = topic.source_by(config, 50).await;
@@ -118,7 +118,7 @@ async fn no_more_than_the_prefetch_is_out_over_all_partitions() {
     assert!(all_within(&mut source, SILENCE).await.is_empty());
 }
 
-/// One message after the other, each only after the answer to the one before.
+/// Settles one message at a time, waiting for each confirmation.
 #[tokio::test]
 async fn a_backlog_is_read_to_its_end_in_single_steps() {
     for batch in [None, Some(1000)] {
@@ -137,7 +137,7 @@ async fn a_backlog_is_read_to_its_end_in_single_steps() {
         }
         source.close().await.unwrap();
         topic.until_entries(0).await;
-        // How many it is hangs on how long the broker takes to answer; not on how many there are, at first 1900.
+        // The number depends on the broker's latency, not on the backlog, which starts at 1900.
         assert!(most <= 1000, "{most} messages were in memory with a prefetch of 10");
     }
 }
@@ -201,7 +201,7 @@ async fn what_a_closed_source_had_goes_to_another_at_once() {
     let began = Instant::now();
     first.close().await.unwrap();
     assert_eq!(numbers(&many(&mut second, 50).await), numbers(&out));
-    // Else it would have them for as long as its connection lives.
+    // Otherwise it would hold them for as long as its connection lives.
     assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
 }
 

@@ -1,4 +1,4 @@
-//! Topics of one's own on a real node, and producers of somebody else.
+//! Private topics on a real node, and producers that stand in for other applications.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -32,7 +32,7 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    /// On the node that tests share.
+    /// On the shared node.
     pub(crate) async fn new(what: &str, partitions: Option<u32>) -> Self {
         Self::on(Server::shared().await.unwrap(), what, partitions).await
     }
@@ -73,7 +73,7 @@ impl Topic {
         Pulsar::connect(config).await.unwrap().source(&self.subscription(prefetch)).await.unwrap()
     }
 
-    /// As soon as the broker lets one in, and answers within the time that this configuration gives it.
+    /// Retries until the broker admits the consumer within the configured timeouts.
     pub(crate) async fn opened_by(&self, config: Config, prefetch: u16) -> Box<dyn Source> {
         let subscription = self.subscription(prefetch);
         let opening = async {
@@ -94,7 +94,7 @@ impl Topic {
         self.publish_by(numbers, ProducerOptions::default()).await;
     }
 
-    /// Publishes these numbers in batches of so many.
+    /// Publishes these numbers in batches of the given size.
     pub(crate) async fn publish_batches(&self, numbers: std::ops::Range<usize>, size: u32) {
         let compression = Some(Compression::Lz4(CompressionLz4::default()));
         let options = ProducerOptions { batch_size: Some(size), compression, ..ProducerOptions::default() };
@@ -128,7 +128,7 @@ impl Topic {
         self.operate(|operator, name| operator.backlog(name, SUBSCRIPTION)).await.entries
     }
 
-    /// Until the broker knows of so many entries that are not acknowledged.
+    /// Waits until the broker reports this many unacknowledged entries.
     pub(crate) async fn until_entries(&self, count: u64) {
         until("the backlog to change", async || self.entries().await == count).await;
     }
@@ -152,7 +152,7 @@ client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if 
     assert!(in_time(command.status()).await.unwrap().success(), "the Python client failed");
 }
 
-/// Fails the test if this does not come true.
+/// Fails the test unless the condition becomes true.
 pub(crate) async fn until(what: &str, is: impl AsyncFn() -> bool) {
     let looking = async {
         while !is().await {
@@ -166,7 +166,7 @@ pub(crate) async fn in_time<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(PATIENCE, future).await.expect("nothing within the time allowed")
 }
 
-/// Exactly so many deliveries.
+/// Receives exactly this many deliveries.
 pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut all = Vec::new();
     while all.len() < count {
@@ -175,7 +175,7 @@ pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Deli
     all
 }
 
-/// What comes as long as something comes within this time.
+/// Receives until nothing arrives for this long.
 pub(crate) async fn all_within(source: &mut Box<dyn Source>, silence: Duration) -> Vec<Delivery> {
     let mut all = Vec::new();
     while let Ok(batch) = tokio::time::timeout(silence, source.recv(1000)).await {
@@ -198,7 +198,7 @@ pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     in_time(delivery.into_acker().ack()).await
 }
 
-/// All at once, as the consumer core settles a batch.
+/// Settles concurrently, as the inbox consumer does for a batch.
 pub(crate) async fn ack_all(deliveries: Vec<Delivery>) -> Vec<Result<Settled, SettleError>> {
     futures_util::future::join_all(deliveries.into_iter().map(ack)).await
 }

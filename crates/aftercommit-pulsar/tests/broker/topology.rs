@@ -158,25 +158,25 @@ async fn settings_that_lose_messages_are_found() {
                            "maxInactiveDurationSeconds": 1000, "deleteWhileInactive": true});
     let delayed = |active: bool, most: u32| json!({"tickTime": 1000, "active": active, "maxDeliveryDelayInMillis": most});
     let cases: [(&String, &str, Value, Severity, &str); 13] = [
-        (source, "messageTTL", json!(3600), Severity::Warn, "live for 1 h"),
+        (source, "messageTTL", json!(3600), Severity::Warn, "expire after 1 h"),
         (source, "backlogQuota", eviction.clone(), Severity::Refuse, "consumer_backlog_eviction"),
-        (source, "inactiveTopicPolicies", caught_up.clone(), Severity::Refuse, "removed with its"),
+        (source, "inactiveTopicPolicies", caught_up.clone(), Severity::Refuse, "deleted with its"),
         (
             source,
             "retention",
             json!({"retentionTimeInMinutes": -1, "retentionSizeInMB": -1}),
             Severity::Warn,
-            "inbox knows them for 7 d",
+            "inbox remembers them for 7 d",
         ),
         (source, "maxUnackedMessagesOnConsumer", json!(19), Severity::Warn, "prefetch is 20"),
-        (source, "maxUnackedMessagesOnSubscription", json!(19), Severity::Warn, "all members together"),
+        (source, "maxUnackedMessagesOnSubscription", json!(19), Severity::Warn, "all consumers together"),
         (retry, "messageTTL", json!(1800), Severity::Refuse, "some wait up to 33 min"),
         (retry, "backlogQuota", eviction.clone(), Severity::Refuse, "consumer_backlog_eviction"),
-        (retry, "delayedDelivery", delayed(false, 0), Severity::Warn, "switched off"),
+        (retry, "delayedDelivery", delayed(false, 0), Severity::Warn, "is disabled"),
         (retry, "delayedDelivery", delayed(true, 60_000), Severity::Refuse, "longer than 1 min"),
-        (dead, "messageTTL", json!(86_400), Severity::Warn, "live for 1 d"),
+        (dead, "messageTTL", json!(86_400), Severity::Warn, "expire after 1 d"),
         (dead, "backlogQuota", eviction, Severity::Refuse, "consumer_backlog_eviction"),
-        (dead, "inactiveTopicPolicies", caught_up, Severity::Refuse, "removed with its"),
+        (dead, "inactiveTopicPolicies", caught_up, Severity::Refuse, "deleted with its"),
     ];
     for (topic, policy, value, severity, what) in cases {
         let name = topic.clone();

@@ -11,7 +11,7 @@ use aftercommit_conformance::broker::{self, BrokerFixture};
 use aftercommit_conformance::trial::{self, Trial};
 use aftercommit_pulsar::SubscriptionType;
 
-/// What the subscription's type makes a difference for.
+/// The tests that depend on the subscription type.
 const BY_TYPE: [&str; 3] = ["delivery::", "settle::", "connection::"];
 
 fn main() -> ExitCode {

@@ -1,4 +1,4 @@
-//! Pulsar nodes: one that the trials of a binary share, and one for each that hurts its own.
+//! Pulsar nodes: one that the tests of a binary share, and one for each test that disrupts its node.
 #![allow(dead_code, reason = "included by binaries of which none needs all of it")]
 
 use std::collections::VecDeque;
@@ -12,17 +12,17 @@ use aftercommit_pulsar::{Config, connect};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions, Operator, Proxied};
 
-/// More than trials run at once, two members each; a trial gives its listeners back.
+/// Enough for all concurrent tests with two consumers each. Each test returns its listeners.
 const LISTENERS: usize = 24;
 
-/// How long a broker may take from its start until it serves quickly.
+/// How long a broker may take to start and warm up.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// How long anything may take that is asked of a broker, where a test does not say.
+/// The default timeout for broker requests.
 const ANSWERED: Duration = Duration::from_secs(30);
 
-/// The bookie takes as much as brokers let in: else they try for ever to store a message of the largest size. A member whose
-/// connection is silent is missed within ten seconds, not sixty, until which it keeps what it had: longer than a trial waits.
+/// The bookie must accept whatever the broker accepts, or the broker retries a message of the maximum size forever. An
+/// unresponsive consumer is detected within ten seconds instead of sixty, which would outlast a test.
 const SETTINGS: &str = "nettyMaxFrameSizeBytes=5253120\nkeepAliveIntervalSeconds=5";
 
 pub(crate) struct Server {
@@ -32,14 +32,14 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The node that is started by the first trial that asks. It ends with this process.
+    /// The shared node, started on first use. It ends with this process.
     pub(crate) async fn shared() -> Result<Arc<Self>, BoxError> {
         static SHARED: OnceLock<Result<Arc<Server>, String>> = OnceLock::new();
         let start = || Self::start(LISTENERS).map(Arc::new);
         spawn_blocking(move || SHARED.get_or_init(start).clone().map_err(Into::into)).await?
     }
 
-    /// One that may be stopped, killed and frozen.
+    /// A private node that may be stopped, killed and frozen.
     pub(crate) async fn own() -> Result<Arc<Self>, BoxError> {
         Ok(Arc::new(spawn_blocking(|| Self::start(2)).await??))
     }
@@ -55,7 +55,7 @@ impl Server {
         self.node.url()
     }
 
-    /// Looks or acts from outside.
+    /// Runs an administrative operation.
     pub(crate) async fn operate<T: Send + 'static>(
         self: &Arc<Self>,
         act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
@@ -64,7 +64,7 @@ impl Server {
         Ok(spawn_blocking(move || act(&server.operator)).await??)
     }
 
-    /// Does something to the node itself.
+    /// Runs an operation on the node's process.
     pub(crate) async fn does(
         self: &Arc<Self>,
         act: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
@@ -73,7 +73,7 @@ impl Server {
         Ok(spawn_blocking(move || act(&server.node)).await??)
     }
 
-    /// A way to the node with proxies of one's own.
+    /// A route to the node through private proxies.
     pub(crate) fn way(self: &Arc<Self>) -> Result<Way, BoxError> {
         let listener = self.free().pop_front().ok_or("more trials at once than listeners")?;
         let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -89,8 +89,7 @@ impl Server {
     }
 }
 
-/// On a busy machine, answers come later than the defaults allow: a publish would be open, and a source would
-/// begin anew and have everything again.
+/// Longer timeouts. With the defaults, a busy machine would cause unknown publishes, reconnects and redeliveries.
 pub(crate) fn with_time(config: Config) -> Config {
     config
         .with_connect_timeout(ANSWERED)
@@ -100,7 +99,7 @@ pub(crate) fn with_time(config: Config) -> Config {
         .expect("settings that are allowed")
 }
 
-/// Starts a node, and waits until it serves quickly. It is called where blocking is allowed.
+/// Starts a node and warms it up. Blocks.
 pub(crate) fn started(options: NodeOptions<'_>) -> Result<Node, String> {
     let node = Node::start(options)
         .map_err(|error| format!("no private Pulsar node: {error}; `cargo xtask setup` installs Pulsar"))?;
@@ -108,8 +107,7 @@ pub(crate) fn started(options: NodeOptions<'_>) -> Result<Node, String> {
     Ok(node)
 }
 
-/// The first topic, producer and consumer of a broker that has just started take their time, on a busy machine longer
-/// than any deadline of a trial.
+/// A new broker's first topic, producer and consumer are slow, on a busy machine slower than any test's deadline.
 fn warm(node: &Node) -> Result<(), BoxError> {
     let config = Config::new(&node.url())?.with_connect_timeout(PATIENCE)?;
     let mut config = config.with_publish_deadline(PATIENCE)?.with_request_timeout(PATIENCE)?;
@@ -159,7 +157,7 @@ impl Way {
 
 impl Drop for Way {
     fn drop(&mut self) {
-        // The port is free before another trial takes it.
+        // The port must be free before another test takes it.
         self.proxies = None;
         self.server.free().push_back(self.listener);
     }

@@ -22,7 +22,7 @@ use super::server::{Server, Way};
 
 /// Long enough for a busy broker that loads the topic first.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Where publishes get no answer, and take as long.
+/// For tests whose publishes get no receipt and wait for the whole deadline.
 const SHORT_DEADLINE: Duration = Duration::from_secs(15);
 const LARGEST: usize = 2 << 20;
 const PARTITIONS: u64 = 3;
@@ -50,14 +50,15 @@ impl BrokerFixture for Fixture {
             .with_partitions_refresh(Duration::from_millis(500))?
             .with_probe(Duration::from_millis(500))?
             .with_publish_deadline(deadline)?
-            // Longer, so that a publish without an answer is seen before the source notices and begins anew.
+            // Longer, so that a publish times out before the source notices and reconnects.
             .with_request_timeout(deadline + Duration::from_secs(10))?
             .with_max_message_size(LARGEST)?;
         let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let quiet = match self.subscription_type {
-            // A broker waits a second before a new active member gets what another one may still be at.
+            // The broker waits a second before it gives a new active consumer messages that the old one may still be
+            // handling.
             SubscriptionType::Failover => Duration::from_secs(2),
-            // A busy one hands out anew what a member had only after a while.
+            // A busy broker is slow to redeliver a consumer's messages.
             _ => Duration::from_secs(1),
         };
         Ok(Arc::new(PulsarStage {
@@ -104,7 +105,7 @@ impl PulsarStage {
         format!("{}.{topic}", self.name)
     }
 
-    /// Who is subscribed to what this stage knows of, and since when.
+    /// The consumers of this stage's subscriptions, with their connection times.
     async fn members(&self) -> Result<HashSet<(String, String)>, BoxError> {
         let known = self.subscriptions.lock().unwrap().clone();
         let look = move |operator: &Operator| {
@@ -112,7 +113,7 @@ impl PulsarStage {
             for (subscription, partition) in known.iter().flat_map(|it| (0..PARTITIONS).map(move |n| (it, n)))
             {
                 let topic = format!("{}-partition-{partition}", subscription.source);
-                // A topic that is not there has no members.
+                // A missing topic has no consumers.
                 let found = operator.consumers(&topic, subscription.consumer.as_str()).unwrap_or_default();
                 members
                     .extend(found.into_iter().map(|it| (format!("{topic} {}", it.name), it.connected_since)));
@@ -123,7 +124,7 @@ impl PulsarStage {
     }
 }
 
-/// Whether Pulsar's own field cannot say all of it.
+/// Whether Pulsar's event time cannot represent it exactly.
 fn is_finer(at: &OffsetDateTime) -> bool {
     !at.nanosecond().is_multiple_of(1_000_000) || !at.offset().is_utc()
 }
@@ -173,17 +174,17 @@ impl Stage for PulsarStage {
         self.deadline
     }
 
-    /// What waits in memory where nothing is settled, as the README says it: the library takes `full` messages of each
-    /// partition; each sign of life brings so many to the shelf, every half second up to the prefetch and twice what
-    /// the broker sends ahead, later ever more seldom: a round goes beyond that, and others follow within seconds.
+    /// The messages buffered while nothing is settled (see `docs/pulsar.md`). The library holds `full` messages per
+    /// partition, and each probe drains them into the buffer. Probes run every half second up to the prefetch plus
+    /// twice the permits, then ever less often: one round exceeds that bound, and others follow within seconds.
     fn ahead(&self, prefetch: u64) -> u64 {
         let permits = (prefetch / PARTITIONS).max(1);
         let full = 2 * permits + 2;
         prefetch + 2 * permits + 5 * PARTITIONS * full
     }
 
-    /// Headers are texts, one of a name; of null an empty one is left. The envelope's fields travel as properties, a time in
-    /// UTC without microseconds in Pulsar's own field.
+    /// Headers become text, one per name, and null becomes empty. Envelope fields are carried as properties, except
+    /// that a UTC time in whole milliseconds uses Pulsar's event time.
     fn expected(&self, sent: &Message) -> Message {
         let mut expected = sent.clone();
         let mut headers = Headers::new();
@@ -222,7 +223,7 @@ impl Stage for PulsarStage {
         LARGEST + 1
     }
 
-    /// The broker measures backlogs once in a while only, and lets publishers in until then.
+    /// The broker measures backlogs only periodically, and accepts publishes until then.
     async fn full(&self) -> Result<Destination, BoxError> {
         let topic = self.topic("full");
         let name = topic.clone();
@@ -249,9 +250,9 @@ impl Stage for PulsarStage {
         Ok(())
     }
 
-    /// Returns when all have found out, which nobody tells but that they are subscribed anew: those who go on before that
-    /// do so with what is not theirs any more, and do not know it. Those who died while the network was down never do,
-    /// though the broker may still count them as members.
+    /// Returns once all consumers have resubscribed, the only sign that they have noticed. Until then they unknowingly
+    /// work on deliveries that they have lost. Consumers that died while the network was down never resubscribe,
+    /// although the broker may still list them.
     async fn lose(&self) -> Result<(), BoxError> {
         let down = self.down.load(Ordering::Relaxed);
         let before = if down { HashSet::new() } else { self.members().await? };

@@ -1,8 +1,8 @@
-//! The socket under lapin.
+//! The socket underneath lapin.
 //!
-//! lapin lets us bring our own stream, and we need one for four things that it does not do: end a
-//! connection attempt or a dead connection at once, turn off Nagle's algorithm, know which publishes
-//! were returned, and survive frames that lapin's parser dies of ([`filter`]).
+//! A custom stream adds four things that lapin lacks: aborting a connection attempt or a dead connection immediately,
+//! disabling Nagle's algorithm, identifying returned publishes, and surviving frames that crash lapin's parser
+//! ([`filter`]).
 
 mod filter;
 mod runtime;

@@ -1,4 +1,4 @@
-//! URLs as configuration. No error here repeats what it was given: it may contain a password.
+//! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a password.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         _ => return Err(invalid(WHAT, "it must start with amqp:// or amqps://")),
     };
     if url.cannot_be_a_base() || url.fragment().is_some() {
-        return Err(invalid(WHAT, "it must look like amqp://user:password@host:port/vhost"));
+        return Err(invalid(WHAT, "expected amqp://user:password@host:port/vhost"));
     }
     let port = url.port().unwrap_or(if tls { 5671 } else { 5672 });
     let mut config = Config::at(host(&url, WHAT)?, port, tls);
@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     }
     if let Some(vhost) = url.path().strip_prefix('/') {
         if vhost.contains('/') {
-            return Err(invalid(WHAT, "a / in the virtual host is written %2f"));
+            return Err(invalid(WHAT, "a / in the virtual host must be written as %2f"));
         }
         config.vhost = decoded(vhost, WHAT)?;
     }
@@ -83,26 +83,26 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
                 let not_boolean = |_| invalid("assume_no_delivery_limit", "it must be true or false");
                 config.assume_no_delivery_limit = value.parse().map_err(not_boolean)?;
             }
-            // The key alone: a password may have slipped into a value.
+            // Report only the key: the value may be a misplaced password.
             other => return Err(invalid("the RabbitMQ URL", format!("unknown query key {other:?}"))),
         }
     }
     match (certificate, key) {
         (Some(certificate), Some(key)) => Ok(config.with_client_certificate(certificate, key)),
         (None, None) => Ok(config),
-        _ => Err(invalid("the RabbitMQ URL", "certfile and keyfile go together")),
+        _ => Err(invalid("the RabbitMQ URL", "certfile and keyfile must be set together")),
     }
 }
 
 fn number(what: &'static str, value: &str) -> Result<u64, ConfigError> {
-    value.parse().map_err(|_| invalid(what, "it is not a whole number"))
+    value.parse().map_err(|_| invalid(what, "it must be a whole number"))
 }
 
 fn sasl(value: &str) -> Result<Sasl, ConfigError> {
     match value.to_ascii_lowercase().as_str() {
         "plain" => Ok(Sasl::Plain),
         "external" => Ok(Sasl::External),
-        _ => Err(invalid("auth_mechanism", "it is neither plain nor external")),
+        _ => Err(invalid("auth_mechanism", "it must be plain or external")),
     }
 }
 
@@ -110,7 +110,7 @@ fn queue_type(value: &str) -> Result<QueueType, ConfigError> {
     match value {
         "quorum" => Ok(QueueType::Quorum),
         "classic" => Ok(QueueType::Classic),
-        _ => Err(invalid("queue_type", "it is neither quorum nor classic")),
+        _ => Err(invalid("queue_type", "it must be quorum or classic")),
     }
 }
 
@@ -121,7 +121,7 @@ pub(super) fn management(text: &str, config: &Config) -> Result<Management, Conf
         return Err(invalid(WHAT, "it must start with http:// or https://"));
     }
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(invalid(WHAT, "it must have neither query nor fragment"));
+        return Err(invalid(WHAT, "it must not have a query or a fragment"));
     }
     let user = match url.username() {
         "" => config.user.clone(),
@@ -131,7 +131,7 @@ pub(super) fn management(text: &str, config: &Config) -> Result<Management, Conf
         None => config.password.clone(),
         Some(password) => Secret::new(decoded(password, WHAT)?),
     };
-    // Both fail only for URLs that cannot have a user, and http has one.
+    // These fail only for schemes without credentials, which http is not.
     let _ = url.set_username("");
     let _ = url.set_password(None);
     Ok(Management { base: url.as_str().trim_end_matches('/').to_owned(), user, password })

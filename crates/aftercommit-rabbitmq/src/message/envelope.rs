@@ -1,4 +1,4 @@
-//! Envelope fields that travel as headers, with what AMQP has besides: a timestamp property, and no place for a key.
+//! Envelope fields that are carried in headers. AMQP adds a timestamp property and has no message key.
 
 use aftercommit_core::envelope::{self, header};
 use aftercommit_core::{Headers, Message};
@@ -14,8 +14,7 @@ pub(super) fn read(message: &mut Message) {
     message.key = key(&message.headers);
 }
 
-/// Writes the fields that the headers do not say already. A header that says the same in another
-/// type keeps its type.
+/// Writes the fields that the headers do not contain yet. A header with an equal value of another type keeps its type.
 pub(super) fn write(message: &Message, headers: &mut Headers) {
     envelope::write(message, headers);
     if let Some(at) = message.occurred_at

@@ -6,7 +6,7 @@ use lapin::types::ShortString;
 use super::value::table_in;
 use super::{envelope, is_command, native, own};
 
-/// A delivery as a message. `raw_id` is the id as the wire had it where that was not text.
+/// Converts a delivery to a message. `raw_id` holds the original bytes of an id that is not UTF-8.
 pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>) -> Message {
     let properties = &delivery.properties;
     let mut headers = properties.headers().as_ref().map(table_in).unwrap_or_default();

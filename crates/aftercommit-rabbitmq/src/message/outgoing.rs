@@ -6,32 +6,32 @@ use lapin::types::ShortString;
 use super::value::{short, table_len, table_out};
 use super::{envelope, is_command, native, own};
 
-/// A message ready to be written: every length is checked, so that nothing in the client panics or
-/// makes the broker close the channel.
+/// A message that is ready to send. All lengths are validated, so lapin does not panic and the broker does not close
+/// the channel.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(crate) exchange: ShortString,
     pub(crate) routing_key: ShortString,
     pub(crate) properties: BasicProperties,
     pub(crate) body: Bytes,
-    /// The bytes of the content header frame's payload.
+    /// The size of the content header frame's payload.
     pub(crate) header_len: usize,
 }
 
-/// Why a message has no form in AMQP.
+/// Why a message cannot be represented in AMQP.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unsendable {
-    #[error("{what} has {found} bytes, the most is 255")]
+    #[error("{what} has {found} bytes; the maximum is 255")]
     TooLong { what: &'static str, found: usize },
-    #[error("the header {0:?} commands the broker")]
+    #[error("the header {0:?} is interpreted by the broker and cannot be published")]
     Command(String),
     #[error("headers are nested more than 64 deep")]
     TooDeep,
-    #[error("AMQP has no header value like {0}")]
+    #[error("AMQP cannot represent the header value {0}")]
     Kind(String),
 }
 
-/// Maps a message to AMQP under this nonce.
+/// Converts a message to AMQP and tags it with `nonce`.
 pub(crate) fn prepare(outgoing: &Outgoing, nonce: &str) -> Result<Prepared, Unsendable> {
     let message = &outgoing.message;
     let exchange = short(&outgoing.destination.name, "the exchange's name")?;
@@ -89,8 +89,7 @@ fn text_id(message: &Message) -> Option<&str> {
 
 type Set = fn(BasicProperties, ShortString) -> BasicProperties;
 
-/// The properties that are short texts. A native property that is not a text is another product's
-/// and not ours to restore.
+/// The short-string properties. A native property that is not text comes from another broker and is skipped.
 fn texts(message: &Message) -> [(Option<&str>, &'static str, Set); 8] {
     let native = |name| message.native.get(name).and_then(HeaderValue::as_str);
     [

@@ -16,8 +16,7 @@ use super::value::table_len;
 use super::{Prepared, own};
 use crate::client::wire::parse_headers;
 
-/// Moves the headers that are not ours to the body, if this is a copy that cannot fit a frame with `room` bytes of payload
-/// otherwise.
+/// Moves the application's headers into the body if this is a copy whose headers cannot otherwise fit in `room` bytes.
 pub(crate) fn pack(prepared: &mut Prepared, room: usize) {
     let Some(table) = prepared.properties.headers() else { return };
     let select = |keep: fn(&str) -> bool| -> FieldTable {

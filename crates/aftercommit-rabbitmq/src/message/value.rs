@@ -1,4 +1,4 @@
-//! Header values ↔ AMQP field values.
+//! Converts between header values and AMQP field values.
 
 use aftercommit_core::{HeaderValue, Headers};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ fn value_in(value: &AMQPValue) -> HeaderValue {
     }
 }
 
-/// Tables and arrays inside each other: as many as our source takes in. lapin writes them recursively.
+/// The maximum nesting of tables and arrays, the same as for incoming messages. lapin writes them recursively.
 const MAX_DEPTH: usize = 64;
 
 pub(super) fn table_out(headers: &Headers) -> Result<FieldTable, Unsendable> {
@@ -68,7 +68,7 @@ fn value_out(value: &HeaderValue, depth: usize) -> Result<AMQPValue, Unsendable>
             AMQPValue::DecimalValue(DecimalValue { scale: *scale, value: *value })
         }
         HeaderValue::Text(v) => AMQPValue::LongString(LongString::from(v.to_vec())),
-        // A short string has no type letter on RabbitMQ's wire.
+        // RabbitMQ's field tables have no type tag for short strings.
         HeaderValue::ShortText(v) => AMQPValue::LongString(LongString::from(v.as_str())),
         HeaderValue::Bytes(v) => AMQPValue::ByteArray(v.to_vec().into()),
         HeaderValue::Timestamp(v) => AMQPValue::Timestamp(*v),
@@ -82,12 +82,12 @@ fn value_out(value: &HeaderValue, depth: usize) -> Result<AMQPValue, Unsendable>
     })
 }
 
-/// AMQP's short string, which lapin builds with a panic where it is too long.
+/// Builds an AMQP short string. lapin's `From` conversion panics if the text is too long.
 pub(crate) fn short(text: &str, what: &'static str) -> Result<ShortString, Unsendable> {
     ShortString::try_new(text).map_err(|_| Unsendable::TooLong { what, found: text.len() })
 }
 
-/// The bytes that a table takes on the wire, its length included.
+/// The encoded size of a table, including its length prefix.
 pub(super) fn table_len(table: &FieldTable) -> usize {
     4 + table.into_iter().map(|(name, value)| 1 + name.as_str().len() + value_len(value)).sum::<usize>()
 }

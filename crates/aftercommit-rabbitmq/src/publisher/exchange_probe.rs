@@ -1,8 +1,8 @@
-//! Looks whether an exchange is there: the broker answers a publish to a missing one by closing the channel under all others.
+//! Checks that an exchange exists. A publish to a missing one closes the channel and fails all publishes in flight.
 //!
-//! It closes the channel of a look as well. lapin keeps the reason under the channel's number and tells it to the next channel
-//! that has the number, once all have been in use: none opens any more on such a connection. So a connection is replaced before
-//! that.
+//! A failed check closes its own channel too. lapin stores the error under the channel number and reports it to the
+//! next channel with that number, so no channel can be opened once the numbers wrap around. The connection is replaced
+//! before that.
 
 use std::sync::Arc;
 
@@ -26,12 +26,12 @@ struct ProbeClient {
 }
 
 impl ExchangeProbe {
-    /// The first looks are made on this connection.
+    /// Uses `client` for the first checks.
     pub(super) fn new(config: Arc<Config>, client: Arc<Client>) -> Self {
         Self { config, current: Mutex::new(ProbeClient { client, checks: 0 }) }
     }
 
-    /// The inner error is the broker's answer to the look.
+    /// The inner error is the broker's response to the passive declare.
     pub(super) async fn check(&self, exchange: ShortString) -> Result<Result<(), lapin::Error>, BrokerError> {
         let client = self.client().await?;
         client
@@ -45,10 +45,10 @@ impl ExchangeProbe {
     async fn client(&self) -> Result<Arc<Client>, BrokerError> {
         let mut current = self.current.lock().await;
         let connection = current.client.connection();
-        // The other half is for looks side by side and for publishing.
+        // The other half of the channel numbers is reserved for concurrent checks and for publishing.
         if current.checks >= connection.configuration().channel_max() / 2 || !connection.status().connected()
         {
-            let client = Arc::new(Client::open(&self.config, "publisher, looking for exchanges").await?);
+            let client = Arc::new(Client::open(&self.config, "publisher, exchange probe").await?);
             let before = std::mem::replace(&mut *current, ProbeClient { client, checks: 0 });
             if let Some(client) = Arc::into_inner(before.client) {
                 client.close(None).await;
@@ -58,7 +58,7 @@ impl ExchangeProbe {
         Ok(Arc::clone(&current.client))
     }
 
-    /// Ends the connection of the last looks.
+    /// Closes the current connection.
     pub(super) async fn end(&self) {
         self.current.lock().await.client.close(None).await;
     }

@@ -1,4 +1,4 @@
-//! One connection and channel in confirm mode, and what is open on it.
+//! One connection, its confirm-mode channel, and the publishes in flight on it.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
@@ -22,13 +22,13 @@ use crate::config::Config;
 use crate::error::{self, PRODUCT, code, reply_code};
 use crate::message::{Prepared, pack};
 
-/// How long the publishes that are open when the channel ends may take to say so.
+/// How long to wait for the outcomes of in-flight publishes after the channel has closed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The shortest time between two new channels on one connection.
+/// The minimum interval between channel renewals on one connection.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The bytes of a frame beside its payload.
+/// The size of a frame excluding its payload.
 const FRAME_OVERHEAD: usize = 8;
 
 pub(super) struct Lane {
@@ -38,11 +38,11 @@ pub(super) struct Lane {
     channel: Channel,
     events: Pin<Box<dyn Stream<Item = Event> + Send + Sync>>,
     in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = Step> + Send>>>,
-    /// Exchanges that were there when they were looked for.
+    /// Exchanges that existed when they were probed.
     known: HashSet<ShortString>,
-    /// Publishes to exchanges that are being looked for.
+    /// Publishes that wait for the probe of their exchange.
     waiting: HashMap<ShortString, Vec<Command>>,
-    /// When a new channel was last asked for.
+    /// When a new channel was last requested.
     renewed: Option<Instant>,
 }
 
@@ -55,7 +55,7 @@ enum Step {
 impl Lane {
     pub(super) async fn open(config: &Arc<Config>) -> Result<Self, BrokerError> {
         let client = Arc::new(Client::open(config, "publisher").await?);
-        // Before the first publish: an event without a listener is dropped.
+        // Subscribe before the first publish: lapin drops events that have no listener.
         let events = Box::pin(client.connection().events_listener());
         let channel = open_confirm_channel(config, &client).await?;
         Ok(Self {
@@ -75,17 +75,17 @@ impl Lane {
         self.channel.status().connected()
     }
 
-    /// Whether the broker asked publishers to stop.
+    /// Whether the broker has blocked this connection because of a resource alarm.
     pub(super) fn is_blocked(&self) -> bool {
         self.client.connection().status().blocked()
     }
 
-    /// How many publishes have no answer.
+    /// How many publishes have no outcome yet.
     pub(super) fn in_flight_count(&self) -> usize {
         self.in_flight.len() + self.waiting.values().map(Vec::len).sum::<usize>()
     }
 
-    /// Sends a publish, or first looks whether its exchange is there.
+    /// Sends a publish, after probing its exchange if that is not known yet.
     pub(super) fn take(&mut self, command: Command) {
         let exchange = &command.prepared.exchange;
         if self.known.contains(exchange) {
@@ -99,7 +99,8 @@ impl Lane {
         }
     }
 
-    /// Waits until something has happened and answers what ended. `Err`: the channel has ended.
+    /// Waits for the next event and reports any finished publish to its caller. `Err` means that the channel has
+    /// closed.
     ///
     /// Cancel safe.
     pub(super) async fn step(&mut self, state: &Signal) -> Result<(), String> {
@@ -114,9 +115,9 @@ impl Lane {
         };
         match step {
             Step::Probed(exchange, found) => self.on_probed(exchange, found),
-            // The old one closes itself after its last publish.
+            // The old channel closes itself after its last publish.
             Step::Renewed(Ok(channel)) => self.channel = channel,
-            // What ended the connection is told by the channel there is.
+            // A lost connection is reported through the current channel.
             Step::Renewed(Err(_)) => {}
             Step::Ended(outcome) => match &outcome.result {
                 Ok(confirm) => {
@@ -135,8 +136,8 @@ impl Lane {
         Ok(())
     }
 
-    /// A quorum queue that is full tells the channels that publish to it, which then refuse by themselves. When its limit is taken
-    /// away it tells them nothing: only a new channel asks again.
+    /// Replaces the channel. A full quorum queue notifies its publishing channels, which then reject publishes locally.
+    /// They are not notified when the limit is removed; only a new channel reaches the queue again.
     fn renew(&mut self) {
         if self.renewed.is_some_and(|at| at.elapsed() < RENEWAL_INTERVAL) {
             return;
@@ -178,7 +179,8 @@ impl Lane {
         }
         let found = command.prepared.header_len + FRAME_OVERHEAD;
         if found > max {
-            let reason = format!("properties and headers need a frame of {found} bytes, the most is {max}");
+            let reason =
+                format!("properties and headers need a frame of {found} bytes; the maximum is {max}");
             return command.fail(|destination| PublishError::TooLarge { destination, reason });
         }
         let Command { destination, prepared, nonce, reply } = command;
@@ -192,10 +194,10 @@ impl Lane {
         );
     }
 
-    /// Answers what is open, in a bounded time, and ends the connection.
+    /// Reports the outcomes of in-flight publishes, within a timeout, and closes the connection.
     ///
-    /// A publish that lapin has queued would be written on a closed channel and cost the connection, so
-    /// a lane is never used after its channel.
+    /// A lane never outlives its channel: lapin would write queued publishes to the closed channel, which kills the
+    /// connection.
     pub(super) async fn end(mut self) {
         let mut ended = Vec::new();
         let all = timeout(DRAIN_TIMEOUT, async {
@@ -211,9 +213,9 @@ impl Lane {
             let alone = all && in_flight_at_close == 1 && outcome.was_in_flight_at_close();
             outcome.respond(self.client.captured(), alone);
         }
-        // Who is still without an answer loses the sender of it, and learns so.
+        // Remaining callers notice that their reply sender is dropped.
         self.client.close(Some(&self.channel)).await;
-        // A look that goes on would keep the scout from its end.
+        // A probe in progress holds the lock that ending it needs.
         self.in_flight.clear();
         self.probe.end().await;
     }
@@ -244,7 +246,7 @@ async fn open_confirm_channel(config: &Config, client: &Client) -> Result<Channe
         Ok(Ok(())) => Ok(channel),
         Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
         Err(elapsed) => {
-            let (action, source) = ("turn on confirms in time", Box::new(elapsed));
+            let (action, source) = ("enable publisher confirms within the timeout", Box::new(elapsed));
             Err(BrokerError::Backend { product: PRODUCT, action, source })
         }
     }
@@ -255,7 +257,7 @@ async fn publish(channel: &Channel, prepared: Prepared) -> Result<Confirm, lapin
     let options = BasicPublishOptions { mandatory: true, immediate: false };
     let sent = channel.basic_publish(exchange, routing_key, options, &body, properties).await?;
     Ok(match sent.await? {
-        // Not what lapin pairs with the confirm: that is the first return, whosesoever it was.
+        // Ignore the return that lapin attaches to the confirm: it may belong to another publish.
         Confirmation::Ack(_) => Confirm::Ack,
         Confirmation::Nack(_) => Confirm::Nack,
         Confirmation::NotRequested => Confirm::NotRequested,

@@ -1,4 +1,4 @@
-//! What the broker's reaction to one publish means.
+//! Maps the broker's response to the result of a publish.
 
 use aftercommit_core::{Destination, PublishError, Receipt};
 use tokio::sync::oneshot;
@@ -6,15 +6,15 @@ use tokio::sync::oneshot;
 use crate::client::wire::Captured;
 use crate::error::{code, reason, reply_code};
 
-/// The broker's answer to a publish, before returned messages are looked at.
+/// The broker's confirm, before returns are taken into account.
 pub(super) enum Confirm {
     Ack,
     Nack,
-    /// The channel is not in confirm mode, which cannot be.
+    /// The channel is not in confirm mode. This should never happen.
     NotRequested,
 }
 
-/// A publish whose future has ended.
+/// A completed publish.
 pub(super) struct Outcome {
     pub(super) destination: Destination,
     pub(super) nonce: String,
@@ -23,21 +23,21 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// Whether the broker closed the channel while this publish was open.
+    /// Whether the broker closed the channel while this publish was in flight.
     pub(super) fn was_in_flight_at_close(&self) -> bool {
         self.result.as_ref().is_err_and(|error| reply_code(error).is_some())
     }
 
-    /// Answers the caller, who may have gone. `alone`: no other publish was open.
+    /// Sends the result to the caller. `alone` means that no other publish was in flight.
     pub(super) fn respond(self, captured: &Captured, alone: bool) {
         let Self { destination, nonce, reply, result } = self;
         let returned = captured.take_returned(&nonce);
         let response = match result {
-            // Said and done, whatever became of the channel afterwards.
+            // A return is final, whatever happened to the channel afterwards.
             _ if returned => Err(PublishError::Unroutable { destination }),
             Ok(Confirm::Ack) => Ok(Receipt::new(destination, None)),
             Ok(Confirm::Nack) => {
-                let reason = "negative confirm: a queue is full or failed".to_owned();
+                let reason = "negative confirm: a queue is full or has failed".to_owned();
                 Err(PublishError::Refused { destination, reason, later: true })
             }
             Ok(Confirm::NotRequested) => {
@@ -46,7 +46,7 @@ impl Outcome {
             }
             Err(error) => Err(failed(destination, error, alone)),
         };
-        // A caller whose deadline has passed does not listen any more.
+        // The caller may have timed out.
         let _ = reply.send(response);
     }
 }
@@ -55,7 +55,7 @@ fn failed(destination: Destination, error: lapin::Error, alone: bool) -> Publish
     let reason = reason(&error);
     match reply_code(&error) {
         Some(code) if alone && error.is_amqp_soft_error() => {
-            // 406: a forged user id, a body over the server's limit. The same message fails again.
+            // 406 means a forged user id or a body over the server's limit, so a retry would fail too.
             PublishError::Refused { destination, reason, later: code != code::PRECONDITION_FAILED }
         }
         _ => PublishError::Unknown { destination, reason, source: Some(Box::new(error)) },

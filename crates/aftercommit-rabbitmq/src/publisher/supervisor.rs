@@ -12,10 +12,10 @@ use super::lane::Lane;
 use crate::config::Config;
 use crate::message::Prepared;
 
-/// How many publishes are open at once.
+/// The maximum number of publishes in flight.
 const MAX_IN_FLIGHT: usize = 1024;
 
-/// One publish on its way to the owner.
+/// A publish request sent to the supervisor.
 pub(super) struct Command {
     pub(super) destination: Destination,
     pub(super) prepared: Prepared,
@@ -24,9 +24,9 @@ pub(super) struct Command {
 }
 
 impl Command {
-    /// Answers a publish that was not sent.
+    /// Fails a publish that was not sent.
     pub(super) fn fail(self, error: impl FnOnce(Destination) -> PublishError) {
-        // A caller whose deadline has passed does not listen any more.
+        // The caller may have timed out.
         let _ = self.reply.send(Err(error(self.destination)));
     }
 }
@@ -38,7 +38,7 @@ pub(super) struct Supervisor {
 }
 
 enum End {
-    /// Nobody can publish any more.
+    /// The publisher was dropped.
     Closed,
     Lost(String),
 }
@@ -50,7 +50,7 @@ impl Supervisor {
         Ok(Self { config, state, lane })
     }
 
-    /// Serves until the last publisher is dropped, on one lane after the other.
+    /// Runs until the publisher is dropped, opening a new lane whenever one is lost.
     pub(super) async fn run(self, mut commands: mpsc::Receiver<Command>) {
         let Self { config, state, mut lane } = self;
         let mut backoff = ReconnectBackoff::default();
@@ -65,7 +65,7 @@ impl Supervisor {
             let Some(next) = reopen(&config, &state, &commands, &mut backoff).await else { return };
             lane = next;
             state.set_up();
-            info!("publisher is back");
+            info!("publisher reconnected");
         }
     }
 }
@@ -88,7 +88,7 @@ async fn reopen(
     }
 }
 
-/// Publishes and answers until the channel ends.
+/// Handles publishes until the channel closes.
 async fn serve(
     lane: &mut Lane,
     commands: &mut mpsc::Receiver<Command>,
@@ -100,7 +100,7 @@ async fn serve(
     loop {
         let (blocked, in_flight) = (lane.is_blocked(), lane.in_flight_count());
         if !lane.is_connected() {
-            return End::Lost("the channel has ended".to_owned());
+            return End::Lost("the channel was closed".to_owned());
         }
         tokio::select! {
             biased;
@@ -110,7 +110,7 @@ async fn serve(
                     return End::Lost(reason);
                 }
             }
-            // While the broker blocks us, what is not written yet stays with its caller's deadline.
+            // While the connection is blocked, unsent publishes stay queued, where their deadlines can cancel them.
             command = commands.recv(), if !blocked && in_flight < MAX_IN_FLIGHT => {
                 let Some(command) = command else { return End::Closed };
                 if in_flight == 0 {
@@ -120,9 +120,9 @@ async fn serve(
                     lane.take(command);
                 }
             }
-            // All callers have gone long ago, and the broker owes every answer.
+            // Every caller has timed out, and the broker has confirmed nothing since.
             () = sleep_until(last_progress + stall_timeout), if !blocked && in_flight > 0 => {
-                return End::Lost("the broker does not answer".to_owned());
+                return End::Lost("the broker is unresponsive".to_owned());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Deliveries between the broker and `recv`: those that just came and those that were given back.
+//! Buffers deliveries for `recv`, both new ones and those released for redelivery.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::acker::RabbitAcker;
 
-/// One generation: the channel that deliveries came over. It ends once and for all.
+/// One generation of the subscription: the channel that deliveries arrived on. Once ended, it is never reused.
 #[derive(Debug)]
 pub(crate) struct Generation {
     channel: Channel,
@@ -66,7 +66,7 @@ impl Generation {
     }
 }
 
-/// A delivery that nobody holds.
+/// A delivery with the tag and generation needed to settle it.
 #[derive(Debug)]
 pub(crate) struct Item {
     message: Arc<Message>,
@@ -106,7 +106,7 @@ impl Item {
     }
 }
 
-/// Holds no more than the prefetch: what lies here is unsettled at the broker.
+/// The deliveries that wait for `recv`. All are unacknowledged, so the prefetch bounds their number.
 #[derive(Debug)]
 pub(crate) struct DeliveryBuffer {
     longest: Duration,
@@ -119,7 +119,7 @@ impl DeliveryBuffer {
         Self { longest, waiting: Mutex::default(), changed: Notify::new() }
     }
 
-    /// The longest delay that a delivery may be given back for.
+    /// The maximum delay for which a released delivery is held.
     pub(crate) const fn longest(&self) -> Duration {
         self.longest
     }
@@ -134,10 +134,10 @@ impl DeliveryBuffer {
         self.lock().ready() == 0
     }
 
-    /// Takes a delivery back; `Err` if its line has ended.
+    /// Releases a delivery for redelivery from this buffer. Fails if its generation has ended.
     pub(crate) fn give_back(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
         let mut waiting = self.lock();
-        // Under the lock, since `end` clears the shelf under it.
+        // Checked under the lock, because `end` clears the buffer under it.
         if item.generation.is_ended() {
             return Err(());
         }
@@ -145,7 +145,7 @@ impl DeliveryBuffer {
             Redelivery::Now => Duration::ZERO,
             Redelivery::After(delay) => delay,
         };
-        // It was handed out before now, whatever the broker said when it came.
+        // The consumer has seen it now, whatever the broker's flag was.
         item.redelivered = Redelivered::Yes;
         waiting.hold(item, Instant::now() + delay);
         drop(waiting);
@@ -153,14 +153,14 @@ impl DeliveryBuffer {
         Ok(Settled::Staged)
     }
 
-    /// Ends a line: what it brought and nobody holds is dropped, ackers that are out are lost.
+    /// Ends a generation. Its buffered deliveries are dropped and its outstanding ackers become lost.
     pub(super) fn end(&self, generation: &Generation) {
         let mut waiting = self.lock();
         generation.ended.store(true, Ordering::Release);
         *waiting = Waiting::default();
     }
 
-    /// Waits for deliveries. Cancel safe: nothing is taken before the answer.
+    /// Waits for deliveries. Cancel safe: nothing is removed before it returns.
     pub(super) async fn take(&self, max: usize) -> Vec<Item> {
         loop {
             let due = match self.lock().take(max, Instant::now()) {

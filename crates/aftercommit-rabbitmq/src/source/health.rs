@@ -1,4 +1,4 @@
-//! Detects a quorum queue that has lost its leader or its majority. The broker tells its consumers nothing.
+//! Detects a quorum queue that has lost its leader or its majority. The broker does not notify consumers of this.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) enum Probe {
     Declare,
 }
 
-/// Keeps `signal` true to the queue's state while the session is subscribed. Never returns.
+/// Keeps `signal` in step with the queue's availability while the session is subscribed.
 pub(super) async fn watch(
     spec: &SubscriptionSpec,
     generation: Arc<Generation>,

@@ -25,7 +25,7 @@ use crate::error::{self, PRODUCT};
 use crate::message::{CopyMark, incoming, own, unpack};
 use crate::topology::{dead_letter_queue, name};
 
-/// How often a session looks whether lapin still calls its channel open, should an event be missed.
+/// How often the channel's status is polled, in case an event was missed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type BacklogQueries = mpsc::Receiver<oneshot::Sender<Backlog>>;
@@ -107,7 +107,7 @@ impl Session {
                 return Err(error::operation_failed(&config.address(), place, "subscribe", error));
             }
             Err(elapsed) => {
-                let (action, source) = ("subscribe in time", Box::new(elapsed));
+                let (action, source) = ("subscribe within the timeout", Box::new(elapsed));
                 return Err(BrokerError::Backend { product: PRODUCT, action, source });
             }
         };
@@ -125,8 +125,8 @@ impl Session {
         &self.generation
     }
 
-    /// Puts deliveries on the shelf until the subscription ends or `stop` is cancelled. Not cancel safe: a delivery could miss
-    /// its turn to be republished.
+    /// Buffers deliveries until the subscription ends or `stop` is cancelled. Not cancel safe: a delivery that must be
+    /// republished could be skipped.
     pub(super) async fn serve(
         &mut self,
         buffer: &DeliveryBuffer,
@@ -135,7 +135,7 @@ impl Session {
     ) -> End {
         let mut status_check = interval(STATUS_INTERVAL);
         status_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // A query, and the broker's answer to it, until the deliveries that preceded that answer are on the shelf.
+        // A backlog query and its result, held until the deliveries that preceded the result are buffered.
         let mut pending_query: Option<(oneshot::Sender<Backlog>, Backlog)> = None;
         loop {
             let next = tokio::select! {
@@ -160,7 +160,7 @@ impl Session {
                 }
                 _ = status_check.tick() => {
                     if self.generation.is_ended() {
-                        return End::Lost("the channel has ended".to_owned());
+                        return End::Lost("the channel was closed".to_owned());
                     }
                     continue;
                 }
@@ -170,7 +170,7 @@ impl Session {
                 Some(Err(error)) => return End::Lost(error::reason(&error)),
                 None => {
                     let queue = self.consumer.queue();
-                    return End::Lost(format!("the broker ended the subscription to queue {queue}"));
+                    return End::Lost(format!("the broker cancelled the subscription to queue {queue}"));
                 }
             }
         }
@@ -237,7 +237,7 @@ pub(super) async fn consume(
     prefetch: u16,
     arguments: FieldTable,
 ) -> Result<Consumer, lapin::Error> {
-    // Before the consumer: nothing else bounds what the broker sends to it.
+    // Must precede the consumer: nothing else bounds what the broker sends to it.
     channel.basic_qos(prefetch, BasicQosOptions { global: false }).await?;
     channel.basic_consume(queue.clone(), "".into(), BasicConsumeOptions::default(), arguments).await
 }

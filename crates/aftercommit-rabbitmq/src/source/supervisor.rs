@@ -10,7 +10,7 @@ use super::buffer::DeliveryBuffer;
 use super::health;
 use super::session::{BacklogQueries, End, Session, SubscriptionSpec};
 
-/// Keeps one subscription alive: generation after generation, for ever.
+/// Keeps one subscription alive, opening a new session whenever one is lost.
 pub(super) struct Supervisor {
     pub(super) spec: SubscriptionSpec,
     pub(super) buffer: Arc<DeliveryBuffer>,
@@ -33,7 +33,7 @@ impl Supervisor {
         self.signal.set_down("closed");
     }
 
-    /// One generation from up to down; whether another shall follow.
+    /// Runs one session to its end. Returns whether to reconnect.
     async fn generation(&self, mut session: Session, queries: &mut BacklogQueries) -> bool {
         self.signal.set_up();
         info!(queue = %self.spec.queue(), "subscribed");
@@ -57,7 +57,7 @@ impl Supervisor {
         matches!(end, End::Lost(_))
     }
 
-    /// Tries until it succeeds; `None` if told to stop.
+    /// Retries until a session opens. Returns `None` on shutdown.
     async fn reopen(&self, backoff: &mut ReconnectBackoff) -> Option<Session> {
         let attempts = async {
             loop {

@@ -1,4 +1,4 @@
-//! The management API: JSON over HTTP, read only and blocking.
+//! A blocking, read-only client for the management API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,6 @@ use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use crate::config::{Config, Management};
 use crate::error::PRODUCT;
 
-/// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Api<'a> {
@@ -49,7 +48,7 @@ impl<'a> Api<'a> {
         self.vhost
     }
 
-    /// The object of this kind and these names in our virtual host; `None` if there is none.
+    /// Fetches an object of the configured virtual host. Returns `None` if it does not exist.
     pub(super) fn get(&self, kind: &str, names: &[&str]) -> Result<Option<Value>, BrokerError> {
         let mut path = format!("{}/api/{kind}/{}", self.management.base, escaped(self.vhost));
         for name in names {
@@ -70,9 +69,9 @@ impl<'a> Api<'a> {
             status @ (401 | 403) => Err(BrokerError::Denied {
                 product: PRODUCT,
                 address: self.management.base.clone(),
-                reason: format!("the management API answered {status} to user {user}"),
+                reason: format!("the management API returned status {status} for user {user}"),
             }),
-            status => Err(self.unreachable(format!("the management API answered {status}"), None)),
+            status => Err(self.unreachable(format!("the management API returned status {status}"), None)),
         }
     }
 
@@ -81,7 +80,7 @@ impl<'a> Api<'a> {
     }
 }
 
-/// A queue of our virtual host. `None` if it is missing, or the API is not configured or unavailable.
+/// Fetches a queue. Returns `None` if it is missing, or the API is not configured or unavailable.
 pub(super) async fn queue_json(config: &Arc<Config>, queue: &str) -> Option<Value> {
     config.management.as_ref()?;
     let (config, queue) = (Arc::clone(config), queue.to_owned());

@@ -1,4 +1,4 @@
-//! Looks for settings that break the promise and changes nothing.
+//! Checks, without changing anything, for settings that break the delivery guarantee.
 
 use std::sync::Arc;
 
@@ -33,20 +33,20 @@ pub(crate) async fn check(
     });
     match inspection.await {
         Ok(Ok(inspected)) => findings.extend(inspected),
-        // What is seen over AMQP still counts: statistics that are down must stop no consumer.
+        // An unavailable management API must not stop a consumer. The findings from AMQP still apply.
         Ok(Err(error @ BrokerError::Unreachable { .. })) => {
             findings.push(api_unavailable(subscription, &error))
         }
         Ok(Err(error)) => return Err(error),
         Err(error) => {
-            let action = "look at the topology";
+            let action = "inspect the topology";
             return Err(BrokerError::Backend { product: PRODUCT, action, source: Box::new(error) });
         }
     }
     Ok(findings)
 }
 
-/// A binding may be missing, where there are to be some.
+/// Selects the kind of finding for a skipped inspection. If the subscription has bindings, one may be missing.
 fn unchecked(subscription: &Subscription) -> fn(String, String, String) -> Finding {
     if subscription.bindings.is_empty() { Finding::warn } else { Finding::unseen }
 }
@@ -54,8 +54,8 @@ fn unchecked(subscription: &Subscription) -> fn(String, String, String) -> Findi
 fn api_unavailable(subscription: &Subscription, error: &BrokerError) -> Finding {
     unchecked(subscription)(
         format!("queue {}", subscription.source),
-        format!("its bindings, arguments and policies could not be asked for now: {error}"),
-        "see to the management API; the check is made again by itself".to_owned(),
+        format!("failed to fetch its bindings, arguments and policies: {error}"),
+        "make the management API available; the check is repeated automatically".to_owned(),
     )
 }
 
@@ -65,13 +65,13 @@ fn api_not_configured(subscription: &Subscription) -> Finding {
         "its bindings, arguments and policies cannot be seen over AMQP: a missing binding or a limit that \
          drops messages would not be noticed"
             .to_owned(),
-        "give the management API's address with Config::with_management, or behind the broker's URL: \
+        "set the management API's URL with Config::with_management, or append it to the broker URL: \
          ?management=http%3A%2F%2Fuser:password@host%3A15672"
             .to_owned(),
     )
 }
 
-/// What a passive declaration shows: whether it is there.
+/// Checks that the queues and exchanges exist, which is all that a passive declare shows.
 async fn over_amqp(
     config: &Config,
     client: &Client,
@@ -81,9 +81,9 @@ async fn over_amqp(
     let (dead, tiers) = (dead_letter_queue(subscription), tiers(subscription)?);
     let mut queues = vec![
         (&subscription.source, "nothing can be consumed"),
-        (&dead, "messages that are given up on have no place to go and stay in the source"),
+        (&dead, "messages cannot be dead-lettered and stay in the source queue"),
     ];
-    let waiting = "messages that fail have no place to wait for their next attempt and stay in the source";
+    let waiting = "failed messages cannot move to this retry tier and stay in the source queue";
     queues.extend(tiers.iter().map(|tier| (&tier.queue, waiting)));
     for (queue, consequence) in queues {
         let name = name(queue, "the queue's name")?;
@@ -118,7 +118,7 @@ fn missing(
         Err(error) if reply_code(&error) == Some(code::NOT_FOUND) => Ok(Some(Finding::refuse(
             place,
             format!("it is missing ({}): {consequence}", reason(&error)),
-            "declare the subscription, or make it as your operators do",
+            "declare the subscription, or create it with your provisioning tools",
         ))),
         // Since RabbitMQ 4.2.6 a passive declare needs a permission that consuming does not.
         Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Ok(Some(Finding::warn(
@@ -127,7 +127,7 @@ fn missing(
             "grant this user the configure permission on it with rabbitmqctl set_permissions",
         ))),
         Err(error) => {
-            Err(operation_failed(&config.address(), || place.to_owned(), "look at the topology", error))
+            Err(operation_failed(&config.address(), || place.to_owned(), "inspect the topology", error))
         }
     }
 }

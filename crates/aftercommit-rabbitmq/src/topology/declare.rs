@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::config::{Config, QueueType};
 use crate::error::{code, operation_failed, reply_code};
 
-/// Makes queue, tiers, dead-letter queue, missing exchanges and bindings.
+/// Creates the source queue, retry tiers, dead-letter queue, missing exchanges and bindings.
 pub(crate) async fn declare(config: &Arc<Config>, subscription: &Subscription) -> Result<(), BrokerError> {
     check_settings(subscription)?;
     let client = Client::open(config, "topology").await?;
@@ -28,7 +28,7 @@ async fn declare_all(
 ) -> Result<(), BrokerError> {
     source_queue(config, client, &subscription.source).await?;
     let size = group_size(config, &subscription.source).await;
-    // Replicated whatever the source is: a dead letter may be the last copy.
+    // Always a quorum queue, because a dead letter may be the only copy of a message.
     let dead = with_group_size(&unlimited(client, QueueType::Quorum), size);
     first_accepted(config, client, &dead_letter_queue(subscription), dead).await?;
     for tier in tiers(subscription)? {
@@ -49,7 +49,8 @@ async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<
     if limit < 0 && !is_unlimited_by_minus_one(client) {
         return Err(BrokerError::Config(ConfigError::Invalid {
             what: "the delivery limit",
-            reason: "below RabbitMQ 4, a negative one loses each message at its first return".to_owned(),
+            reason: "before RabbitMQ 4, a negative limit drops each message the first time it is requeued"
+                .to_owned(),
         }));
     }
     let mut arguments = arguments(config.queue_type);
@@ -57,13 +58,13 @@ async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<
     queue(config, client, source, arguments).await
 }
 
-/// RabbitMQ 4 gives quorum queues a delivery limit unless told otherwise.
+/// RabbitMQ 4 gives quorum queues a default delivery limit, which `-1` disables.
 fn is_unlimited_by_minus_one(client: &Client) -> bool {
     client.captured().server_major().is_some_and(|major| major >= 4)
 }
 
-/// The arguments of a queue without a delivery limit. One that exists may lack the explicit argument: then a policy sets it,
-/// which the check sees.
+/// The argument variants of a queue without a delivery limit. An existing queue may lack the explicit argument and rely
+/// on a policy, which the check inspects.
 fn unlimited(client: &Client, queue_type: QueueType) -> Vec<FieldTable> {
     let mut explicit = arguments(queue_type);
     explicit.insert("x-delivery-limit".into(), AMQPValue::LongInt(-1));
@@ -120,7 +121,7 @@ fn arguments(queue_type: QueueType) -> FieldTable {
     arguments
 }
 
-/// Quorum as the dead letters are: of what waits there, there is no other copy.
+/// Always a quorum queue, because it holds the only copy of a message.
 fn tier_arguments(tier: &Tier, source: &str) -> FieldTable {
     let mut arguments = arguments(QueueType::Quorum);
     arguments.insert("x-message-ttl".into(), AMQPValue::LongLongInt(tier.ttl.into()));
@@ -147,7 +148,7 @@ async fn queue(
         .map_err(|error| operation_failed(&config.address(), place, "declare a queue", error))
 }
 
-/// An exchange that is there is taken as it is, whatever its type: it belongs to its publishers.
+/// Creates a missing exchange. An existing one is accepted whatever its type, because its publishers own it.
 async fn exchange(config: &Config, client: &Client, exchange: &str) -> Result<(), BrokerError> {
     let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
     let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };

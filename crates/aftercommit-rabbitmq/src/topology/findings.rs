@@ -1,4 +1,4 @@
-//! The rules for one queue: which settings lose messages that were confirmed to their publishers.
+//! Finds the queue settings that can lose confirmed messages.
 
 mod tier;
 
@@ -7,31 +7,28 @@ use serde_json::Value;
 
 pub(super) use tier::findings as tier_findings;
 
-/// A delivery limit where none is set: RabbitMQ 4's default for quorum queues.
+/// RabbitMQ 4's default delivery limit for quorum queues.
 const DEFAULT_LIMIT_SINCE_4: i64 = 20;
 
-/// What a queue is for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role {
-    /// It is consumed.
     Source {
-        /// How often a message may be begun without an end, beyond the first time.
+        /// How often processing of a message may be started again after a crash.
         starts: u32,
-        /// How many messages one process has at once.
+        /// How many messages one process holds at a time.
         prefetch: u16,
     },
-    /// It keeps what was given up on.
     DeadLetters,
 }
 
-/// Where a queue's own dead-lettering leads.
+/// Where the queue's own dead-letter exchange routes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// There is none: what falls out of the queue is gone.
+    /// There is no dead-letter exchange, so dropped messages are lost.
     None,
-    /// An exchange without a binding, or a queue that is missing: the same.
+    /// The exchange has no binding, or the target queue is missing. Dropped messages are lost.
     Unroutable,
-    /// To some queue.
+    /// Dropped messages reach a queue.
     Routed,
 }
 
@@ -42,7 +39,7 @@ pub(super) struct Queue<'a> {
     json: &'a Value,
 }
 
-/// A setting and what to do to be rid of it.
+/// A setting's value, and how to remove it.
 struct Setting {
     value: Value,
     fix: String,
@@ -53,7 +50,7 @@ impl<'a> Queue<'a> {
         Self { name, json }
     }
 
-    /// Absent until the first statistics of the queue are there.
+    /// Policies are reported only once the queue has its first statistics.
     pub(super) fn shows_policies(&self) -> bool {
         !self.json["effective_policy_definition"].is_null()
     }
@@ -66,7 +63,7 @@ impl<'a> Queue<'a> {
         self.text("dead-letter-routing-key")
     }
 
-    /// An argument goes before a policy, except for the overflow of a quorum queue, where the policy does.
+    /// An argument overrides a policy, except for `overflow` on a quorum queue, where the policy wins.
     fn text(&self, key: &str) -> Option<String> {
         let settings = self.settings(key);
         let effective =
@@ -74,7 +71,7 @@ impl<'a> Queue<'a> {
         effective.and_then(|setting| setting.value.as_str().map(str::to_owned))
     }
 
-    /// Of two numbers the lower one holds.
+    /// If both an argument and a policy are set, the lower value applies.
     fn number(&self, key: &str) -> Option<(i64, String)> {
         self.numbers(key).min_by_key(|found| found.0)
     }
@@ -84,7 +81,7 @@ impl<'a> Queue<'a> {
         settings.filter_map(|setting| Some((setting.value.as_i64()?, setting.fix)))
     }
 
-    /// Since RabbitMQ 4, a negative delivery limit means none, and gives way to one that is set elsewhere.
+    /// Since RabbitMQ 4, a negative delivery limit means none, and a limit from the other source overrides it.
     fn delivery_limit(&self, since_4: bool) -> Option<(i64, String)> {
         const KEY: &str = "delivery-limit";
         let is_overridden = since_4 && self.numbers(KEY).any(|found| found.0 < 0);
@@ -106,7 +103,7 @@ impl<'a> Queue<'a> {
         self.json["members"].as_array().map(Vec::len)
     }
 
-    /// By argument, then by policy.
+    /// The values set for `key`: the argument first, then the policy.
     fn settings(&self, key: &str) -> Vec<Setting> {
         let argument = format!("x-{key}");
         let by_argument = &self.json["arguments"][&argument];
@@ -114,8 +111,8 @@ impl<'a> Queue<'a> {
         let policies: Vec<_> =
             ["policy", "operator_policy"].iter().filter_map(|kind| self.json[kind].as_str()).collect();
         let fixes = [
-            format!("declare the queue anew without {argument}: arguments cannot be changed"),
-            format!("take {key} out of the policy {}", policies.join(" or ")),
+            format!("delete the queue and declare it without {argument}: arguments cannot be changed"),
+            format!("remove {key} from the policy {}", policies.join(" or ")),
         ];
         let found = [by_argument, by_policy].into_iter().zip(fixes).filter(|(value, _)| !value.is_null());
         found.map(|(value, fix)| Setting { value: value.clone(), fix }).collect()
@@ -134,7 +131,7 @@ impl<'a> Queue<'a> {
     }
 }
 
-/// Everything about this queue that threatens the promise.
+/// All findings for a source or dead-letter queue.
 pub(super) fn findings(queue: &Queue<'_>, role: Role, target: Target, major: Option<u32>) -> Vec<Finding> {
     let mut findings = lifetime(queue);
     findings.extend(dropping(queue, target));
@@ -165,7 +162,7 @@ pub(super) fn fewer_replicas(queue: &Queue<'_>, source: &Queue<'_>) -> Option<Fi
 fn unseen_policies(queue: &Queue<'_>) -> Option<Finding> {
     let finding = Finding::warn(
         queue.place(),
-        "its policies cannot be seen yet: the broker shows them with its statistics",
+        "its policies are not visible yet: the broker reports them with the queue's first statistics",
         "check again in a few seconds",
     );
     (!queue.shows_policies()).then_some(finding)
@@ -176,52 +173,50 @@ fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
     let refuse = |what, fix| Finding::refuse(queue.place(), what, fix);
     if queue.json["type"] == "stream" {
         findings.push(refuse(
-            "it is a stream, which keeps what is acked",
+            "it is a stream, which retains acknowledged messages",
             "consume from a quorum or classic queue",
         ));
     }
     if queue.json["durable"] == Value::Bool(false) {
-        let what = "it is not durable: a restart of the broker loses its messages, confirmed or not";
+        let what = "it is not durable: a broker restart loses its messages, including confirmed ones";
         findings.push(refuse(what, "declare it durable, or as a quorum queue"));
     }
     if queue.is("auto_delete") {
-        let what =
-            "it is deleted with its messages when its last consumer leaves, as at every restart of ours";
+        let what = "it is auto-delete: it is deleted with its messages when its last consumer disconnects or restarts";
         findings.push(refuse(what, "declare it without auto-delete"));
     }
     if queue.is("exclusive") {
-        let what = "it is exclusive: deleted with its messages when one connection ends";
+        let what = "it is exclusive: it is deleted with its messages when its connection closes";
         findings.push(refuse(what, "declare it without exclusive"));
     }
     if let Some((after, fix)) = queue.number("expires") {
-        let what =
-            format!("it is deleted with its messages when unused for {after} ms, as in an outage of ours");
+        let what = format!(
+            "it is deleted with its messages when unused for {after} ms, as during a consumer outage"
+        );
         findings.push(Finding::refuse(queue.place(), what, fix));
     }
     findings
 }
 
-/// Limits by which messages fall out of the queue that nobody has handled.
+/// Limits that drop unhandled messages from the queue.
 fn dropping(queue: &Queue<'_>, target: Target) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut finding = |what: String, fix: String| {
         findings.push(match target {
             Target::Routed => Finding::warn(
                 queue.place(),
-                format!("{what} to its dead-letter exchange instead of this consumer"),
+                format!("{what} and go to its dead-letter exchange instead of this consumer"),
                 fix,
             ),
-            Target::None | Target::Unroutable => Finding::refuse(
-                queue.place(),
-                format!("{what} out of it and are lost, though confirmed"),
-                fix,
-            ),
+            Target::None | Target::Unroutable => {
+                Finding::refuse(queue.place(), format!("{what} and lost, although they were confirmed"), fix)
+            }
         });
     };
     if let Some((after, fix)) = queue.number("message-ttl") {
-        finding(format!("messages older than {after} ms go"), fix);
+        finding(format!("messages older than {after} ms are dropped"), fix);
     }
-    // A publisher that is told "no" keeps its message; everything else drops one that was taken.
+    // A rejected publish stays with its publisher. Every other overflow mode drops a confirmed message.
     let overflow = queue.text("overflow");
     let (rejects, ignored) = match overflow.as_deref() {
         Some("reject-publish") => (true, ""),
@@ -234,14 +229,14 @@ fn dropping(queue: &Queue<'_>, target: Target) -> Vec<Finding> {
         for (key, unit) in [("max-length", "messages"), ("max-length-bytes", "bytes")] {
             if let Some((max, fix)) = queue.number(key) {
                 let fix = format!("{fix}, or set overflow to reject-publish");
-                finding(format!("{ignored}the oldest of more than {max} {unit} go"), fix);
+                finding(format!("{ignored}the oldest of more than {max} {unit} are dropped"), fix);
             }
         }
     }
     findings
 }
 
-/// Every closed connection counts as a delivery for all messages that it held.
+/// Each closed connection counts as one delivery of every message that it held.
 fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u32>) -> Option<Finding> {
     if !queue.is_quorum() {
         return None;
@@ -258,22 +253,23 @@ fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u
     let refuse = |what: String, fix: String| Some(Finding::refuse(queue.place(), what, fix));
     if target != Target::Routed {
         let what = format!(
-            "after {limit} deliveries a message is dropped: it has no dead-letter target that leads to a queue"
+            "a message is dropped after {limit} deliveries, and no dead-letter exchange routes it to a queue"
         );
         return refuse(what, fix);
     }
     match role {
         Role::Source { starts, .. } if limit <= i64::from(starts) + 1 => {
             let what = format!(
-                "after {limit} deliveries the broker takes a message away, before the {starts} starts it may have here"
+                "the broker removes a message after {limit} deliveries, before it has used the {starts} starts that the \
+                 retry policy allows"
             );
             refuse(what, format!("set delivery-limit above {}", i64::from(starts) + 1))
         }
-        // One after the other, each of them may end the process as often as it is let.
+        // Each prefetched message in turn may crash the process as often as the policy allows.
         Role::Source { starts, prefetch } if limit < (i64::from(starts) + 1) * i64::from(prefetch) => {
             let what = format!(
-                "after {limit} deliveries the broker takes a message away that nobody here has handled: a process that \
-                 dies counts for all {prefetch} messages it had"
+                "the broker can remove an unhandled message after {limit} deliveries: a crash counts as a delivery of \
+                 all {prefetch} prefetched messages"
             );
             Some(Finding::warn(queue.place(), what, fix))
         }

@@ -1,4 +1,4 @@
-//! What the management API shows of a subscription's topology.
+//! Inspects a subscription's topology through the management API.
 
 use std::sync::Arc;
 use std::thread::sleep;
@@ -16,12 +16,10 @@ use super::{dead_letter_queue, findings};
 use crate::config::Config;
 use crate::source::PREFETCH;
 
-/// Policies are shown with the statistics, which a new queue has after a few seconds. All queues together are waited for
-/// this long.
+/// The total time to wait for statistics. Policies are reported with them, a few seconds after a queue is created.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Blocking: looks at queues, bindings, exchanges and permissions. What is missing altogether is
-/// told by the check over AMQP.
+/// Inspects queues, bindings, exchanges and permissions. Blocks. Missing queues are reported by the AMQP check.
 pub(super) fn inspect(
     config: &Config,
     subscription: &Subscription,
@@ -68,7 +66,7 @@ pub(crate) async fn has_no_delivery_limit(config: &Arc<Config>, queue: &str, maj
             .is_some_and(|json| Queue::new(queue, &json).has_no_delivery_limit(major))
 }
 
-/// The queue with its policies.
+/// Fetches a queue, polling until its policies are visible or `until` has passed.
 fn queue_with_policies(api: &Api<'_>, name: &str, until: Instant) -> Result<Option<Value>, BrokerError> {
     loop {
         let Some(json) = api.get("queues", &[name])? else { return Ok(None) };
@@ -79,7 +77,7 @@ fn queue_with_policies(api: &Api<'_>, name: &str, until: Instant) -> Result<Opti
     }
 }
 
-/// Whether the queue's dead-letter exchange leads anywhere.
+/// Resolves where the queue's dead-letter exchange routes to.
 fn target(api: &Api<'_>, queue: &Queue<'_>) -> Result<Target, BrokerError> {
     let Some(exchange) = queue.dead_letter_exchange() else { return Ok(Target::None) };
     let is_routed = if exchange.is_empty() {
@@ -92,7 +90,7 @@ fn target(api: &Api<'_>, queue: &Queue<'_>) -> Result<Target, BrokerError> {
     Ok(if is_routed { Target::Routed } else { Target::Unroutable })
 }
 
-/// Whether a binding with this key brings all that one with the other key would.
+/// Whether a binding with the key `found` routes every message that one with `wanted` would.
 fn routes_all(exchange: &Value, found: &str, wanted: &str) -> bool {
     match exchange["type"].as_str() {
         Some("fanout") => true,
@@ -117,7 +115,7 @@ fn bindings(api: &Api<'_>, subscription: &Subscription) -> Result<Vec<Finding>, 
         if !existing.iter().any(is_enough) {
             findings.push(Finding::refuse(
                 format!("binding of queue {queue} to exchange {from} with key {key:?}"),
-                "it is missing: messages published there do not arrive, and a positive confirm does not show it",
+                "it is missing: messages published to the exchange do not reach this queue, even if they are confirmed",
                 format!(
                     "declare the subscription, or run: rabbitmqadmin --vhost='{}' declare binding source='{from}' \
                      destination='{queue}' routing_key='{key}'",
@@ -128,7 +126,7 @@ fn bindings(api: &Api<'_>, subscription: &Subscription) -> Result<Vec<Finding>, 
         if exchange["durable"] == Value::Bool(false) {
             findings.push(Finding::warn(
                 format!("exchange {from}"),
-                "it is not durable: a restart of the broker removes it with its bindings",
+                "it is not durable: a broker restart removes it with its bindings",
                 "declare it durable",
             ));
         }

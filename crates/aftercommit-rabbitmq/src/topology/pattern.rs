@@ -1,9 +1,9 @@
-//! Keys of bindings to topic exchanges: `*` stands for one word, `#` for any number.
+//! Binding keys of topic exchanges: `*` matches one word, and `#` any number of words.
 
-/// Whether all that `wanted` lets through passes `pattern` as well. Both may be patterns.
+/// Whether `pattern` matches every routing key that `wanted` matches. Both may contain wildcards.
 pub(super) fn covers(pattern: &str, wanted: &str) -> bool {
     let wanted: Vec<_> = words(wanted).collect();
-    // Up to where the words of the pattern so far can reach.
+    // The prefixes of `wanted` that the pattern's words so far can match.
     let mut reached = vec![false; wanted.len() + 1];
     reached[0] = true;
     for word in words(pattern) {
@@ -19,7 +19,7 @@ pub(super) fn covers(pattern: &str, wanted: &str) -> bool {
     reached.last() == Some(&true)
 }
 
-/// An empty key has none.
+/// An empty key has no words.
 fn words(key: &str) -> impl Iterator<Item = &str> {
     key.split('.').filter(move |_| !key.is_empty())
 }

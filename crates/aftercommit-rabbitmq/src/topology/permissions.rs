@@ -1,4 +1,4 @@
-//! Whether the user may do what a consumer does.
+//! Checks that the user has the permissions that a consumer needs.
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use regex_lite::Regex;
@@ -11,8 +11,8 @@ use crate::config::Config;
 /// The default exchange's name in permissions.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// Permissions are shown to administrators only; for others this finds nothing, and a missing one
-/// shows when it is needed.
+/// Only administrators can read permissions. For other users this finds nothing, and a missing permission fails on
+/// first use.
 pub(super) fn findings(
     api: &Api<'_>,
     config: &Config,
@@ -27,7 +27,7 @@ pub(super) fn findings(
     let needed = [
         ("read", subscription.source.as_str(), "the source cannot be consumed"),
         ("read", dead.as_str(), "dead letters cannot be read"),
-        ("write", DEFAULT_EXCHANGE, "failing messages can go neither to a tier nor to the dead letters"),
+        ("write", DEFAULT_EXCHANGE, "failed messages cannot be moved to a retry tier or dead-lettered"),
     ];
     let lacking = needed.into_iter().filter(|(kind, name, _)| lacks(&permissions, kind, name));
     Ok(lacking.map(|needed| finding(config, needed)).collect())
@@ -35,9 +35,9 @@ pub(super) fn findings(
 
 fn lacks(permissions: &Value, kind: &str, name: &str) -> bool {
     match permissions[kind].as_str() {
-        // As the broker has it: the empty pattern stands for nothing.
+        // The broker treats the empty pattern as matching nothing.
         Some("") => true,
-        // What only Erlang's expressions can say is left to the broker.
+        // Patterns in Erlang-only syntax are not checked.
         Some(pattern) => Regex::new(pattern).is_ok_and(|pattern| !pattern.is_match(name)),
         None => false,
     }
@@ -47,7 +47,7 @@ fn finding(config: &Config, (kind, name, consequence): (&str, &str, &str)) -> Fi
     Finding::refuse(
         format!("permissions of user {}", config.user),
         format!("no permission to {kind} {name}: {consequence}"),
-        format!("let the pattern for {kind} match {name} with rabbitmqctl set_permissions"),
+        format!("extend the {kind} pattern to match {name} with rabbitmqctl set_permissions"),
     )
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn group_size(config: &Arc<Config>, source: &str) -> Option<i32
     }
 }
 
-/// A reason for health, if no majority of the replicas is online.
+/// Returns a health reason if the majority of the replicas is offline.
 pub(crate) async fn lost_majority(config: &Arc<Config>, queue: &str) -> Option<String> {
     let json = queue_json(config, queue).await?;
     let (online, members) = (count(&json, "online")?, count(&json, "members")?);

@@ -1,13 +1,13 @@
-//! Queues where failing messages wait for their next attempt.
+//! Retry tiers: the queues where failed messages wait for their next attempt.
 
 use std::time::Duration;
 
 use aftercommit_core::{ConfigError, Subscription};
 
-/// What 32 bits hold, 49 days. RabbitMQ 3.10 takes longer times, which nobody has seen pass.
+/// In milliseconds, about 49 days. RabbitMQ 3.10 accepts longer TTLs, but they are untested.
 const MAX_TTL: u32 = u32::MAX;
 
-/// The queue of one delay. When a message's time there is up, the broker moves it to the consumer's own queue.
+/// The queue for one retry delay. When a message expires there, the broker moves it back to the source queue.
 #[derive(Debug)]
 pub(super) struct Tier {
     pub(super) queue: String,
@@ -15,12 +15,12 @@ pub(super) struct Tier {
     pub(super) ttl: u32,
 }
 
-/// The queue's name says the delay: its arguments cannot be changed, so another delay is another queue.
+/// The name includes the delay, because a queue's arguments cannot be changed: each delay needs its own queue.
 pub(crate) fn tier_queue(subscription: &Subscription, delay: Duration) -> String {
     format!("{}.{}.retry.{}", subscription.source, subscription.consumer, format_delay(millis(delay)))
 }
 
-/// The queues of all tiers that the subscription's policy has.
+/// The tiers of the subscription's retry policy.
 pub(super) fn tiers(subscription: &Subscription) -> Result<Vec<Tier>, ConfigError> {
     let mut tiers = Vec::new();
     for delay in subscription.retry.tiers() {
@@ -35,17 +35,17 @@ pub(super) fn tiers(subscription: &Subscription) -> Result<Vec<Tier>, ConfigErro
             ttl: u32::try_from(found).map_err(too_large)?,
         });
     }
-    // Delays that differ by less than the broker counts.
+    // Delays that round to the same millisecond share a queue.
     tiers.dedup_by_key(|tier| tier.ttl);
     Ok(tiers)
 }
 
-/// The broker counts whole milliseconds, and nothing is to come back early.
+/// Rounds up, because the broker counts whole milliseconds and a retry must not be early.
 const fn millis(delay: Duration) -> u128 {
     delay.as_nanos().div_ceil(1_000_000)
 }
 
-/// In the largest unit that leaves no rest, so that each delay has one name: `1500ms`, `30s`, `5min`, `2h`.
+/// Uses the largest exact unit, so that each delay has one name: `1500ms`, `30s`, `5min`, `2h`.
 fn format_delay(millis: u128) -> String {
     let units = [(3_600_000, "h"), (60_000, "min"), (1_000, "s")];
     let unit = units.into_iter().find(|(size, _)| millis.is_multiple_of(*size));
@@ -53,17 +53,17 @@ fn format_delay(millis: u128) -> String {
     format!("{}{unit}", millis / size)
 }
 
-/// The settings that lead from a tier back to the source: their names in policies (an argument has `x-` before it), their
-/// values, and what happens to messages without them.
+/// The settings that route expired messages back to the source, as (policy key, value, consequence of another value).
+/// The matching argument has the prefix `x-`.
 pub(super) const fn return_route(source: &str) -> [(&'static str, &str, &'static str); 4] {
-    const MISROUTED: &str = "messages do not come back to this consumer";
-    const LOST: &str = "a message can be lost on its way back";
+    const MISROUTED: &str = "messages do not return to this consumer";
+    const LOST: &str = "a message can be lost while it returns to the source queue";
     [
-        // The default exchange leads to every queue by its name: no other consumer gets them again.
+        // The default exchange routes by queue name, so no other queue receives the retry.
         ("dead-letter-exchange", "", MISROUTED),
         ("dead-letter-routing-key", source, MISROUTED),
         ("dead-letter-strategy", "at-least-once", LOST),
-        // With another one, the broker falls back to dead-lettering at most once.
+        // With any other mode, the broker falls back to at-most-once dead-lettering.
         ("overflow", "reject-publish", LOST),
     ]
 }

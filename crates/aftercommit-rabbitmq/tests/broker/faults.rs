@@ -1,4 +1,4 @@
-//! What goes wrong in the field.
+//! Connection, node and access failures.
 
 mod access;
 mod connection;
@@ -18,7 +18,7 @@ use url::Url;
 
 use crate::support::{PATIENCE, Queue, broker, patient};
 
-/// A queue of the shared server, reached by a proxy.
+/// A queue on the shared server, reached through a proxy.
 struct Proxied {
     proxy: Arc<Proxy>,
     direct: Queue,
@@ -45,7 +45,7 @@ impl Proxied {
     }
 }
 
-/// Waits for a condition, bounded.
+/// Waits for a condition, with a timeout.
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {

@@ -1,4 +1,4 @@
-//! Against the shared RabbitMQ server.
+//! Tests against the shared RabbitMQ server.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 #![allow(clippy::disallowed_methods, reason = "these tests settle by themselves")]
 

@@ -1,4 +1,4 @@
-//! What only raw frames can send.
+//! Messages that can only be sent as raw frames.
 
 use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
 use futures_util::StreamExt;
@@ -112,7 +112,7 @@ async fn values_that_nobody_can_read_are_refused_by_the_broker() {
     .unwrap();
 }
 
-/// Why there is a filter under lapin. When this fails, lapin has become able to read such messages.
+/// The reason for the frame filter. If this fails, lapin has learnt to read such messages.
 #[tokio::test]
 async fn lapin_alone_loses_its_connection_over_such_a_message() {
     let queue = Queue::new("alone").await;

@@ -1,5 +1,5 @@
-//! Returns and confirms in orders that a real broker may choose and rarely does, from a broker of a few
-//! lines. lapin attaches a return to whichever confirm it applies next.
+//! A minimal fake broker sends returns and confirms in orders that are legal but rare. lapin attaches a return to
+//! whichever confirm it applies next.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -14,7 +14,7 @@ use crate::support::{PATIENCE, patient, send};
 const COUNT: u64 = 40;
 const NOWHERE: &str = "nowhere";
 
-/// A publish as it came in: the tag that confirms it, and the frames that a return repeats.
+/// A received publish: its confirm tag, and the frames that a return repeats.
 struct Published {
     tag: u64,
     returned: bool,
@@ -34,7 +34,7 @@ impl Peer {
         self.frame(1, channel, &[&class.to_be_bytes()[..], &method.to_be_bytes(), arguments].concat());
     }
 
-    /// The next frame that is no heartbeat: its type and payload.
+    /// The type and payload of the next frame that is not a heartbeat.
     fn read(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
             let mut prefix = [0; 7];
@@ -107,7 +107,7 @@ impl Peer {
 
 type Script = fn(&mut Peer, Vec<Published>);
 
-/// Each return comes before its own confirm, as the broker promises; nothing else is alike.
+/// Each return precedes its own confirm, which is the only order that the broker guarantees.
 const SCRIPTS: [(&str, Script); 4] = [
     ("one confirm for all", |peer, all| {
         all.iter().filter(|published| published.returned).for_each(|published| peer.give_back(published));
@@ -140,7 +140,7 @@ async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_conf
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("amqp://{}", listener.local_addr().unwrap());
         let serving = std::thread::spawn(move || {
-            // The first connection only looks whether it can; the second is the publisher's.
+            // The first connection only verifies access; the second is the publisher's.
             let accept = || {
                 let (stream, _) = listener.accept().unwrap();
                 stream.set_read_timeout(Some(PATIENCE)).unwrap();

@@ -95,12 +95,12 @@ async fn an_exchange_deleted_later_leaves_the_open_ones_unknown_and_is_refused_n
         match answer {
             Ok(_) if n != 10 => kept += 1,
             Err(PublishError::Unknown { .. }) => {}
-            // It was alone when the others had been confirmed before it.
+            // It was alone in flight if the others had already been confirmed.
             Err(PublishError::Refused { later: true, .. }) if n == 10 => {}
             answer => panic!("{n}: {answer:?}"),
         }
     }
-    // One at a time, the one that closes the channel is refused and the others go.
+    // Sent one at a time, the publish that closes the channel is refused and the others succeed.
     let answer = send(&*publisher, Destination::new(&exchange), Message::new("x")).await;
     assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{answer:?}");
     send(&*publisher, queue.destination(), Message::new("last")).await.unwrap();

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// One property or header table as the wire has it.
+/// One encoded property or header table.
 #[derive(Default)]
 pub(crate) struct RawMessage {
     pub(crate) routing_key: Vec<u8>,
@@ -22,7 +22,7 @@ pub(crate) fn long(content: &[u8]) -> Vec<u8> {
     [&u32::try_from(content.len()).unwrap().to_be_bytes()[..], content].concat()
 }
 
-/// A table's entry: its name and the value with its type letter.
+/// A table entry: its name, and the value with its type tag.
 pub(crate) fn entry(name: &[u8], kind: u8, value: &[u8]) -> Vec<u8> {
     [short(name), vec![kind], value.to_vec()].concat()
 }
@@ -61,7 +61,7 @@ impl RawPublisher {
         this
     }
 
-    /// Publishes through an exchange and waits for the confirm; `Err` tells how the broker refused.
+    /// Publishes through an exchange and waits for the confirm. `Err` describes the broker's refusal.
     pub(crate) fn publish(&mut self, exchange: &str, message: &RawMessage) -> Result<(), String> {
         let RawMessage { routing_key, headers, correlation_id, message_id, event_type, body } = message;
         self.method(

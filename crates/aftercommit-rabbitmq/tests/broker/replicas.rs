@@ -57,7 +57,7 @@ async fn until(signals: &[Signal], is_up: bool, within: Duration) {
     }
 }
 
-/// The leader goes on answering, and tells its consumers nothing.
+/// The leader keeps responding and does not notify its consumers.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
     let cluster = block_in_place(Cluster::start).unwrap();

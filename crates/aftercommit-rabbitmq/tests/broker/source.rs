@@ -89,7 +89,7 @@ async fn given_back_for_later_waits_in_the_client_while_others_flow() {
     let mut both = many(&mut source, 2).await;
     let started = Instant::now();
     both.remove(0).give_back(Redelivery::After(delay)).await.unwrap();
-    // In the client like the first, so that nothing but the delay decides which comes before the other.
+    // Held in the client like the first, so that only the delay decides their order.
     both.remove(0).give_back(Redelivery::Now).await.unwrap();
     let second = one(&mut source).await;
     assert_eq!(text(&second), "2");

@@ -13,7 +13,7 @@ use crate::management;
 
 /// How long anything may take before a test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a test looks for something that must not come.
+/// How long a test waits for something that must not arrive.
 pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
 pub(crate) fn config() -> Config {
@@ -24,12 +24,12 @@ pub(crate) fn config() -> Config {
         .expect("the shared server's URLs")
 }
 
-/// As in the README: without the management API, so policies are invisible.
+/// Without the management API, so policies are invisible.
 pub(crate) fn plain_config() -> Config {
     patient(Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap())
 }
 
-/// With the time that a busy machine needs. One connection that is stuck does not use up a test's patience.
+/// Timeouts that suit a busy machine, but short enough that one stuck connection does not time out the test.
 pub(crate) fn patient(config: Config) -> Config {
     let config = config.with_connect_timeout(PATIENCE / 3).unwrap();
     config.with_publish_deadline(PATIENCE).unwrap()

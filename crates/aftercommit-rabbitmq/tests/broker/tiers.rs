@@ -16,7 +16,7 @@ use crate::support::{PATIENCE, Queue, ack, broker, config, nothing, one, send, t
 
 const SHORT: Duration = Duration::from_millis(300);
 const LONGER: Duration = Duration::from_millis(1_500);
-/// None of these ends during a test.
+/// None of these delays expires during a test.
 const LONG: Duration = Duration::from_secs(3_600);
 
 fn retry(delays: &[Duration]) -> RetryPolicy {
@@ -30,7 +30,7 @@ async fn queue(what: &str, delays: &[Duration]) -> Queue {
     queue
 }
 
-/// As the consumer sends a message that has failed.
+/// Sends a failed message as the consumer does.
 fn marked(queue: &Queue, message: &Message, after: Duration) -> Outgoing {
     let consumer = queue.subscription.consumer.clone();
     let marked = Diagnostics::new(consumer, FailureClass::Transient, "busy").mark(message);
@@ -57,7 +57,7 @@ fn whole() -> Message {
     message
 }
 
-/// Everything that must be the same after a tier, however often.
+/// The fields that must survive any number of passes through a tier.
 fn kept(delivery: &Delivery) -> String {
     let mut message = Message::clone(&delivery.message);
     message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
@@ -65,7 +65,7 @@ fn kept(delivery: &Delivery) -> String {
     format!("{message:?}")
 }
 
-/// How often the message went through queues of the broker that let it go by themselves, by the broker's own words.
+/// How often the broker reports having dead-lettered the message.
 fn deaths(delivery: &Delivery) -> usize {
     match delivery.message.commands.get("x-death") {
         Some(HeaderValue::List(deaths)) => deaths.len(),
@@ -167,7 +167,7 @@ async fn refuses_until_there_is_room(queue: &Queue, copy: Outgoing) {
     let publisher = queue.broker.publisher().await.unwrap();
     let full = json!({ "max-length": 1, "overflow": "reject-publish" });
     let policy = Policy::on(&copy.destination.routing_key, &full);
-    // The broker takes some more than the limit says.
+    // The broker accepts slightly more than the limit.
     let refused = until(&copy, &*publisher, |answer| answer.is_err()).await.unwrap_err();
     assert!(matches!(refused, PublishError::Refused { later: true, .. }), "{refused:?}");
     drop(policy);
@@ -176,7 +176,7 @@ async fn refuses_until_there_is_room(queue: &Queue, copy: Outgoing) {
 
 type Answer = Result<aftercommit_core::Receipt, PublishError>;
 
-/// Sends a message again and again until the answer is as it must be.
+/// Publishes repeatedly until the result is the expected one.
 async fn until(copy: &Outgoing, publisher: &dyn Publisher, is_right: impl Fn(&Answer) -> bool) -> Answer {
     let started = Instant::now();
     loop {

@@ -9,7 +9,7 @@ fn refused(findings: &[Finding]) -> Vec<&Finding> {
     findings.iter().filter(|finding| finding.severity == Severity::Refuse).collect()
 }
 
-/// Checks until it finds what it must: policies show late.
+/// Repeats the check until the finding appears, because policies become visible late.
 async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + support::PATIENCE;
     loop {
@@ -23,12 +23,12 @@ async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
     }
 }
 
-/// What a check finds once the broker shows the policies of new queues, which it does with its statistics.
+/// The findings once the broker reports the policies of new queues, which it does with their statistics.
 async fn checked(broker: &dyn Broker, subscription: &Subscription) -> Vec<Finding> {
     let deadline = tokio::time::Instant::now() + support::PATIENCE;
     loop {
         let findings = broker.check(subscription).await.unwrap();
-        if findings.iter().all(|found| !found.what.contains("cannot be seen yet")) {
+        if findings.iter().all(|found| !found.what.contains("not visible yet")) {
             return findings;
         }
         assert!(tokio::time::Instant::now() < deadline, "{findings:?}");
@@ -110,7 +110,7 @@ async fn without_the_management_api_the_check_says_what_it_cannot_see() {
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     assert_eq!(finding.severity, Severity::Warn);
     assert!(finding.mend.contains("with_management"), "{finding}");
-    // Which may be missing.
+    // The binding may be missing.
     let bound = subscription.with_binding("amq.topic", "order.created");
     assert_eq!(broker.check(&bound).await.unwrap()[0].severity, Severity::Unseen);
 }
@@ -127,7 +127,7 @@ async fn a_management_api_that_is_down_is_said_and_stops_nobody() {
     let findings = broker.check(&subscription).await.unwrap();
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     assert_eq!(finding.severity, Severity::Warn);
-    assert!(finding.what.contains("could not be asked"), "{finding}");
+    assert!(finding.what.contains("failed to fetch"), "{finding}");
 }
 
 #[tokio::test]
@@ -230,7 +230,7 @@ async fn names_beyond_255_bytes_are_refused_before_anything_is_sent() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", "q".repeat(250)).unwrap();
     assert_eq!(broker.dead_letter(&subscription).routing_key.len(), 250 + ".tester.dead".len());
-    // Here the dead letters' name would fit, and the tiers' do not.
+    // The dead-letter queue's name would fit, but the tiers' names do not.
     let nearly = Subscription::new("tester", "q".repeat(255 - ".tester.dead".len())).unwrap();
     for subscription in [subscription, nearly] {
         for result in [broker.declare(&subscription).await, broker.check(&subscription).await.map(|_| ())] {

@@ -1,4 +1,4 @@
-//! The node that all trials of this binary share.
+//! The node that all tests of this binary share.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
@@ -12,11 +12,11 @@ pub(crate) struct Server {
     depths: Depths,
 }
 
-/// Often, so that new policies show soon.
+/// Short, so that new policies become visible soon.
 const CONFIG: &str = "collect_statistics_interval = 500\n";
 
 impl Server {
-    /// The node, started by the first trial that asks. It ends with this process.
+    /// The node, started on first use. It ends with this process.
     pub(crate) async fn get() -> Result<&'static Self, BoxError> {
         static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
         let start = || {
@@ -46,7 +46,7 @@ impl Server {
         self.node.management_url()
     }
 
-    /// Does something to the node that blocks.
+    /// Runs a blocking operation on the node.
     pub(crate) async fn on<T: Send + 'static>(
         &'static self,
         act: impl FnOnce(&Node) -> T + Send + 'static,

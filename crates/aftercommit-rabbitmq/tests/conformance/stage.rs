@@ -19,7 +19,7 @@ use super::server::{Server, through};
 const KEY: &str = "key";
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Where publishes get no answer, and take as long.
+/// For tests whose publishes are never confirmed and wait for the whole deadline.
 const SHORT_DEADLINE: Duration = Duration::from_secs(10);
 const LARGEST: usize = 4 << 20;
 
@@ -41,7 +41,7 @@ impl BrokerFixture for Fixture {
         let config = Config::new(&through(&server.amqp_url(), proxy.addr().port()))?
             .with_management(&server.management_url())?
             .with_queue_type(self.queue_type)
-            // Twice as long a silence ends a connection: a publish without an answer ends before that.
+            // Two missed heartbeats close a connection, so an unconfirmed publish times out first.
             .with_heartbeat(deadline)?
             .with_connect_timeout(deadline * 2)?
             .with_publish_deadline(deadline)?
@@ -72,7 +72,7 @@ struct RabbitStage {
 }
 
 impl RabbitStage {
-    /// A connection of the operator, past the proxy.
+    /// An administrative connection that bypasses the proxy.
     async fn operator(&self) -> Result<(Connection, Channel), BoxError> {
         let url = self.server.amqp_url();
         let connection = Connection::connect(&url, ConnectionProperties::default()).await?;
@@ -119,7 +119,7 @@ impl Stage for RabbitStage {
         self.deadline
     }
 
-    /// Envelope fields travel as headers besides, a short text as a text, and the time may be a property.
+    /// Envelope fields are also carried as headers, short text becomes text, and the time may come from a property.
     fn expected(&self, sent: &Message) -> Message {
         let mut expected = sent.clone();
         let headers = std::mem::take(&mut expected.headers);

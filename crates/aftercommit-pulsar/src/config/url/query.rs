@@ -34,7 +34,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         "probe" => config.with_probe(millis("probe", value)?)?,
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
-        // The key alone: a token may have slipped into a value.
+        // Report only the key: the value may be a misplaced token.
         other => return Err(invalid(format!("unknown query key {other:?}"))),
     })
 }
@@ -49,10 +49,7 @@ fn subscription_type(value: &str) -> Result<SubscriptionType, ConfigError> {
         "key_shared" => Ok(SubscriptionType::KeyShared),
         "failover" => Ok(SubscriptionType::Failover),
         "exclusive" => Ok(SubscriptionType::Exclusive),
-        _ => Err(invalid_value(
-            "subscription_type",
-            "it is none of shared, key_shared, failover and exclusive",
-        )),
+        _ => Err(invalid_value("subscription_type", "it must be shared, key_shared, failover or exclusive")),
     }
 }
 
@@ -62,6 +59,6 @@ fn compression(value: &str) -> Result<Compression, ConfigError> {
         "lz4" => Ok(Compression::Lz4),
         "zlib" => Ok(Compression::Zlib),
         "zstd" => Ok(Compression::Zstd),
-        _ => Err(invalid_value("compression", "it is none of none, lz4, zlib and zstd")),
+        _ => Err(invalid_value("compression", "it must be none, lz4, zlib or zstd")),
     }
 }

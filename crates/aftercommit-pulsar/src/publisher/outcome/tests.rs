@@ -39,8 +39,8 @@ fn what_may_have_been_kept_is_unknown() {
         let response = failure.into_error(to());
         assert!(matches!(response, PublishError::Unknown { .. }), "{response:?}");
     }
-    let why = Failure::timed_out(Some("the broker is away".to_owned())).into_error(to()).to_string();
-    assert!(why.contains("(the broker is away)"), "{why}");
+    let why = Failure::timed_out(Some("the broker is down".to_owned())).into_error(to()).to_string();
+    assert!(why.contains("(the broker is down)"), "{why}");
 }
 
 #[test]
@@ -51,7 +51,9 @@ fn a_refusal_that_the_library_writes_out_is_one() {
     };
     let text = "BaseCommand { type: SendError, send_error: Some(CommandSendError { producer_id: 0, sequence_id: 21, \
                 error: NotAllowedError, message: \"Exceed maximum message size\" }), message: None }";
-    for (text, words) in [(text, "Exceed maximum message size (NotAllowedError)"), ("?", "did not keep it")] {
+    for (text, words) in
+        [(text, "Exceed maximum message size (NotAllowedError)"), ("?", "did not store the message")]
+    {
         match response(text) {
             PublishError::Refused { later: true, reason, .. } => assert!(reason.contains(words), "{reason}"),
             response => panic!("{response:?}"),

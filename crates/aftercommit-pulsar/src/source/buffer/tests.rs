@@ -24,7 +24,7 @@ fn buffer(prefetch: usize) -> (Arc<DeliveryBuffer>, Arc<Generation>) {
     (buffer, generation)
 }
 
-/// Messages of one member each, with these bodies.
+/// Adds unbatched messages with these bodies.
 fn fill(buffer: &DeliveryBuffer, generation: &Arc<Generation>, bodies: std::ops::Range<u64>) {
     for number in bodies {
         buffer.put(generation, arrival(member(number, 0), 1, &number.to_string(), None));
@@ -50,10 +50,14 @@ async fn no_more_than_the_prefetch_is_out_whatever_lies_here() {
     assert!(now(&buffer, 9).is_none());
     let held = out.remove(0).give_back(Redelivery::Now).await.unwrap();
     assert_eq!(held, Settled::Staged);
-    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["0"], "what is held has its place");
+    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["0"], "a held delivery keeps its slot");
     let ack = tokio::spawn(out.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
-    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["3"], "what is settled has none, before the broker knows");
+    assert_eq!(
+        bodies(&now(&buffer, 9).unwrap()),
+        ["3"],
+        "a settled delivery frees its slot before the flush"
+    );
     assert!(!ack.is_finished());
     buffer.settled(&generation).remove(0).respond(Settled::Confirmed);
     assert_eq!(ack.await.unwrap().unwrap(), Settled::Confirmed);
@@ -73,7 +77,7 @@ async fn an_entry_is_told_once_all_its_members_are_settled() {
     assert_eq!(buffer.load(&generation).settled, 2);
     buffer.stage(&generation);
     assert_eq!(ack.await.unwrap().unwrap(), Settled::Staged);
-    assert_eq!(buffer.settled(&generation).len(), 1, "it is told all the same");
+    assert_eq!(buffer.settled(&generation).len(), 1, "a staged settlement is still flushed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +102,7 @@ async fn a_line_that_ends_takes_only_its_own_along() {
     let flushed = buffer.settled(&generation);
     buffer.end(&generation);
     drop(flushed);
-    assert!(ack.await.unwrap().is_err(), "the broker did not answer");
+    assert!(ack.await.unwrap().is_err(), "the broker did not respond");
     assert!(out[0].is_lost());
     assert!(out.remove(0).give_back(Redelivery::Now).await.is_err());
     assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["10", "11"]);
@@ -153,7 +157,7 @@ async fn what_comes_before_its_time_waits_with_a_place_of_the_prefetch() {
     buffer.put(&generation, arrival(member(0, 0), 1, "later", due(5)));
     buffer.put(&generation, arrival(member(1, 0), 1, "soon", due(2)));
     fill(&buffer, &generation, 2..4);
-    assert!(now(&buffer, 9).is_none(), "both places are taken");
+    assert!(now(&buffer, 9).is_none(), "both slots are taken");
     assert!(!buffer.load(&generation).has_room);
     let soon = buffer.take(9).await;
     assert_eq!((bodies(&soon), began.elapsed().as_secs()), (vec!["soon"], 2));

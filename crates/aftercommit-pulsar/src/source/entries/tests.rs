@@ -46,7 +46,7 @@ enum Step {
     Settle(Member),
 }
 
-/// Each entry has the same size always, as the broker's do.
+/// An entry always has the same size, as at the broker.
 const fn size(entry: u64) -> u32 {
     [1, 2, 5, 64, 65, 130][entry as usize % 6]
 }
@@ -58,7 +58,7 @@ fn step() -> impl Strategy<Value = Step> {
         .prop_map(|(arrives, member)| if arrives { Step::Arrive(member) } else { Step::Settle(member) })
 }
 
-/// Plain sets: what arrived and what is settled of each entry, forgotten once all is settled.
+/// A reference model: the arrived and settled members of each entry, dropped once all are settled.
 #[derive(Default)]
 struct Model(BTreeMap<EntryId, (BTreeSet<u32>, BTreeSet<u32>)>);
 

@@ -1,4 +1,4 @@
-//! Against the shared Pulsar server.
+//! Tests against the shared Pulsar server.
 
 use std::time::Instant;
 
@@ -10,14 +10,14 @@ use super::*;
 const PATIENCE: Duration = Duration::from_secs(60);
 const SUBSCRIPTION: &str = "tester";
 
-/// Does something that blocks with the operator's hand.
+/// Runs a blocking administrative operation.
 async fn operate<T: Send + 'static>(act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static) -> T {
     let operator = xtask::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
     let start = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
     spawn_blocking(move || act(&operator)).await.unwrap().unwrap_or_else(|error| panic!("{error}\n{start}"))
 }
 
-/// As on a busy machine: so much has come before the first question is asked that the library stands still.
+/// As on a busy machine, enough messages arrive before the first request to block the library.
 #[tokio::test]
 async fn it_opens_though_the_library_is_full_before_the_first_question() {
     let name = format!("test.opening.{}", uuid::Uuid::new_v4().simple());
@@ -55,7 +55,7 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
     operate(move |operator| operator.delete_topic(&name)).await;
 }
 
-/// Until the broker has handed out so many: with the last of them the library's task stands still.
+/// Waits until the broker has delivered `count` messages, the last of which blocks the library's task.
 async fn until_full(topic: &str, count: u64) {
     let began = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! What settings can do to messages that wait for their next attempt.
+//! Findings for retry topics.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{expiry, lifetime, time, unread};
 use crate::config::SubscriptionType;
 use crate::topology::settings::{Delays, Settings};
 
-/// What the retry topic's settings may do. `longest`: so long messages are to wait there, if any are.
+/// All findings for a retry topic. `longest` is the longest retry delay, if the policy has tiers.
 pub(in crate::topology) fn retry(
     place: &str,
     settings: &Settings,
@@ -21,41 +21,41 @@ pub(in crate::topology) fn retry(
         found.push(Finding::refuse(
             place,
             what,
-            "enable it for this topic: it is read so, whatever the type of the other subscription",
+            "enable it for this topic: the retry topic is always consumed with a Shared subscription",
         ));
     }
     match (settings.time_to_live, longest) {
         (Some(ttl), Some(longest)) if ttl <= longest => {
             let what = format!(
-                "messages live for {} (messageTTL), and some wait up to {} for their next attempt: they vanish before it",
+                "messages expire after {} (messageTTL), but some wait up to {} for their next attempt and are lost",
                 time(ttl),
                 time(longest)
             );
             found.push(Finding::refuse(place, what, "set messageTTL to 0"));
         }
-        _ => found.extend(lifetime(place, settings, "a message that is not read by then")),
+        _ => found.extend(lifetime(place, settings, "a message that is not consumed by then")),
     }
     found.extend(expiry(place, settings));
     found.extend(longest.and_then(|longest| delayed_delivery(place, delays, longest)));
     found
 }
 
-/// What the broker does instead of keeping messages back for so long.
+/// Whether the broker supports delivery delays as long as `longest`.
 fn delayed_delivery(place: &str, delays: Delays, longest: Duration) -> Option<Finding> {
     if !delays.enabled {
-        let what = "delayed delivery is switched off: what waits for its next attempt waits in the consumers' memory, with places \
-                    of the prefetch";
+        let what = "delayed delivery is disabled: messages wait for their next attempt in the consumers' memory and occupy \
+                    prefetch slots";
         return Some(Finding::warn(
             place,
             what,
-            "switch it on (delayedDelivery of the topic, or delayedDeliveryEnabled)",
+            "enable it with the topic's delayedDelivery policy or the broker's delayedDeliveryEnabled",
         ));
     }
     let max = delays.longest.filter(|max| *max < longest)?;
     let what = format!(
-        "no message is taken that waits longer than {} (maxDeliveryDelayInMillis), and some wait up to {} for their next attempt",
+        "delays longer than {} are rejected (maxDeliveryDelayInMillis), but some messages wait up to {} for their next attempt",
         time(max),
         time(longest)
     );
-    Some(Finding::refuse(place, what, "set it to 0, or shorter delays in the retry policy"))
+    Some(Finding::refuse(place, what, "set it to 0, or shorten the delays in the retry policy"))
 }

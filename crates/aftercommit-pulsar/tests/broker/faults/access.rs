@@ -7,12 +7,12 @@ use aftercommit_pulsar::{Config, connect};
 
 use crate::server::with_time;
 
-/// Less than the defaults for a connection and for an answer together.
+/// Less than the default connect and request timeouts together.
 const SOONER_THAN_BY_DEFAULT: Duration = Duration::from_secs(14);
-/// What waits for nobody takes less, on a busy machine too.
+/// An upper bound for a failure that waits for no timeout, even on a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(60);
 
-/// By these settings, what waits for somebody takes longer than [`AT_ONCE`].
+/// With these settings, every timeout is longer than [`AT_ONCE`].
 fn slow(url: &str) -> Config {
     const SLOW: Duration = Duration::from_secs(300);
     let config = Config::new(url).unwrap().with_connect_timeout(SLOW).unwrap();
@@ -43,7 +43,7 @@ async fn an_unreachable_host_is_named_quickly() {
 
 #[tokio::test]
 async fn a_host_that_never_answers_is_given_up() {
-    // Accepts by its backlog and says nothing.
+    // The listen backlog accepts the connection, and nothing responds.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = mute.local_addr().unwrap();
     let url = format!("pulsar://{address}?connect_timeout=300&request_timeout=300&admin=http://{address}");
@@ -78,8 +78,8 @@ async fn a_rest_api_that_is_elsewhere_is_found_at_once() {
     assert_eq!(address, &admin, "not the broker's, which answers");
 }
 
-/// A REST API that knows every topic, and of none which broker has it: as brokers answer while a topic is moved, or just after
-/// their start.
+/// A REST API that knows every topic but none of their owners, like a broker that has just started or is moving a
+/// topic.
 fn without_owners() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! Tokens that expire while somebody is connected by them.
+//! Tokens that expire while a connection uses them.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -16,12 +16,12 @@ use crate::server::{started, with_time};
 use crate::shared::{PATIENCE, send, send_again, unique};
 use crate::support::{ack, many, number, until, until_down, until_up};
 
-/// As long as it takes to open both ends of what is there, on a busy machine too.
+/// Long enough to open a source and a publisher, even on a busy machine.
 const VALID: Duration = Duration::from_secs(30);
-/// How often the broker looks for tokens that have expired.
+/// How often the broker checks for expired tokens.
 const OFTEN: &str = "authenticationRefreshCheckSeconds=1";
 
-/// A token's file, gone at the end.
+/// A token file, deleted on drop.
 struct TokenFile(PathBuf);
 
 impl TokenFile {
@@ -31,7 +31,7 @@ impl TokenFile {
         file
     }
 
-    /// Replaced at once, as those do it who renew tokens.
+    /// Replaces the file atomically, as token rotation does.
     fn write(&self, token: &str) {
         let new = self.0.with_extension("new");
         std::fs::write(&new, token).unwrap();
@@ -49,7 +49,7 @@ impl Drop for TokenFile {
     }
 }
 
-/// A topic of one's own, made by a token that does not expire meanwhile.
+/// A private topic, created with a token that does not expire during the test.
 async fn declared(url: &str, token: &str) -> Subscription {
     let broker = connect(with_time(Config::new(url).unwrap()).with_token(token)).await.unwrap();
     let subscription = Subscription::new("tester", unique("expiring")).unwrap();
@@ -57,7 +57,7 @@ async fn declared(url: &str, token: &str) -> Subscription {
     subscription
 }
 
-/// Both ends of such a topic, open by the token in a file.
+/// A source and a publisher for such a topic, authenticated by the token file.
 struct Ends {
     broker: std::sync::Arc<dyn Broker>,
     source: Box<dyn Source>,
@@ -104,7 +104,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
     let (kept, lost) = (one.take().await, other.take().await);
     renewed.write(&forever);
 
-    // The client library cannot answer who it is on a connection that lives: the broker closes it at the token's end.
+    // The client library cannot reauthenticate an open connection, so the broker closes it when the token expires.
     until_down(&other.source.health()).await;
     let again = one.take().await;
     assert!(kept.is_lost());
@@ -116,7 +116,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
     send_again(&*one.publisher, &one.to(), "2").await;
     assert_eq!(number(&one.take().await), 2);
 
-    // The REST API's answer to the first try to subscribe anew.
+    // The REST API's response to the first attempt to resubscribe.
     let clear = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
     until("the reason to be the token", clear).await;
     let config = with_time(Config::new(&url).unwrap()).with_token_file(expired.path());
@@ -128,7 +128,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
         loop {
             match send(&*other.publisher, other.to(), Message::new("3")).await {
                 Err(PublishError::Refused { later, .. }) => return later,
-                // Each connection is closed at its own second.
+                // The connections are not all closed in the same second.
                 Ok(_) | Err(PublishError::Unknown { .. }) => sleep(Duration::from_millis(50)).await,
                 answer => panic!("{answer:?}"),
             }

@@ -1,4 +1,4 @@
-//! Nodes that end, stand still, or make topics for who asks for them.
+//! Nodes that stop, freeze, or create topics automatically.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,10 +17,10 @@ const STARTED_WITHIN: Duration = Duration::from_secs(300);
 
 struct Private {
     node: Arc<Node>,
-    /// Which gives up after the short deadline.
+    /// Has the short publish deadline.
     publisher: Box<dyn Publisher>,
     topic: String,
-    /// How many messages are there from the beginning: the first may need several tries on a busy machine.
+    /// How many messages exist at the start. The first publish may need several attempts on a busy machine.
     first: u64,
 }
 
@@ -59,7 +59,7 @@ impl Private {
         self.does(move |node| node.operator().backlog(&topic, "keeper")).await.entries
     }
 
-    /// How many were confirmed, and how many may have been kept.
+    /// How many were confirmed, and how many may have been stored.
     async fn send_many(&self, many: u32) -> (u64, u64) {
         let (mut kept, mut open) = (0, 0);
         let sending = (0..many).map(|_| send(&*self.publisher, self.to(), Message::new(vec![7; 1000])));
@@ -84,7 +84,7 @@ impl Private {
 async fn what_was_confirmed_survives_a_kill_and_the_rest_is_unknown() {
     let private = Private::new("").await;
     let (mut kept, mut open) = (private.first, 0);
-    // Until something is hurt, however late the kill comes.
+    // Continue until a publish fails, however late the kill happens.
     let sending = async {
         while open == 0 {
             let (more, hurt) = private.send_many(3000).await;
@@ -107,7 +107,7 @@ async fn a_node_that_stands_still_leaves_it_open_by_the_deadline_and_sends_nothi
     let since = Instant::now();
     let (kept, open) = private.send_many(50).await;
     assert_eq!((kept, open), (0, 50));
-    // Later, the client library would ask the connection whether it is there, and end it.
+    // After this, the client library would ping the connection and close it.
     assert!(since.elapsed() < Duration::from_secs(30), "it took {:?}", since.elapsed());
     private.does(Node::thaw).await;
     let after = send_again(&*private.publisher, &private.to(), "after").await;
@@ -124,7 +124,7 @@ async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
     let patient = connect(config).await.unwrap().publisher().await.unwrap();
     send(&*patient, private.to(), Message::new("second")).await.unwrap();
     private.does(Node::stop).await;
-    // Of the first it is open whether the connection still took it.
+    // The first message may or may not have been written to the connection.
     let first = send(&*private.publisher, private.to(), Message::new("open")).await;
     assert!(matches!(first, Err(PublishError::Unknown { .. })), "{first:?}");
     let away = send(&*private.publisher, private.to(), Message::new("away")).await;
@@ -157,7 +157,7 @@ async fn nothing_is_made_by_using_its_name() {
         assert_eq!(broker.check(&subscription).await.unwrap().len(), 3, "of each topic");
         assert!(broker.source(&subscription).await.is_err());
     }
-    // Nor is a topic made again that is deleted while a producer is open.
+    // A topic that is deleted while a producer is open is not recreated either.
     let topic = private.topic.clone();
     private.does(move |node| node.operator().delete_topic(&topic)).await;
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! TLS and tokens, on a node of its own with an authority of its own.
+//! TLS and tokens, on a private node with its own CA.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn round_trip(config: Config) {
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let publisher = broker.publisher().await.unwrap();
-    // More than a record of TLS holds.
+    // Larger than one TLS record.
     let body = "encrypted ".repeat(50_000);
     send(&*publisher, Destination::new(&subscription.source), Message::new(body)).await.unwrap();
 }
@@ -56,7 +56,7 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     std::fs::remove_file(&file).unwrap();
 
     denied(&failed(insecure(), &operator).await);
-    // Signed by somebody else.
+    // An invalid signature.
     let (claims, signature) = operator.rsplit_once('.').unwrap();
     let first = if signature.starts_with('A') { 'B' } else { 'A' };
     let forged = format!("{claims}.{first}{}", &signature[1..]);
@@ -79,7 +79,7 @@ async fn as_subject(node: &Node, url: &str, subject: &str) -> Arc<dyn Broker> {
     connect(with_time(Config::new(url).unwrap()).with_token(node.token(subject).unwrap())).await.unwrap()
 }
 
-/// Who may only consume publishes nothing, and is told so.
+/// A role that may only consume cannot publish, and gets a clear error.
 async fn permissions(node: &Node, url: &str) {
     let topic = unique("permitted");
     let (operator, name) = (node.operator(), topic.clone());
@@ -104,7 +104,7 @@ async fn permissions(node: &Node, url: &str) {
     }
 }
 
-/// A consumer needs what docs/pulsar.md says, no more and no less.
+/// A consumer needs exactly the permissions that docs/pulsar.md lists.
 async fn roles(node: &Node, url: &str) {
     let subscription = Subscription::new("tester", unique("roles")).unwrap();
     let operators = as_subject(node, url, "operator").await;

@@ -1,4 +1,4 @@
-//! Messages that one consumer is to have again.
+//! Retries, which reach only the consumer that failed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const LEAST: i64 = 3000;
 const FAR: Duration = Duration::from_secs(600);
 const SILENCE: Duration = Duration::from_millis(700);
 
-/// A consumer of a topic that others consume, too.
+/// One of several consumers of a topic.
 struct Consumer {
     broker: Pulsar,
     subscription: Subscription,
@@ -49,7 +49,7 @@ impl Consumer {
         in_time(self.publisher.publish(outgoing)).await.unwrap();
     }
 
-    /// As the consumer core does it.
+    /// Retries a message as the inbox consumer does.
     async fn defer(&self, delivery: Delivery, after: Duration) {
         self.send_again((*delivery.message).clone(), after).await;
         ack(delivery).await.unwrap();
@@ -60,12 +60,12 @@ async fn take(source: &mut Box<dyn Source>) -> Delivery {
     many(source, 1).await.remove(0)
 }
 
-/// In whatever order: the client library sends a map.
+/// Independent of the order in which the client library sends properties.
 fn properties(message: &Message) -> BTreeMap<&str, &HeaderValue> {
     message.headers.iter().collect()
 }
 
-/// Also H26: on every kind of subscription, and never before its time.
+/// Also covers H26: on every subscription type, and never early.
 #[tokio::test]
 async fn a_message_comes_again_at_its_time_to_its_consumer_alone() {
     join_all(KINDS.map(comes_again)).await;
@@ -83,7 +83,7 @@ async fn comes_again(kind: SubscriptionType) {
     let message = (*first.message).clone();
     assert_eq!(message.origin.destination, topic.name);
 
-    // Others go on while one waits, for longer than a busy machine takes for all of this.
+    // Other messages proceed while one waits for longer than a busy machine needs for this test.
     consumer.send_again(Message::new("99"), FAR).await;
     for other in [10, 12] {
         consumer.publish(Message::new(other.to_string())).await;

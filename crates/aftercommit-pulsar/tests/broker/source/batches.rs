@@ -1,4 +1,4 @@
-//! Batches of Apache's client: what the client library drops when it splits them.
+//! Batches from Apache's client, and the data that the client library drops when it splits them.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};

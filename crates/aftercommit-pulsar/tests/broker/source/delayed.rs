@@ -1,4 +1,4 @@
-//! Messages that are not to be had before their time.
+//! Messages with a delivery time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ pub(super) fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap()
 }
 
-/// The broker keeps it back on the first two kinds, now and then a second less than it should, and not at all on the others.
+/// The broker delays it on the first two types, sometimes by a second too little, and not at all on the others.
 #[tokio::test]
 async fn a_message_comes_at_its_time_to_every_kind_of_subscription() {
     join_all(KINDS.map(comes_at_its_time)).await;

@@ -11,14 +11,14 @@ use crate::support::{Topic, ack, all_within, many, number, numbers, until_down, 
 
 const SILENCE: Duration = Duration::from_millis(700);
 
-/// A source over a way that can be broken, on the node that tests share.
+/// A source on the shared node, behind a proxy that can fail.
 async fn breakable(what: &str) -> (Topic, Way) {
     let topic = Topic::new(what, None).await;
     let way = topic.server.way().unwrap();
     (topic, way)
 }
 
-/// For a source that soon notices where nobody answers. On a busy machine it may believe so though somebody does.
+/// Makes a source detect an unresponsive broker quickly. On a busy machine this can cause false positives.
 fn watchful(way: &Way) -> Config {
     const SOON: Duration = Duration::from_secs(5);
     let config = way.config().with_probe(Duration::from_millis(200)).unwrap();
@@ -81,7 +81,7 @@ async fn a_connection_that_falls_silent_is_noticed() {
     let health = source.health();
     way.proxies()[0].blackhole();
     until_down(&health).await;
-    // Else the broker, too, would have to find out that nobody is there, and keep for a minute what it gives to nobody.
+    // Otherwise the broker would hold the deliveries for a minute, until it detects the dead connection too.
     way.proxies()[0].cut();
     way.proxies()[0].end_blackhole();
     until_up(&health).await;
@@ -89,7 +89,7 @@ async fn a_connection_that_falls_silent_is_noticed() {
     assert_eq!(many(&mut source, 3).await.len(), 3);
 }
 
-/// The broker, too, has to find out that nobody is there. Until then it keeps what it gave to nobody, and no longer.
+/// The broker holds the deliveries until it detects the dead connection too, and no longer.
 #[tokio::test]
 async fn what_a_silent_connection_had_comes_again_once_the_broker_misses_it() {
     let (topic, way) = breakable("missed").await;
@@ -99,13 +99,13 @@ async fn what_a_silent_connection_had_comes_again_once_the_broker_misses_it() {
     let health = source.health();
     way.proxies()[0].blackhole();
     until_down(&health).await;
-    // The old connection stays silent, and open as the broker sees it.
+    // The old connection stays unresponsive, and the broker still considers it open.
     way.proxies()[0].end_blackhole();
     let mut again = BTreeSet::new();
     let settling = async {
         while let Some(delivery) = many(&mut source, 1).await.pop() {
             again.insert(number(&delivery));
-            // If it is lost, it comes once more, unless the broker has heard of it.
+            // A lost settlement is redelivered, unless the broker has received it.
             let _ = ack(delivery).await;
         }
     };
@@ -128,7 +128,7 @@ async fn a_broker_that_restarts_or_dies_is_read_on() {
     topic.server.does(|node| node.stop()).await.unwrap();
     until_down(&health).await;
     topic.server.does(|node| node.start_again()).await.unwrap();
-    // A broker that was closed in good order keeps what it was told.
+    // A broker that shuts down gracefully persists its acknowledgements.
     let mut again = many(&mut source, 9).await;
     assert_eq!(numbers(&again), numbers(&out));
     until_up(&health).await;
@@ -146,7 +146,7 @@ async fn closing_is_bounded_where_nobody_answers() {
     let topic = Topic::on(Server::own().await.unwrap(), "frozen", None).await;
     let within = Duration::from_secs(2);
     let config = topic.config().with_close_within(within).unwrap();
-    // As long as it would take if nothing else bounded it.
+    // The time that it would take without any other timeout.
     let config = config.with_request_timeout(Duration::from_secs(300)).unwrap();
     for gone in [false, true] {
         topic.publish(0..5).await;

@@ -1,4 +1,4 @@
-//! What a source says of whether somebody had a message before.
+//! Whether a source reports a message as possibly redelivered.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +16,14 @@ fn said(deliveries: &[Delivery]) -> Vec<Redelivered> {
     deliveries.iter().map(|delivery| delivery.redelivered).collect()
 }
 
-/// Ends it as a process does that dies.
+/// Ends the source as a crash would.
 fn kill(way: &Way, source: Box<dyn Source>) {
     way.proxies()[0].refuse();
     way.proxies()[0].cut();
     drop(source);
 }
 
-/// As soon as the broker knows that a dead member is gone, where one alone is let in.
+/// On types that admit one consumer, waits until the broker has noticed that the crashed one is gone.
 async fn opened(topic: &Topic, kind: SubscriptionType) -> Box<dyn Source> {
     topic.opened_by(topic.config().with_subscription_type(kind), 50).await
 }
@@ -74,7 +74,7 @@ async fn of_a_batch_all_are_new_or_none_is() {
     assert_eq!(said(&many(&mut source, 20).await), [Unknown; 20]);
 }
 
-/// Nothing tells that it died but that messages come late.
+/// Late messages are the only sign that the other consumer crashed.
 #[tokio::test]
 async fn what_another_member_had_that_died_is_suspected_where_newer_ones_came() {
     let topic = Topic::new("first-late", None).await;
@@ -82,7 +82,7 @@ async fn what_another_member_had_that_died_is_suspected_where_newer_ones_came() 
     let mut dies = topic.source_by(way.config(), 1000).await;
     let mut stays = topic.source(1000).await;
     let (mut lost, mut kept) = (Vec::new(), Vec::new());
-    // The broker shares them out as it likes.
+    // The broker distributes them arbitrarily.
     for round in 0.. {
         topic.publish(round * 20..(round + 1) * 20).await;
         lost.extend(all_within(&mut dies, SILENCE).await);
@@ -98,7 +98,7 @@ async fn what_another_member_had_that_died_is_suspected_where_newer_ones_came() 
     }
 }
 
-/// The broker forgets what it has sent; this client does not.
+/// The broker forgets what it has sent, but this client remembers.
 #[tokio::test]
 async fn what_was_out_is_known_also_where_the_topic_is_moved() {
     let topic = Topic::new("first-moved", None).await;
@@ -115,7 +115,7 @@ async fn what_was_out_is_known_also_where_the_topic_is_moved() {
     assert_eq!(said(&many(&mut source, 5).await), [No; 5]);
 }
 
-/// Their time comes after that of what was published later, which is no reason to suspect them.
+/// Delayed messages arrive after newer ones, which is no reason to suspect them.
 #[tokio::test]
 async fn what_waited_for_its_time_is_new_also_where_nobody_was_there_meanwhile() {
     let topic = Topic::new("first-delayed", None).await;
@@ -138,9 +138,9 @@ async fn what_waited_for_its_time_is_new_also_where_nobody_was_there_meanwhile()
     source.close().await.unwrap();
     drop(out);
     let mut source = topic.source(50).await;
-    // On a busy machine the time of all has come by now, as exactly as the broker and clocks tell it.
+    // On a busy machine all of them are due by now, within the tolerance of the broker and the clocks.
     let is_late = began.elapsed() >= Duration::from_secs(18);
-    // Ten of them, which somebody had, and not the others that the broker has read likewise.
+    // The ten that were delivered before, but not the others that the broker had also read.
     for again in many(&mut source, 15).await {
         let expected = if number(&again) == 20 { No } else { Unknown };
         assert!(again.redelivered == expected || expected == No && is_late, "after {} s", number(&again));

@@ -15,7 +15,7 @@ use crate::support::{SUBSCRIPTION, Topic, ack_all, all_within, in_time, many, nu
 
 const STEPS: &str = "../../integration-tests/foreign/pulsar_steps.py";
 
-/// Publishes by Python's client.
+/// Publishes with the Python client.
 async fn publish(topic: &Topic, numbers: std::ops::Range<usize>, compression: &str, batch: Option<usize>) {
     let message = |number: usize| json!({"body": STANDARD.encode(number.to_string()), "properties": {}});
     let messages: Vec<_> = numbers.map(message).collect();
@@ -38,7 +38,7 @@ async fn publish(topic: &Topic, numbers: std::ops::Range<usize>, compression: &s
     assert!(in_time(child.wait()).await.unwrap().success(), "the foreign client failed");
 }
 
-/// The library has another framing of snappy than everybody else.
+/// The library's Snappy framing differs from that of other clients.
 #[tokio::test]
 async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing() {
     let topic = Topic::new("snappy", None).await;
@@ -52,7 +52,7 @@ async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing(
     assert_eq!(numbers(&read), (0..6).collect());
     let answers = ack_all(read).await;
     assert!(answers.iter().any(|answer| matches!(answer, Ok(Settled::Confirmed))), "{answers:?}");
-    // The batch that nobody can read, and two single messages.
+    // The unreadable batch, and two single messages.
     topic.until_entries(3).await;
     assert!(all_within(&mut source, Duration::from_millis(700)).await.is_empty());
     until_unreadable(&health, "failed to decode").await;

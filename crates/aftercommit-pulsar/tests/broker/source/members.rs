@@ -1,4 +1,4 @@
-//! Several members of one subscription.
+//! Several consumers of one subscription.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use aftercommit_pulsar::SubscriptionType;
 use crate::server::Way;
 use crate::support::{Topic, ack, ack_all, all_within, in_time, many, number};
 
-/// A broker waits a second before a new active member gets what another one may still be at.
+/// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.
 const SILENCE: Duration = Duration::from_millis(2500);
 
 struct Member {
@@ -23,7 +23,7 @@ impl Member {
         Self { source: topic.source_by(config, 200).await, way }
     }
 
-    /// Nothing reaches it any more, nor leaves it.
+    /// Blocks its traffic in both directions.
     fn kill(&self) {
         for proxy in self.way.proxies() {
             proxy.refuse();
@@ -47,7 +47,7 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
         }
     };
     in_time(reading).await;
-    // Which of them reads is the broker's choice.
+    // The broker chooses the active consumer.
     if held.is_empty() {
         std::mem::swap(&mut dies, &mut stays);
         std::mem::swap(&mut held, &mut idle);
@@ -60,7 +60,7 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     }
 
     dies.kill();
-    // What was settled is done; what was not comes again, in its order.
+    // Settled messages are not redelivered; the others are, in order.
     topic.publish(100..120).await;
     for expected in 40..120 {
         let delivery = many(&mut stays.source, 1).await.remove(0);

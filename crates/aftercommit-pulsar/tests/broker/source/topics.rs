@@ -18,7 +18,7 @@ async fn an_unloaded_topic_is_read_on_in_a_new_generation() {
         let mut out = many(&mut source, 10).await;
         assert_eq!(ack(out.remove(0)).await.unwrap(), Settled::Confirmed);
         topic.operate(|operator, name| operator.unload(name)).await;
-        // All that was out comes once more, over another subscription.
+        // Every outstanding message is redelivered on the new subscription.
         let again = many(&mut source, 9).await;
         assert!(out.iter().all(aftercommit_core::Delivery::is_lost), "{kind:?}");
         assert_eq!(numbers(&again), numbers(&out));
@@ -52,7 +52,7 @@ async fn exists(topic: &Topic) -> bool {
     topics.iter().any(|name| name.ends_with(&topic.name))
 }
 
-/// The broker makes topics that somebody subscribes to, as it does unless told otherwise.
+/// By default, the broker creates a topic when a consumer subscribes to it.
 #[tokio::test]
 async fn a_topic_that_is_deleted_stays_deleted_and_is_read_on_once_it_is_made_again() {
     let topic = Topic::new("deleted", None).await;
@@ -66,7 +66,7 @@ async fn a_topic_that_is_deleted_stays_deleted_and_is_read_on_once_it_is_made_ag
     assert!(ack(out.remove(0)).await.is_err());
     let is_told = async || health.reason().is_some_and(|reason| reason.contains("does not exist"));
     until("the reason to be told", is_told).await;
-    // Several tries later.
+    // Allow for several attempts.
     tokio::time::timeout(Duration::from_secs(4), source.recv(1)).await.expect_err("there is nothing");
     assert!(!exists(&topic).await);
     topic.make(None).await;
@@ -93,7 +93,7 @@ async fn a_subscription_that_is_deleted_is_not_made_again() {
     assert!(topic.operate(|operator, name| operator.subscriptions(name)).await.is_empty());
     topic.operate(|operator, name| operator.create_subscription(name, SUBSCRIPTION, Start::Earliest)).await;
     until_up(&health).await;
-    // It begins where the operator let it begin.
+    // It starts at the position that the operator chose.
     assert_eq!(many(&mut source, 3).await.iter().map(number).collect::<BTreeSet<_>>(), (0..3).collect());
 }
 

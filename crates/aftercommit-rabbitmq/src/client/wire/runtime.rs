@@ -14,7 +14,7 @@ use super::Wire;
 
 pub(crate) type WireRuntime = Runtime<RuntimeParts<Tokio, WireReactor>>;
 
-/// lapin's tokio runtime with our stream as the type of its connections.
+/// lapin's tokio runtime, with [`Wire`] as its stream type.
 pub(crate) fn runtime() -> WireRuntime {
     Runtime::new(RuntimeParts::new(Tokio::current(), WireReactor(Tokio::current())))
 }
@@ -45,7 +45,7 @@ impl Reactor for WireReactor {
         &self,
         _address: SocketAddr,
     ) -> impl Future<Output = io::Result<Wire>> + Send + 'static {
-        // The connector that we give to lapin opens every stream.
+        // Never called: the connector passed to lapin opens every stream.
         std::future::ready(Err(io::Error::from(io::ErrorKind::Unsupported)))
     }
 }

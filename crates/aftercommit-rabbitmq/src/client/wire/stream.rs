@@ -13,10 +13,10 @@ use super::filter::{Captured, Filter};
 
 type Socket = AsyncTcpStream<<Tokio as Reactor>::TcpStream>;
 
-/// How much is read at once.
+/// The size of the read buffer.
 const CHUNK: usize = 64 << 10;
 
-/// A TCP or TLS connection whose incoming frames are looked at, and which ends when it is told to.
+/// A TCP or TLS stream that filters incoming frames and can be aborted.
 pub(crate) struct Wire {
     socket: Socket,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -24,7 +24,7 @@ pub(crate) struct Wire {
     chunk: Box<[u8]>,
 }
 
-/// Connects to a host, with TLS if there is a configuration for it.
+/// Connects to a host, with TLS if `tls` is set.
 pub(crate) async fn open(
     (host, port): (&str, u16),
     tls: Option<&OwnedTLSConfig>,
@@ -51,7 +51,7 @@ pub(crate) async fn open(
 impl Wire {
     fn check_aborted(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match self.abort.as_mut().poll(cx) {
-            Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "cut from our side")),
+            Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "aborted by the client")),
             Poll::Pending => Ok(()),
         }
     }

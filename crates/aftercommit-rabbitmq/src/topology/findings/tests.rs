@@ -46,7 +46,7 @@ fn a_limit_that_rejects_publishes_loses_nothing() {
         json["type"] = kind.into();
         assert_eq!(worst(&json, SOURCE, Target::None, 3), None);
     }
-    // Of a quorum queue the policy goes before the argument, of a classic one the argument before the policy.
+    // The policy wins on a quorum queue, and the argument on a classic queue.
     for (argument, policy, drops) in
         [("reject-publish", "drop-head", "quorum"), ("drop-head", "reject-publish", "classic")]
     {
@@ -105,7 +105,7 @@ fn queues_that_end_by_themselves_are_refused() {
     assert_eq!(worst(&stream, SOURCE, Target::None, 3), Some(Severity::Refuse));
 }
 
-/// H20: a process that dies spends the limit of all messages that it had.
+/// H20: a crash counts against the limit of every prefetched message.
 #[test]
 fn a_delivery_limit_needs_room_and_a_target() {
     let limit = |n: i64| queue(&json!({ "x-delivery-limit": n }), &json!({}));
@@ -114,10 +114,10 @@ fn a_delivery_limit_needs_room_and_a_target() {
     assert_eq!(worst(&limit(50), SOURCE, Target::None, 3), Some(Severity::Refuse));
     assert_eq!(worst(&limit(50), SOURCE, Target::Unroutable, 3), Some(Severity::Refuse));
     assert_eq!(worst(&limit(50), Role::DeadLetters, Target::Routed, 3), Some(Severity::Warn));
-    // The lower of argument and policy holds.
+    // The lower of argument and policy applies.
     let json = queue(&json!({ "x-delivery-limit": 50 }), &json!({ "delivery-limit": 2 }));
     assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
-    // A process that dies counts for all that it had: four times for each that may kill it.
+    // Each of the ten prefetched messages may crash the process four times.
     let many = Role::Source { starts: 3, prefetch: 10 };
     assert_eq!(worst(&limit(4), many, Target::Routed, 3), Some(Severity::Refuse));
     assert_eq!(worst(&limit(39), many, Target::Routed, 3), Some(Severity::Warn));

@@ -1,4 +1,4 @@
-//! The rules for a queue where failing messages wait.
+//! Findings for retry tiers.
 
 use aftercommit_core::Finding;
 use serde_json::{Value, json};
@@ -6,16 +6,15 @@ use serde_json::{Value, json};
 use super::{Queue, lifetime, unseen_policies};
 use crate::topology::tier::{Tier, return_route};
 
-/// Everything about this queue that threatens the promise. It is ours alone, so its settings are compared with what it is
-/// declared with.
+/// All findings for a retry tier. This crate owns the queue, so its settings must equal those that it is declared with.
 pub(in crate::topology) fn findings(queue: &Queue<'_>, tier: &Tier, source: &str) -> Vec<Finding> {
     let mut findings = lifetime(queue);
     if !queue.is_quorum() {
-        let what = "it is not a quorum queue: a message can be lost on its way back";
+        let what = "it is not a quorum queue: a message can be lost while it returns to the source queue";
         findings.push(Finding::refuse(queue.place(), what, REDECLARE));
     }
     let ttl = queue.number("message-ttl").map(|found| found.0.into());
-    let ttl = (ttl, "message-ttl", json!(tier.ttl), "messages come back too early, too late or never");
+    let ttl = (ttl, "message-ttl", json!(tier.ttl), "messages are retried too early, too late or never");
     let return_route = return_route(source);
     let texts = return_route.map(|(key, wanted, consequence)| {
         (queue.text(key).map(Value::from), key, json!(wanted), consequence)
@@ -34,7 +33,7 @@ pub(in crate::topology) fn findings(queue: &Queue<'_>, tier: &Tier, source: &str
 const REDECLARE: &str =
     "delete it when it is empty, and declare the subscription: arguments cannot be changed";
 
-/// An argument that is right is overruled by a policy.
+/// If the argument is correct, a policy overrides it and must be changed instead.
 fn fix(queue: &Queue<'_>, key: &str, wanted: &Value) -> String {
     let settings = queue.settings(key);
     match &settings[..] {

@@ -38,7 +38,7 @@ async fn an_unreachable_host_is_named_quickly() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let config = Config::new(&format!("amqp://u:hunter2@127.0.0.1:{port}")).unwrap();
-    // So long that whoever waits for the end of it is not quick.
+    // Long enough that waiting for it would fail the test's time limit.
     match refused(config.with_connect_timeout(PATIENCE * 2).unwrap()).await {
         BrokerError::Unreachable { address, .. } => assert_eq!(address, format!("127.0.0.1:{port}")),
         error => panic!("{error:?}"),
@@ -47,7 +47,7 @@ async fn an_unreachable_host_is_named_quickly() {
 
 #[tokio::test]
 async fn a_host_that_never_answers_is_given_up() {
-    // Accepts by its backlog and says nothing.
+    // The listen backlog accepts the connection, and nothing responds.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("amqp://u:hunter2@{}", mute.local_addr().unwrap());
     let config = Config::new(&url).unwrap().with_connect_timeout(Duration::from_millis(300)).unwrap();

@@ -46,7 +46,7 @@ async fn consuming_goes_on_after_a_cut_at_any_byte() {
             source.close().await.unwrap();
         }
     }
-    // What was acked in the last moment of a connection comes once more, to the next round or now.
+    // A message acknowledged just before the cut is redelivered, in this round or the next.
     let (mut source, mut again) = (place.direct.source().await, 0);
     while let Ok(batch) = timeout(Duration::from_secs(2), source.recv(10)).await {
         for delivery in batch.unwrap() {
@@ -92,7 +92,7 @@ async fn publishing_goes_on_after_a_cut_at_any_byte() {
     let mut source = place.direct.source().await;
     let mut there = HashSet::new();
     loop {
-        // Those without an answer may be there too, and nobody knows how many.
+        // An unknown number of unconfirmed messages may be in the queue too.
         let patience = if confirmed.is_subset(&there) { Duration::from_secs(1) } else { PATIENCE };
         let Ok(batch) = timeout(patience, source.recv(100)).await else { break };
         for delivery in batch.unwrap() {
@@ -148,7 +148,7 @@ async fn what_is_held_is_dropped_with_its_generation() {
     let place = Proxied::new("held").await;
     place.direct.publish([1]).await;
     let mut source = place.source().await;
-    // Longer than the client needs to notice the cut: before that it would hand out what is due.
+    // Longer than the client needs to notice the cut; until then it would redeliver a held message that is due.
     let delay = Duration::from_secs(5);
     one(&mut source).await.give_back(Redelivery::After(delay)).await.unwrap();
     let due = Instant::now() + delay;
@@ -192,17 +192,17 @@ async fn a_silent_peer_is_noticed_by_its_heartbeat() {
     place.proxy.blackhole();
     let since = Instant::now();
     until_down(&health).await;
-    // With the heartbeat that nobody asked for it takes twenty seconds.
+    // With the default heartbeat this takes twenty seconds.
     assert!(since.elapsed() < heartbeat * 6, "it took {:?}", since.elapsed());
     place.proxy.end_blackhole();
-    // A connection that was begun meanwhile has lost bytes, and would be waited for.
+    // A connection opened in the meantime has lost bytes and would run into its timeout.
     place.proxy.cut();
     until_up(&health).await;
     place.direct.publish([1]).await;
     ack(one(&mut source).await).await.unwrap();
 }
 
-/// Each attempt costs lapin a thread and a socket: without an end they would pile up in an outage.
+/// Each attempt costs lapin a thread and a socket, which would pile up during an outage unless they are aborted.
 #[tokio::test]
 async fn connections_that_never_answer_are_closed() {
     let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -240,7 +240,7 @@ async fn a_publish_without_an_answer_ends_by_its_deadline() {
         }
     }
     place.proxy.end_blackhole();
-    // The broker owes the answers of before: the publisher gives that connection up by itself.
+    // The earlier confirms never arrive, so the publisher abandons that connection.
     until_sent(&*publisher, &place).await;
 }
 

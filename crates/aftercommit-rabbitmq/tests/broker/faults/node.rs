@@ -1,4 +1,4 @@
-//! On private nodes, which a test may stop, kill and set up as it likes.
+//! Tests on private nodes, which they may configure, stop and kill.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ async fn node(extra_config: &'static str) -> Arc<Node> {
     Arc::new(started.expect("a private RabbitMQ node (install it with `cargo xtask setup`)"))
 }
 
-/// Does something to a node that blocks.
+/// Runs a blocking operation on a node.
 async fn on<T: Send + 'static>(node: &Arc<Node>, act: impl FnOnce(&Node) -> T + Send + 'static) -> T {
     let node = Arc::clone(node);
     spawn_blocking(move || act(&node)).await.unwrap()
@@ -56,7 +56,7 @@ impl Place {
     }
 }
 
-/// The broker closes a channel over each look for a missing exchange, and a connection has only so many numbers for channels.
+/// Each probe of a missing exchange closes a channel, and a connection has a limited number of channel ids.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_exchange_is_refused_however_often_it_is_asked_for() {
     let node = node("channel_max = 8").await;
@@ -92,7 +92,7 @@ async fn a_node_restart_loses_nothing_and_consumption_goes_on() {
         let answer = ack(stale.remove(0)).await;
         assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
         place.publish_until_ok(&*publisher, "4").await;
-        // The ack of the first may have died with the node.
+        // The first acknowledgement may have been lost with the node.
         let mut bodies = Vec::new();
         while bodies.last().is_none_or(|body| body != "4") {
             let delivery = one(&mut source).await;
@@ -105,11 +105,11 @@ async fn a_node_restart_loses_nothing_and_consumption_goes_on() {
     }
 }
 
-/// The broker closes the channel with 406 because a handler took longer than it may.
+/// The broker closes the channel with 406 because a handler exceeded `consumer_timeout`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_timeout_costs_one_generation_and_no_message() {
     let node = node("consumer_timeout = 2000\n").await;
-    // How often a channel looks, which no line of the configuration file can say.
+    // The channel's check interval, which the configuration file cannot set.
     let tick = "application:set_env(rabbit, channel_tick_interval, 1000).";
     on(&node, move |node| node.ctl(&["eval", tick])).await.unwrap();
     for kind in [QueueType::Quorum, QueueType::Classic] {
@@ -122,7 +122,7 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
         let slow = one(&mut source).await;
         let deadline = Instant::now() + PATIENCE;
         let (mut quick, mut again) = (0, false);
-        // Until the broker has ended the channel, and then until the slow one has come again.
+        // Wait for the broker to close the channel, and then for the slow message's redelivery.
         while !slow.is_lost() || !again {
             assert!(Instant::now() < deadline, "lost: {}, again: {again}", slow.is_lost());
             place.publish_until_ok(&*publisher, "quick").await;
@@ -153,7 +153,7 @@ async fn a_memory_alarm_ends_publishes_by_their_deadline_and_leaves_consumers_al
     for body in ["1", "2"] {
         place.publish(&*before, body).await.unwrap();
     }
-    // Long enough for the broker to say that it blocks: until then, each publish is sent.
+    // Long enough for the blocked notification to arrive; until then, each publish is sent.
     let hurried = patient(config).with_publish_deadline(Duration::from_secs(5)).unwrap();
     let publisher = aftercommit_rabbitmq::connect(hurried).await.unwrap().publisher().await.unwrap();
     let mut source = place.source().await;
@@ -175,7 +175,8 @@ async fn a_memory_alarm_ends_publishes_by_their_deadline_and_leaves_consumers_al
     }
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0.4"])).await.unwrap();
     place.publish_until_ok(&*publisher, "4").await;
-    // What was never sent is not sent when its caller has gone: one copy at most from the alarm's first moment.
+    // An unsent publish is dropped once its caller has timed out, so at most one copy dates from the start of the
+    // alarm.
     let mut bodies = Vec::new();
     while bodies.last().is_none_or(|body| body != "4") {
         let delivery = one(&mut source).await;

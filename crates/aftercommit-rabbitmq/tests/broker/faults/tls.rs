@@ -1,4 +1,4 @@
-//! TLS and logins by certificate, on a node of its own with an authority of its own.
+//! TLS and certificate authentication, on a private node with its own CA.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,7 +32,7 @@ impl Folder {
         assert!(done.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&done.stderr));
     }
 
-    /// A key and a certificate of our authority.
+    /// A key and a certificate signed by the test CA.
     fn certificate(&self, name: &str, subject: &str) {
         self.openssl(&format!(
             "req -newkey rsa:2048 -nodes -keyout {name}.key -out {name}.csr -subj /CN={subject}"
@@ -64,7 +64,7 @@ fn start(folder: &Folder, port: u16) -> Node {
          ssl_cert_login_from = common_name\nauth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n"
     );
     let node = Node::start(NodeOptions { extra_config: &config }).expect("a private RabbitMQ node");
-    // The plugin that knows EXTERNAL, started by hand: its place is beside the broker's own.
+    // The plugin for EXTERNAL is started by hand from the directory next to the broker's.
     let plugin = "code:add_patha(code:lib_dir(rabbit) ++ \"/../rabbitmq_auth_mechanism_ssl-\" ++ \
                   rabbit_misc:version() ++ \"/ebin\"), \
                   {ok, _} = application:ensure_all_started(rabbitmq_auth_mechanism_ssl), \
@@ -81,7 +81,7 @@ async fn round_trip(config: Config) {
     let subscription = Subscription::new("tester", crate::support::unique("tls")).unwrap();
     broker.declare(&subscription).await.unwrap();
     let to = Destination::new("").with_routing_key(&subscription.source);
-    // More than a record of TLS holds.
+    // Larger than one TLS record.
     let body = "encrypted ".repeat(50_000);
     send(&*broker.publisher().await.unwrap(), to, Message::new(body.clone())).await.unwrap();
     let delivery = one(&mut broker.source(&subscription).await.unwrap()).await;

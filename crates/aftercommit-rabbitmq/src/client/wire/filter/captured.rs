@@ -12,7 +12,7 @@ pub(crate) struct Raw {
     pub(crate) table: Option<Vec<u8>>,
 }
 
-/// What the filter of one connection took from its frames.
+/// The values that the filter has captured from one connection's frames.
 #[derive(Debug, Default)]
 pub(crate) struct Captured {
     returned: Mutex<HashSet<Vec<u8>>>,
@@ -21,8 +21,8 @@ pub(crate) struct Captured {
 }
 
 impl Captured {
-    /// Whether the publish with this nonce was returned. Asked once per confirm: the broker sends the
-    /// return first, and the filter notes it before lapin is given any later byte.
+    /// Whether the publish with this nonce was returned. Call once per confirm: the broker sends the return first, and
+    /// the filter records it before lapin receives any later byte.
     pub(crate) fn take_returned(&self, nonce: &str) -> bool {
         lock(&self.returned).remove(nonce.as_bytes())
     }
@@ -31,13 +31,13 @@ impl Captured {
         lock(&self.raw).remove(&(channel, tag)).unwrap_or_default()
     }
 
-    /// The server's major version, as it says in its first frame.
+    /// The server's major version, from `connection.start`.
     pub(crate) fn server_major(&self) -> Option<u32> {
         self.server_version.get()?.split('.').next()?.parse().ok()
     }
 
     pub(super) fn record_version(&self, version: &[u8]) {
-        // A connection has one first frame.
+        // `connection.start` arrives only once.
         let _ = self.server_version.set(String::from_utf8_lossy(version).into_owned());
     }
 

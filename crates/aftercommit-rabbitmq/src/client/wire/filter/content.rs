@@ -8,12 +8,12 @@ use crate::message::own;
 
 const BASIC: u16 = 60;
 
-/// What a content header said that somebody needs.
+/// The values captured from a content header.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
-    /// `message_id`, if it was not text.
+    /// `message_id`, if it is not UTF-8.
     pub(super) raw_id: Option<Vec<u8>>,
-    /// Our nonce.
+    /// The value of the nonce header.
     pub(super) nonce: Option<Vec<u8>>,
     /// The position of the header table in the payload, including its length prefix.
     pub(super) table: Option<Range<usize>>,
@@ -45,7 +45,7 @@ const PROPERTIES: [Kind; 14] = [
     Kind::Text,     // cluster_id
 ];
 
-/// Mends a content header. `None` if it is not one that lapin could read.
+/// Sanitises a content header. Returns `None` if it is malformed.
 pub(super) fn sanitise(payload: &mut [u8]) -> Option<Content> {
     let mut content = Content::default();
     let mut cursor = Cursor::new(payload);

@@ -1,4 +1,4 @@
-/// A place in a frame's payload. `None` from any method: the payload ends too early.
+/// A position in a frame's payload. Methods return `None` if the payload is truncated.
 pub(super) struct Cursor<'a> {
     bytes: &'a mut [u8],
     at: usize,
@@ -17,12 +17,12 @@ impl<'a> Cursor<'a> {
         self.at
     }
 
-    /// What was passed since a position.
+    /// The bytes consumed since `position`.
     pub(super) fn since(&self, position: usize) -> &[u8] {
         &self.bytes[position..self.at]
     }
 
-    /// Changes a byte that was passed.
+    /// Overwrites a byte that has been consumed.
     pub(super) const fn set(&mut self, at: usize, byte: u8) {
         self.bytes[at] = byte;
     }
@@ -46,13 +46,13 @@ impl<'a> Cursor<'a> {
         self.take(8).map(|bytes| bytes.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)))
     }
 
-    /// The content of a short string: a length of one byte before it.
+    /// Reads a short string, which has a one-byte length prefix.
     pub(super) fn short(&mut self) -> Option<&mut [u8]> {
         let len = self.u8()?;
         self.take(len.into())
     }
 
-    /// The content of a long string, table or array: a length of four bytes before it.
+    /// Reads a long string, table or array, which has a four-byte length prefix.
     pub(super) fn long(&mut self) -> Option<&mut [u8]> {
         let len = self.take(4)?;
         let len = u32::from_be_bytes([len[0], len[1], len[2], len[3]]);
@@ -60,7 +60,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Puts `?` in place of every byte that is not UTF-8 and tells whether there was one.
+/// Replaces invalid UTF-8 bytes with `?`. Returns whether there were any.
 pub(super) fn sanitise_text(mut text: &mut [u8]) -> bool {
     let mut sanitised = false;
     while let Err(error) = std::str::from_utf8(text) {

@@ -8,28 +8,28 @@ use super::content;
 use super::cursor::{Cursor, sanitise_text};
 use super::table::sanitise_headers;
 
-/// Type, channel and size before a frame's payload; one byte ends it.
+/// The length of the type, channel and size that precede a frame's payload. One end byte follows it.
 const PREFIX: usize = 7;
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
 const HEARTBEAT: u8 = 8;
 
-/// Whose content header comes next on a channel.
+/// What the next content header on a channel belongs to.
 #[derive(Clone, Copy)]
 enum Expected {
     Delivery { tag: u64 },
     Return,
 }
 
-/// Takes what the socket gave in any pieces and hands it on in order, mended.
+/// Accepts bytes from the socket in chunks of any size and passes them on in order, sanitised.
 pub(crate) struct Filter {
     captured: Arc<Captured>,
-    /// The start of a frame that is to be looked at and is not whole yet.
+    /// The start of an incomplete frame that must be inspected.
     partial: Vec<u8>,
-    /// How many bytes of the current frame pass without a look.
+    /// How many bytes of the current frame pass through uninspected.
     passing: usize,
-    /// Not AMQP 0-9-1: lapin shall say what it thinks of it.
+    /// The peer does not speak AMQP 0-9-1. Everything passes through, and lapin reports the error.
     foreign: bool,
     /// The largest frame that lapin accepts.
     frame_max: usize,
@@ -52,7 +52,7 @@ impl Filter {
         }
     }
 
-    /// Moves bytes that are ready into `buf` and says how many.
+    /// Moves filtered bytes into `buf` and returns their number.
     pub(crate) fn take(&mut self, buf: &mut [u8]) -> usize {
         let ready = &self.out[self.taken..];
         let len = ready.len().min(buf.len());
@@ -65,8 +65,7 @@ impl Filter {
         len
     }
 
-    /// # Errors
-    /// A returned message without our nonce: its publish could not be told from one that arrived.
+    /// Fails on a returned message without a nonce, because its publish would be mistaken for a routed one.
     pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             if self.foreign {
@@ -170,7 +169,7 @@ enum Method {
     Content(Expected),
 }
 
-/// Reads the methods that matter, and mends the names in those that content follows.
+/// Parses the relevant methods and sanitises the exchange and routing key of a delivery.
 fn method(payload: &mut [u8]) -> Option<Method> {
     let mut cursor = Cursor::new(payload);
     match (cursor.u16()?, cursor.u16()?) {
@@ -186,7 +185,7 @@ fn method(payload: &mut [u8]) -> Option<Method> {
             Some(Method::Tune { frame_max: usize::try_from(frame_max).ok()? })
         }
         (60, 60) => {
-            cursor.short()?; // the consumer tag, which is ours
+            cursor.short()?; // consumer tag
             let tag = cursor.u64()?;
             cursor.u8()?; // redelivered
             sanitise_text(cursor.short()?); // exchange

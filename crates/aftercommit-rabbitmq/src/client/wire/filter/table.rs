@@ -3,7 +3,7 @@ use lapin::types::parsing::parse_field_table;
 
 use super::cursor::{Cursor, sanitise_text};
 
-/// Tables and arrays inside each other, the headers themselves included. RabbitMQ has no limit.
+/// The maximum nesting of tables and arrays, including the header table. RabbitMQ has no limit.
 pub(super) const MAX_DEPTH: usize = 64;
 
 /// The header table at the start of `bytes` and its length, for a table that has not passed the filter.
@@ -15,8 +15,8 @@ pub(crate) fn parse_headers(bytes: &[u8]) -> Option<(FieldTable, usize)> {
     Some((parsed, length))
 }
 
-/// Mends headers and puts the content of the long string under `wanted` into `found`. `None` if they
-/// are no table that lapin could read; parts may be mended already.
+/// Sanitises a header table and stores the long string named `wanted` in `found`. Returns `None` if the table is
+/// malformed, in which case it may be partly sanitised.
 pub(super) fn sanitise_headers(bytes: &mut [u8], wanted: &str, found: &mut Option<Vec<u8>>) -> Option<()> {
     let mut cursor = Cursor::new(bytes);
     while !cursor.is_at_end() {
@@ -49,7 +49,7 @@ fn sanitise_array(bytes: &mut [u8], depth: usize) -> Option<()> {
     Some(())
 }
 
-/// Mends one value that lies in `depth` tables and arrays.
+/// Sanitises one value that is nested `depth` levels deep.
 fn sanitise_value(cursor: &mut Cursor<'_>, depth: usize) -> Option<()> {
     let kind = cursor.u8()?;
     let fixed = match kind {
@@ -66,8 +66,7 @@ fn sanitise_value(cursor: &mut Cursor<'_>, depth: usize) -> Option<()> {
     cursor.take(fixed).map(|_| ())
 }
 
-/// A nested value that cannot be read or lies too deep becomes a byte array, which has the same form:
-/// its length and its bytes.
+/// Turns a malformed or too deeply nested value into a byte array, which has the same encoding: a length and bytes.
 fn sanitise_nested(cursor: &mut Cursor<'_>, kind: u8, depth: usize) -> Option<()> {
     let start = cursor.position() - 1;
     let bytes = cursor.long()?;

@@ -39,7 +39,7 @@ fn content(flags: u16, properties: &[u8]) -> Vec<u8> {
 const HEADERS: u16 = 1 << 13;
 const MESSAGE_ID: u16 = 1 << 7;
 
-/// What comes out when it goes in as pieces of this size.
+/// The filter's output when the input is fed in chunks of this size.
 fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Captured>) {
     let captured = Arc::new(Captured::default());
     let mut filter = Filter::new(Arc::clone(&captured));
@@ -97,7 +97,7 @@ fn texts_are_mended_and_the_id_is_kept() {
 
 #[test]
 fn a_return_is_known_by_its_nonce_only() {
-    // A foreign header whose content looks like our entry must not be taken for it.
+    // An application header whose value looks like the nonce entry must not be mistaken for it.
     let decoy = [short(own::NONCE.as_bytes()), b"S".to_vec(), long(b"forged")].concat();
     let headers = |nonce: &[u8]| {
         long(
@@ -116,7 +116,7 @@ fn a_return_is_known_by_its_nonce_only() {
         frame(1, 1, &returned()),
         frame(2, 1, &content(HEADERS, &headers(b"n-1"))),
         frame(3, 1, b"x"),
-        // The same header on a delivery is no return.
+        // The same header on a delivery is not a return.
         frame(1, 1, &deliver(1, b"rk")),
         frame(2, 1, &content(HEADERS, &headers(b"n-2"))),
     ]
