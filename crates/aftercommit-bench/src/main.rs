@@ -45,5 +45,5 @@ async fn call() -> Result<ExitCode> {
         }
         println!("{}", if passed { "PASS: every threshold is met" } else { "FAIL: a threshold is missed" });
     }
-    Ok(if passed || !options.bar { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if passed || options.no_bar { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,164 +1,183 @@
-//! What to measure and how often.
+//! The command line.
 
 mod cell;
-mod usage;
 
 use std::path::PathBuf;
+
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, ValueEnum};
 
 use crate::child;
 use crate::error::{Error, Result};
 use crate::place::Product;
 pub use cell::{Cell, Subject};
 
-/// What a command line asks for.
+const SERVERS: &str = "\
+The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL and
+AFTERCOMMIT_PULSAR_URL. `cargo xtask bench` starts them and sets these variables.";
+
+/// The options that only some benchmarks accept, by field name.
+const SPECIFIC: [(&str, &[Subject]); 9] = [
+    ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention]),
+    ("memory_messages", &[Subject::Inbox]),
+    ("keys", &[Subject::Inbox]),
+    ("prefetch", &[Subject::Inbox]),
+    ("events", &[Subject::Relay]),
+    ("rows", &[Subject::Relay, Subject::Retention]),
+    ("lanes", &[Subject::Relay]),
+    ("batch", &[Subject::Relay]),
+    ("in_flight", &[Subject::Relay]),
+];
+
+/// Benchmarks of aftercommit on PostgreSQL
+#[derive(Parser)]
+#[command(args_override_self = true)]
+enum Cli {
+    /// Compare the inbox with hand-written consumer loops
+    Inbox(Options),
+    /// Compare the relay with loops that only publish
+    Relay(Options),
+    /// Compare 200 handlers of 100 ms on a pool of 10 with the ideal 2000/s
+    Lease(Options),
+    /// Compare a large inbox with an empty one, also during pruning
+    Retention(Options),
+    #[command(name = child::COMMAND, hide = true)]
+    Consume { broker: Product, queue: String },
+}
+
+/// What a command line requests.
 #[derive(Clone, Debug)]
 pub enum Call {
-    /// Measuring.
+    /// Run a benchmark.
     Measure(Options),
-    /// Running as the child process of the recovery cell.
+    /// Run as the child process of the recovery cell.
     Consume {
         /// The broker to consume from.
         broker: Product,
         /// The name of the queue and of the schema.
         queue: String,
     },
-    /// This text.
-    Explain(&'static str),
+    /// Print this help text.
+    Explain(String),
 }
 
-/// The settings of one call.
-#[derive(Clone, Debug)]
+/// The settings of a benchmark.
+#[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// What is measured.
+    /// The benchmark to run.
+    #[arg(skip = Subject::Inbox)]
     pub subject: Subject,
-    /// On what it is measured, one after the other.
+    /// Brokers to measure in turn, separated by commas
+    #[arg(long = "broker", value_name = "BROKER", value_delimiter = ',', action = ArgAction::Set)]
+    #[arg(value_enum, default_values_t = Product::ALL)]
     pub products: Vec<Product>,
-    /// Which comparisons.
+    /// Comparisons to run, separated by commas (default: all that are not opt-in)
+    #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub cells: Vec<Cell>,
-    /// How often aftercommit and baseline take turns.
+    /// Rounds, in which aftercommit and the baseline alternate
+    #[arg(long, default_value_t = 5, value_parser = at_least::<usize>(1))]
     pub rounds: usize,
-    /// Messages a run of the slowest loop.
+    /// Messages per unbatched inbox run; other runs scale with it (lease and retention: three times as many)
+    #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
     pub messages: u32,
-    /// Messages that wait in the memory cell.
+    /// Size of the backlog in the memory cell
+    #[arg(long, default_value_t = 200_000, value_parser = at_least::<u32>(1_000))]
     pub memory_messages: u32,
-    /// Different keys of the messages, where the product has keys; 0: none has a key.
+    /// Distinct message keys on Kafka; 0 for no keys
+    #[arg(long, default_value_t = 1_000)]
     pub keys: u32,
-    /// Unsettled messages at most; `None`: the consumer's default.
+    /// Maximum of unsettled messages, except in the recovery cell (default: 3 × lanes × max_batch, at least 400)
+    #[arg(long, value_parser = at_least::<u16>(1))]
     pub prefetch: Option<u16>,
-    /// Pending events at the start of a relay's run.
+    /// Pending events at the start of a run
+    #[arg(long, default_value_t = 100_000, value_parser = at_least::<u32>(100))]
     pub events: u32,
-    /// Published events beside them, or inbox records, in the cells about those.
+    /// Rows in the large table. Relay: published events (the default takes about 4 GB, and minutes to fill).
+    /// Retention: inbox records, plus a tenth as many expired ones (2 GB)
+    #[arg(long, default_value_t = 10_000_000)]
     pub rows: u32,
-    /// Claims of a relay side by side.
+    /// Concurrent claims per relay
+    #[arg(long, default_value_t = 2, value_parser = at_least::<usize>(1))]
     pub lanes: usize,
-    /// Events of a relay's claim.
+    /// Events per claim
+    #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]
     pub batch: usize,
-    /// Publishes that wait for their answers, with and without a relay.
+    /// Publishes in flight, for both the relay and the baseline
+    #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]
     pub in_flight: usize,
-    /// Whether the report is JSON.
+    /// Print the report as JSON
+    #[arg(long)]
     pub json: bool,
-    /// A Markdown file that takes the report.
+    /// Also write the report between the markers of a Markdown file
+    #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
-    /// Whether a cell under its threshold is a failure.
-    pub bar: bool,
+    /// Exit with 0 even if a cell misses its threshold
+    #[arg(long)]
+    pub no_bar: bool,
 }
 
 impl Options {
-    /// The defaults of a benchmark.
-    #[must_use]
-    pub fn new(subject: Subject) -> Self {
-        Self {
-            subject,
-            products: Product::ALL.to_vec(),
-            cells: subject.default_cells(),
-            rounds: 5,
-            messages: 6_000,
-            memory_messages: 200_000,
-            // Events without an aggregate have none.
-            keys: if subject == Subject::Relay { 0 } else { 1_000 },
-            prefetch: None,
-            events: 100_000,
-            rows: 10_000_000,
-            lanes: 2,
-            batch: 200,
-            in_flight: 200,
-            json: false,
-            write: None,
-            bar: true,
-        }
-    }
-
-    /// Understands the arguments after the program's name.
+    /// Parses the arguments after the program's name.
     ///
     /// # Errors
-    /// Naming the argument that is not understood.
+    /// If an argument is unknown, invalid, or belongs to another benchmark.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Call> {
-        let mut arguments = arguments.into_iter();
-        let subject = match arguments.next().as_deref() {
-            None | Some("help" | "-h" | "--help") => return Ok(Call::Explain(usage::BOTH)),
-            Some(child::COMMAND) => {
-                let (Some(broker), Some(queue)) = (arguments.next(), arguments.next()) else {
-                    return Err(Error::new(format!("{} needs a broker and a queue", child::COMMAND)));
+        let command = Subject::ALL.into_iter().fold(Cli::command(), restrict);
+        let program = command.get_name().to_owned();
+        let matches = match command.try_get_matches_from(std::iter::once(program).chain(arguments)) {
+            Ok(matches) => matches,
+            Err(error) => {
+                return match error.kind() {
+                    ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                        Ok(Call::Explain(error.to_string()))
+                    }
+                    _ => Err(Error::new(error.to_string())),
                 };
-                return Ok(Call::Consume { broker: product(&broker)?, queue });
             }
-            Some(name) => subject(name)?,
         };
-        let mut options = Self::new(subject);
-        while let Some(name) = arguments.next() {
-            if matches!(name.as_str(), "-h" | "--help") {
-                return Ok(Call::Explain(subject.usage()));
-            }
-            options.take(&name, || {
-                arguments.next().ok_or_else(|| Error::new(format!("{name} needs a value")))
-            })?;
+        let mut options = match Cli::from_arg_matches(&matches)? {
+            Cli::Inbox(options) => options,
+            // Events without an aggregate have no key.
+            Cli::Relay(options) => Self { subject: Subject::Relay, keys: 0, ..options },
+            Cli::Lease(options) => Self { subject: Subject::Lease, ..options },
+            Cli::Retention(options) => Self { subject: Subject::Retention, ..options },
+            Cli::Consume { broker, queue } => return Ok(Call::Consume { broker, queue }),
+        };
+        let name = options.subject.name();
+        let source = |id: &str| matches.subcommand_matches(name)?.value_source(id);
+        if let Some(id) =
+            inapplicable(options.subject).find(|id| source(id) == Some(ValueSource::CommandLine))
+        {
+            return Err(Error::new(format!(
+                "--{} does not apply to the {name} benchmark",
+                id.replace('_', "-")
+            )));
+        }
+        if options.cells.is_empty() {
+            options.cells = options.subject.default_cells();
         }
         Ok(Call::Measure(options))
     }
-
-    fn take(&mut self, name: &str, mut value: impl FnMut() -> Result<String>) -> Result<()> {
-        match (self.subject, name) {
-            (subject, "--cells") => {
-                self.cells = value()?.split(',').map(|name| subject.cell(name)).collect::<Result<_>>()?;
-            }
-            (_, "--broker") => self.products = value()?.split(',').map(product).collect::<Result<_>>()?,
-            (_, "--rounds") => self.rounds = number(name, &value()?, 1)?,
-            (_, "--json") => self.json = true,
-            (_, "--write") => self.write = Some(value()?.into()),
-            (_, "--no-bar") => self.bar = false,
-            (Subject::Inbox | Subject::Lease | Subject::Retention, "--messages") => {
-                self.messages = number(name, &value()?, 100)?
-            }
-            (Subject::Inbox, "--memory-messages") => self.memory_messages = number(name, &value()?, 1_000)?,
-            (Subject::Inbox, "--keys") => self.keys = number(name, &value()?, 0)?,
-            (Subject::Inbox, "--prefetch") => self.prefetch = Some(number(name, &value()?, 1)?),
-            (Subject::Relay, "--events") => self.events = number(name, &value()?, 100)?,
-            (Subject::Relay | Subject::Retention, "--rows") => self.rows = number(name, &value()?, 0)?,
-            (Subject::Relay, "--lanes") => self.lanes = number(name, &value()?, 1)?,
-            (Subject::Relay, "--batch") => self.batch = number(name, &value()?, 1)?,
-            (Subject::Relay, "--in-flight") => self.in_flight = number(name, &value()?, 1)?,
-            (_, other) => return Err(Error::new(format!("unknown argument {other}"))),
-        }
-        Ok(())
-    }
 }
 
-fn subject(name: &str) -> Result<Subject> {
-    let found = Subject::ALL.into_iter().find(|subject| subject.name() == name);
-    let known = || Subject::ALL.map(Subject::name).join(", ");
-    found.ok_or_else(|| Error::new(format!("no benchmark {name}; there are: {}", known())))
+/// Limits a benchmark's subcommand to its own cells, and hides the options of other benchmarks.
+fn restrict(cli: clap::Command, subject: Subject) -> clap::Command {
+    let cells = PossibleValuesParser::new(subject.cells().iter().filter_map(ValueEnum::to_possible_value));
+    let cells = cells.try_map(|name| Cell::from_str(&name, false));
+    cli.mut_subcommand(subject.name(), |command| {
+        let command = command.after_help(SERVERS).mut_arg("cells", |arg| arg.value_parser(cells));
+        inapplicable(subject).fold(command, |command, id| command.mut_arg(id, |arg| arg.hide(true)))
+    })
 }
 
-fn product(name: &str) -> Result<Product> {
-    let found = Product::ALL.into_iter().find(|product| product.name() == name);
-    let known = || Product::ALL.map(Product::name).join(", ");
-    found.ok_or_else(|| Error::new(format!("no broker {name}; there are: {}", known())))
+fn inapplicable(subject: Subject) -> impl Iterator<Item = &'static str> {
+    SPECIFIC.into_iter().filter(move |(_, subjects)| !subjects.contains(&subject)).map(|(id, _)| id)
 }
 
-fn number<N: TryFrom<u64>>(name: &str, text: &str, least: u64) -> Result<N> {
-    let number = text.parse::<u64>().ok().filter(|number| *number >= least);
-    let fits = number.and_then(|number| N::try_from(number).ok());
-    fits.ok_or_else(|| Error::new(format!("{name}: {text} is not a number from {least} up that fits")))
+fn at_least<N: TryFrom<u64>>(minimum: u64) -> RangedU64ValueParser<N> {
+    RangedU64ValueParser::new().range(minimum..)
 }
 
 #[cfg(test)]
@@ -180,7 +199,7 @@ mod tests {
     fn arguments_are_understood() {
         let inbox = options("inbox --cells one,memory --rounds 7 --no-bar");
         assert_eq!(inbox.cells, [Cell::One, Cell::Memory]);
-        assert_eq!((inbox.rounds, inbox.bar), (7, false));
+        assert_eq!((inbox.rounds, inbox.no_bar), (7, true));
         assert_eq!(inbox.products, Product::ALL);
         let inbox = options("inbox --broker kafka --keys 0");
         assert_eq!((inbox.products.as_slice(), inbox.keys), ([Product::Kafka].as_slice(), 0));

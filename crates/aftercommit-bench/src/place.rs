@@ -8,8 +8,9 @@ use sqlx::{Connection, Row};
 use crate::error::{Error, Result};
 
 /// A broker that can be measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
+#[value(rename_all = "lower")]
 pub enum Product {
     /// A durable quorum queue of RabbitMQ.
     RabbitMq,

@@ -1,13 +1,10 @@
-use super::usage;
-use crate::error::{Error, Result};
-
-/// What is measured.
+/// A benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
-    /// The way in.
+    /// The consumer.
     Inbox,
-    /// The way out.
+    /// The outbox relay.
     Relay,
     /// Lease mode.
     Lease,
@@ -15,54 +12,54 @@ pub enum Subject {
     Retention,
 }
 
-/// A cell of the table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// One comparison within a benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Cell {
-    /// One message per transaction.
+    /// One message per transaction, 16 connections ÷ plain
     One,
-    /// Batches with a handler per message.
+    /// `max_batch(50)`, 4 connections ÷ plain at 16
     Batch,
-    /// Batches with a handler per batch.
+    /// Batch handler ÷ plain-batch
     Set,
-    /// Batches whose messages update the same rows.
+    /// `max_batch(50)` ÷ `max_batch(1)`, each message updating one of 100 rows
     Contended,
-    /// The rate after the consumer was killed.
+    /// The 10 s after a kill -9 ÷ before
     Recovery,
-    /// Hand-written batches with a write per message.
-    Ceiling,
-    /// Batches of nothing but duplicates.
-    Duplicates,
-    /// A slow stream.
+    /// p99 at 100 messages a second ÷ plain
     Latency,
-    /// More connections.
+    /// The batch cell with a hand-written loop in place of aftercommit (opt-in)
+    Ceiling,
+    /// Duplicates ÷ new messages (opt-in)
+    Duplicates,
+    /// 2, 4 and 8 connections ÷ half as many (opt-in)
     Growth,
-    /// Many messages waiting.
+    /// Resident memory at the end of a backlog ÷ at its start (opt-in)
     Memory,
-    /// A relay against a loop that only publishes.
+    /// One relay ÷ confirmed publishes without a database
     Bare,
-    /// A relay against one without a broker.
+    /// One relay ÷ one without a broker, which is the database's limit
     Alone,
-    /// A relay against the two halves of its work.
+    /// One relay ÷ the baselines of bare and alone in sequence
     Halves,
-    /// Two relays.
+    /// Two relays ÷ one
     Two,
-    /// Many published events in the same table.
+    /// With --rows published events in the table ÷ without
     Published,
-    /// A foreign transaction that holds back vacuum.
+    /// With a long-running transaction ÷ without
     Held,
-    /// Many events that wait behind others of their aggregates.
+    /// With 100000 events of 20000 blocked aggregates ÷ without
     Stuck,
-    /// Slow handlers in lease mode.
+    /// Slow handlers in lease mode ÷ the ideal rate
     Handlers,
-    /// Many inbox records, also while some are pruned.
+    /// With --rows inbox records ÷ without, also during pruning
     Large,
 }
 
 impl Subject {
-    /// All there are.
+    /// All benchmarks.
     pub const ALL: [Self; 4] = [Self::Inbox, Self::Relay, Self::Lease, Self::Retention];
 
-    /// As it is written on a command line.
+    /// The name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -73,53 +70,30 @@ impl Subject {
         }
     }
 
-    pub(super) const fn usage(self) -> &'static str {
-        match self {
-            Self::Inbox => usage::INBOX,
-            Self::Relay => usage::RELAY,
-            Self::Lease | Self::Retention => usage::LEASE_AND_RETENTION,
-        }
-    }
-
-    const fn named_cells(self) -> &'static [(&'static str, Cell)] {
+    pub(super) const fn cells(self) -> &'static [Cell] {
         match self {
             Self::Inbox => &[
-                ("one", Cell::One),
-                ("batch", Cell::Batch),
-                ("set", Cell::Set),
-                ("contended", Cell::Contended),
-                ("recovery", Cell::Recovery),
-                ("latency", Cell::Latency),
-                ("ceiling", Cell::Ceiling),
-                ("duplicates", Cell::Duplicates),
-                ("growth", Cell::Growth),
-                ("memory", Cell::Memory),
+                Cell::One,
+                Cell::Batch,
+                Cell::Set,
+                Cell::Contended,
+                Cell::Recovery,
+                Cell::Latency,
+                Cell::Ceiling,
+                Cell::Duplicates,
+                Cell::Growth,
+                Cell::Memory,
             ],
-            Self::Relay => &[
-                ("bare", Cell::Bare),
-                ("alone", Cell::Alone),
-                ("halves", Cell::Halves),
-                ("two", Cell::Two),
-                ("published", Cell::Published),
-                ("held", Cell::Held),
-                ("stuck", Cell::Stuck),
-            ],
-            Self::Lease => &[("handlers", Cell::Handlers)],
-            Self::Retention => &[("large", Cell::Large)],
+            Self::Relay => {
+                &[Cell::Bare, Cell::Alone, Cell::Halves, Cell::Two, Cell::Published, Cell::Held, Cell::Stuck]
+            }
+            Self::Lease => &[Cell::Handlers],
+            Self::Retention => &[Cell::Large],
         }
     }
 
     pub(super) fn default_cells(self) -> Vec<Cell> {
         let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth, Cell::Memory];
-        self.named_cells().iter().map(|(_, cell)| *cell).filter(|cell| !opt_in.contains(cell)).collect()
-    }
-
-    pub(super) fn cell(self, name: &str) -> Result<Cell> {
-        let cells = self.named_cells();
-        let found = cells.iter().find(|(known, _)| *known == name);
-        found.map(|(_, cell)| *cell).ok_or_else(|| {
-            let known = cells.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-            Error::new(format!("no cell {name}; there are: {known}"))
-        })
+        self.cells().iter().copied().filter(|cell| !opt_in.contains(cell)).collect()
     }
 }

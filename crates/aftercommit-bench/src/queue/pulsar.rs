@@ -1,15 +1,11 @@
-use std::time::Duration;
-
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use pulsar::consumer::Message;
 use pulsar::{Consumer, Producer, ProducerOptions, Pulsar, SubType, TokioExecutor};
-use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
-use ureq::Agent;
-use ureq::http::Request;
+use xtask::services::pulsar::{Operator, Start};
 
 use super::{Kept, Queue};
 use crate::error::{Error, Result};
@@ -17,16 +13,13 @@ use crate::payload::{body, id};
 use crate::place::Place;
 use crate::plain::{CONSUMER, ID};
 
-/// How long the REST API may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 /// A topic without partitions. Its messages have no keys, and are published one by one, each an entry of its own.
 pub(super) struct Topic {
     name: String,
     client: Pulsar<TokioExecutor>,
     /// Opened with the first message: the topic is made after this.
     producer: Mutex<Option<Producer<TokioExecutor>>>,
-    rest: Rest,
+    operator: Operator,
 }
 
 impl Topic {
@@ -35,9 +28,12 @@ impl Topic {
         let client = Pulsar::builder(url, TokioExecutor).build().await.map_err(|error| {
             Error::new(format!("Pulsar at {url}: {error}; start it with `cargo xtask services up pulsar`"))
         })?;
-        let agent = Agent::config_builder().timeout_global(Some(TIMEOUT)).build().new_agent();
-        let rest = Rest { agent, base: format!("{admin}/admin/v2/persistent/public/default") };
-        Ok(Self { name: name.to_owned(), client, producer: Mutex::default(), rest })
+        Ok(Self {
+            name: name.to_owned(),
+            client,
+            producer: Mutex::default(),
+            operator: Operator::at(admin, None),
+        })
     }
 
     async fn open_producer(&self) -> Result<Producer<TokioExecutor>> {
@@ -51,9 +47,8 @@ impl Topic {
 impl Queue for Topic {
     async fn declare(&self) -> Result<()> {
         block_in_place(|| {
-            self.rest.ask("PUT", &self.name, "")?;
-            self.rest.ask("PUT", &format!("{}/subscription/{CONSUMER}", self.name), "\"earliest\"")?;
-            Ok(())
+            self.operator.create_topic(&self.name, None)?;
+            Ok(self.operator.create_subscription(&self.name, CONSUMER, Start::Earliest)?)
         })
     }
 
@@ -76,7 +71,7 @@ impl Queue for Topic {
     }
 
     async fn holds(&self) -> Result<()> {
-        match block_in_place(|| self.rest.backlog(&self.name))? {
+        match block_in_place(|| self.operator.backlog(&self.name, CONSUMER))?.entries {
             0 => Ok(()),
             backlog => {
                 Err(Error::new(format!("{backlog} messages were called confirmed and are in the backlog")))
@@ -112,30 +107,8 @@ impl Queue for Topic {
             producer.close().await?;
         }
         for topic in std::iter::once(self.name.as_str()).chain(more.as_deref()) {
-            block_in_place(|| self.rest.ask("DELETE", &format!("{topic}?force=true"), ""))?;
+            block_in_place(|| self.operator.delete_topic(topic))?;
         }
         Ok(())
-    }
-}
-
-/// The REST API, for topics of the default namespace.
-struct Rest {
-    agent: Agent,
-    base: String,
-}
-
-impl Rest {
-    fn ask(&self, method: &str, path: &str, body: &str) -> Result<String> {
-        let request = Request::builder().method(method).uri(format!("{}/{path}", self.base));
-        let request = request.header("content-type", "application/json").body(body.to_owned())?;
-        Ok(self.agent.run(request)?.body_mut().read_to_string()?)
-    }
-
-    /// Messages that are not acknowledged, counted one by one.
-    fn backlog(&self, topic: &str) -> Result<u64> {
-        let stats = self.ask("GET", &format!("{topic}/stats?getPreciseBacklog=true"), "")?;
-        let stats: Value = serde_json::from_str(&stats)?;
-        let backlog = stats["subscriptions"][CONSUMER]["msgBacklog"].as_u64();
-        backlog.ok_or_else(|| Error::new("Pulsar tells no backlog"))
     }
 }
