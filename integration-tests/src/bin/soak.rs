@@ -1,56 +1,95 @@
-//! `cargo xtask soak [--product NAME] [--minutes N] [--messages N] [--seed S]`: minutes of random kills and outages; see
-//! the library's `soak`. `cargo xtask soak --services`: two services that send each other events; see the library's
-//! `soak::services`. `cargo xtask soak --outage [--product NAME]`: two minutes without the database, see the library's
-//! `outage`, and where services speak over the product two minutes without the broker, see `soak::services::outage`.
+//! The program behind `cargo xtask soak`. See the library's `soak`, `soak::services` and `outage` modules.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use aftercommit_integration_tests::soak::{self, Plan, Product, services};
 use aftercommit_integration_tests::{outage, products};
-
-const USAGE: &str = "\
-usage: cargo xtask soak [--product rabbitmq|kafka|pulsar] [--minutes N] [--messages N] [--seed S]
-       cargo xtask soak --services [--product rabbitmq|kafka] [--minutes N] [--orders N] [--seed S]
-       cargo xtask soak --outage [--product sqlqueue|rabbitmq|rabbitmq_classic|kafka|pulsar]";
+use clap::{CommandFactory as _, Parser};
 
 const OUTAGE: Duration = Duration::from_secs(120);
 
+/// Runs consumers under load through random kills and outages, on each broker in turn
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask soak", args_override_self = true)]
+struct Args {
+    /// Run two services that send each other events (rabbitmq and kafka)
+    #[arg(long)]
+    services: bool,
+    /// Stop the database for two minutes, and likewise the brokers that --services supports
+    #[arg(long, conflicts_with_all = ["services", "minutes", "messages", "orders", "seed"])]
+    outage: bool,
+    /// Use only this broker: rabbitmq, kafka or pulsar; with --outage also sqlqueue or rabbitmq_classic
+    #[arg(long)]
+    product: Option<String>,
+    /// How long to inject faults (default: 10; with --services 5)
+    #[arg(long, value_parser = positive)]
+    minutes: Option<f64>,
+    /// The minimum number of messages (default: 50000; with --minutes 0)
+    #[arg(long, conflicts_with = "services")]
+    messages: Option<usize>,
+    /// The minimum number of orders (default: 20000; with --minutes 0)
+    #[arg(long, requires = "services", conflicts_with = "messages")]
+    orders: Option<usize>,
+    /// Determines the sequence of faults (default: random)
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+fn positive(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|number| *number > 0.0).ok_or("expected a positive number")
+}
+
+impl Args {
+    /// The brokers that `--product` selects. Exits if there are none.
+    fn select<P: Copy>(&self, all: &[P], name: fn(P) -> &'static str) -> Vec<P> {
+        let mut selected = all.to_vec();
+        selected.retain(|product| self.product.as_deref().is_none_or(|wanted| wanted == name(*product)));
+        if selected.is_empty() {
+            let names = Vec::from_iter(all.iter().copied().map(name)).join(", ");
+            Self::command()
+                .error(clap::error::ErrorKind::InvalidValue, format!("--product must be one of {names}"))
+                .exit();
+        }
+        selected
+    }
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let mode = args.split_first().map(|(first, rest)| (first.as_str(), rest));
-    match mode {
+    // The child processes of a soak are this program, with arguments of their own.
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("consumer", rest)) => return soak::consumer::main(rest).await,
         Some(("service", rest)) => return services::main(rest).await,
         Some(("outage-consumer", rest)) => return outage::consumer::main(rest).await,
         _ => {}
     }
-    let program = match std::env::current_exe() {
-        Ok(program) => program,
+    let args = Args::parse();
+    match std::env::current_exe() {
+        Ok(program) if args.outage => outages(&args, &program).await,
+        Ok(program) => soaks(&args, &program).await,
         Err(error) => {
-            eprintln!("the soak's own program: {error}");
-            return ExitCode::FAILURE;
+            eprintln!("failed to locate this program: {error}");
+            ExitCode::FAILURE
         }
-    };
-    if let Some(("--outage", rest)) = mode {
-        return outages(rest, program).await;
     }
-    let (has_services, args) = match mode {
-        Some(("--services", rest)) => (true, rest),
-        _ => (false, &args[..]),
+}
+
+async fn soaks(args: &Args, program: &Path) -> ExitCode {
+    let (all, minutes, messages) = if args.services {
+        (&services::PRODUCTS[..], 5.0, 20_000)
+    } else {
+        (&Product::ALL[..], 10.0, 50_000)
     };
-    let wanted = if has_services { Wanted::services() } else { Wanted::consumers() };
-    let Some(Wanted { products, minutes, messages, seed, .. }) = wanted.parsed(args) else {
-        eprintln!("{USAGE}");
-        return ExitCode::FAILURE;
-    };
-    for product in products {
+    let messages = args.messages.or(args.orders).unwrap_or(if args.minutes.is_some() { 0 } else { messages });
+    let (minutes, seed) = (args.minutes.unwrap_or(minutes), args.seed.unwrap_or_else(rand::random));
+    for product in args.select(all, Product::name) {
         let faults = Duration::from_secs_f64(minutes * 60.0);
-        let plan = Plan { product, faults, messages, seed, program: program.clone() };
-        // In a task, so that a panic, which is how a promise turns out broken, is seen here.
-        let (again, soak) = if has_services {
+        let plan = Plan { product, faults, messages, seed, program: program.to_owned() };
+        // A violated guarantee is a panic, which the task catches.
+        let (again, soak) = if args.services {
             (services::again(&plan), tokio::spawn(services::run(plan)))
         } else {
             let name = product.name();
@@ -58,86 +97,33 @@ async fn main() -> ExitCode {
             (format!("cargo xtask soak {options}"), tokio::spawn(soak::run(plan)))
         };
         if soak.await.is_err() {
-            eprintln!("soak: FAILED; the same faults again: {again}");
+            eprintln!("soak: FAILED; to repeat these faults, run: {again}");
             return ExitCode::FAILURE;
         }
     }
     ExitCode::SUCCESS
 }
 
-/// Of all products at once: they mostly wait.
-async fn outages(args: &[String], program: PathBuf) -> ExitCode {
-    let mut products = products::ALL.to_vec();
-    match args {
-        [] => {}
-        [option, name] if option == "--product" => products.retain(|product| product.name() == name),
-        _ => products.clear(),
-    }
-    if products.is_empty() {
-        eprintln!("{USAGE}");
-        return ExitCode::FAILURE;
-    }
+/// Runs all brokers concurrently, since they mostly wait.
+async fn outages(args: &Args, program: &Path) -> ExitCode {
+    let products = args.select(&products::ALL, products::Product::name);
     let of_database = products.iter().map(|product| {
-        let plan = outage::Plan { product: *product, away: OUTAGE, program: program.clone() };
-        (format!("of the database, on {}", product.name()), tokio::spawn(outage::run(plan)))
+        let plan = outage::Plan { product: *product, away: OUTAGE, program: program.to_owned() };
+        (format!("database outage on {}", product.name()), tokio::spawn(outage::run(plan)))
     });
     let with_services =
         services::PRODUCTS.iter().filter(|with| products.iter().any(|one| one.name() == with.name()));
     let of_broker = with_services.map(|product| {
-        let outage = services::outage::run(*product, OUTAGE, program.clone());
-        (format!("of the broker, on {}", product.name()), tokio::spawn(outage))
+        let outage = services::outage::run(*product, OUTAGE, program.to_owned());
+        (format!("broker outage on {}", product.name()), tokio::spawn(outage))
     });
-    let begun: Vec<_> = of_database.chain(of_broker).collect();
+    let running: Vec<_> = of_database.chain(of_broker).collect();
     let mut code = ExitCode::SUCCESS;
-    for (what, outage) in begun {
+    for (what, outage) in running {
         if outage.await.is_err() {
             eprintln!("outage: FAILED: {what}");
             code = ExitCode::FAILURE;
         }
     }
     code
-}
-
-struct Wanted {
-    products: Vec<Product>,
-    minutes: f64,
-    messages: usize,
-    /// The option that says how many.
-    count: &'static str,
-    seed: u64,
-}
-
-/// Each product in turn, with a new seed, unless told otherwise.
-impl Wanted {
-    fn consumers() -> Self {
-        let (products, seed) = (Product::ALL.to_vec(), rand::random());
-        Self { products, minutes: 10.0, messages: 50_000, count: "--messages", seed }
-    }
-
-    fn services() -> Self {
-        let (products, seed) = (services::PRODUCTS.to_vec(), rand::random());
-        Self { products, minutes: 5.0, messages: 20_000, count: "--orders", seed }
-    }
-
-    /// Who names minutes and no number of messages means the minutes.
-    fn parsed(mut self, args: &[String]) -> Option<Self> {
-        if args.iter().any(|word| word == "--minutes") {
-            self.messages = 0;
-        }
-        let mut words = args.iter();
-        while let Some(word) = words.next() {
-            let value = words.next()?;
-            match word.as_str() {
-                "--product" => {
-                    self.products.retain(|product| product.name() == value);
-                    self.products.first()?;
-                }
-                "--minutes" => self.minutes = value.parse().ok().filter(|minutes| *minutes > 0.0)?,
-                "--seed" => self.seed = value.parse().ok()?,
-                count if count == self.count => self.messages = value.parse().ok()?,
-                _ => return None,
-            }
-        }
-        Some(self)
-    }
 }
