@@ -8,6 +8,7 @@ pub mod database;
 pub mod events;
 pub mod fatal;
 pub mod foreign;
+pub mod member;
 pub mod mortal;
 pub mod node;
 pub mod outage;

@@ -9,7 +9,6 @@ mod forgotten;
 mod hops;
 mod killed;
 mod logs;
-mod member;
 mod members;
 mod place;
 mod records;

@@ -5,7 +5,6 @@ mod batches;
 mod changes;
 mod failing;
 mod foreign;
-mod member;
 mod place;
 mod records;
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
+use aftercommit_integration_tests::member::id;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use futures_util::future::{join, join_all};
 use tokio::time::timeout;
 
 use super::Done;
-use super::place::{Place, QUIET, ack, by, id, ids, take};
+use super::place::{Place, QUIET, ack, by, ids, take};
 use super::threads;
 use crate::fixtures::kafka::server::{Server, Way};
 

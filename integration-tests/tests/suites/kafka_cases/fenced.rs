@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, Settled, Source, SourceError};
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 
 use super::Done;
-use super::member::{Business, Mortal, database, end, forget, start};
-use super::place::{Place, ack, at, id, take};
+use super::place::{Place, ack, at, start, start_killable, take};
 use super::threads;
 
 trials! { "fenced":
@@ -37,8 +37,7 @@ async fn a_member_comes_back_when_who_took_its_name_is_gone_cooperatively() -> D
 
 async fn comes_back(assignor: Assignor) -> Done {
     let (place, database) = (Arc::new(Place::new(2).await?), database().await?);
-    let (business, ghosts) =
-        (Business::new(|_| super::member::Step::Apply), Business::new(|_| super::member::Step::Apply));
+    let (business, ghosts) = (Business::new(|_| Step::Apply), Business::new(|_| Step::Apply));
     let all: Vec<_> = ["before", "meanwhile", "after"].map(str::to_owned).to_vec();
     let config = move |config| NAMED(config).with_assignor(assignor);
     let patient = at(&place.server.bootstrap()).with_session_timeout(PATIENT)?;
@@ -48,7 +47,7 @@ async fn comes_back(assignor: Assignor) -> Done {
     let health = member.health();
     for _ in 0..2 {
         let ghostly = |before: Config| config(before.with_session_timeout(GHOSTLY).expect("a session"));
-        let ghost = Mortal::start(&place, ghostly, &database, &ghosts, |consumer| consumer).await?;
+        let ghost = start_killable(&place, ghostly, &database, &ghosts, |consumer| consumer).await?;
         until("health says who is fenced", PATIENCE, || async {
             let says = health.not_ready();
             let is_said = says.iter().any(|complaint| complaint.reason.contains("group.instance.id"));

@@ -9,6 +9,7 @@ use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header}
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_inbox::letters::{DeadLetters, Filter, Letter, Replayed};
 use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
@@ -16,8 +17,7 @@ use serde_json::{Value, json};
 
 use super::Done;
 use super::foreign::{self, named, read, send};
-use super::member::{Business, Step, database, end, forget, outcomes, start};
-use super::place::{Place, broker, id};
+use super::place::{Place, broker, start};
 use crate::fixtures::kafka::server::Server;
 
 trials! { "hops":
@@ -81,7 +81,7 @@ async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
     let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some(""))];
     foreign::does(&place, vec![send(&place.topic, &records)]).await?;
     let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    until_true("it is parked", PATIENCE, || outcomes(&place.consumer(), "parked") == 1).await;
     // Before the replay, which deletes it.
     let found = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
     assert_eq!(found.len(), 1, "{found:?}");
@@ -141,7 +141,7 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
         start(&place, place.config(), &database, &business, |consumer| consumer.max_batch(1)).await?;
     for round in 1..=2 {
         let wanted = 2 * round as u64;
-        until_true("both are parked", PATIENCE, || outcomes(&place, "parked") == wanted).await;
+        until_true("both are parked", PATIENCE, || outcomes(&place.consumer(), "parked") == wanted).await;
         is_broken.store(round == 1, Ordering::SeqCst);
         assert_eq!(parked(&place).await?, 2 * round, "in round {round}");
         let found = letters(&place, place.config(), 2, Some(&database)).await?;
@@ -182,7 +182,7 @@ async fn h25_what_came_compressed_goes_on_compressed() -> Done {
     publisher.publish(aftercommit_core::Outgoing::new(place.to(), message)).await?;
     let (business, _) = broken(&["wide"], "it fails");
     let member = start(&place, wide(), &database, &business, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    until_true("it is parked", PATIENCE, || outcomes(&place.consumer(), "parked") == 1).await;
     end(member).await?;
     assert_eq!(parked(&place).await?, 1);
     let found = letters(&place, wide(), 1, None).await?;

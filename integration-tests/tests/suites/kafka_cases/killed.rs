@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{Business, Step, Tune, database, end, forget, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use tokio::sync::Semaphore;
 
 use super::Done;
 use super::between::{Between, Fate, Kind, Meddler};
 use super::foreign;
-use super::member::{Business, Mortal, Step, Tune, database, end, forget, outcomes, start};
-use super::place::{Place, at, ids};
+use super::place::{Place, at, ids, start, start_killable};
 
 trials! { "h23":
     the_committed_offset_stays_behind_a_slow_message,
@@ -65,7 +65,7 @@ async fn the_committed_offset_stays_behind_a_slow_message() -> Done {
     let first =
         Business::new(move |id| if id == "m005" { Step::Wait(Arc::clone(&permits)) } else { Step::Apply });
     place.send(0, ids(0..20)).await?;
-    let member = Mortal::start(&place, |config| config, &database, &first, LANES).await?;
+    let member = start_killable(&place, |config| config, &database, &first, LANES).await?;
     others_are_applied(&place, &database).await?;
     member.kill();
     dead(&place).await?;
@@ -76,7 +76,7 @@ async fn the_committed_offset_stays_behind_a_slow_message() -> Done {
     end(member).await?;
     assert_eq!(second.seen().len(), 1, "only the open one runs again");
     assert_eq!(second.calls("m005"), 1);
-    assert_eq!(outcomes(&place, "duplicate"), 14);
+    assert_eq!(outcomes(&place.consumer(), "duplicate"), 14);
     forget(database).await;
     Ok(())
 }
@@ -114,7 +114,7 @@ async fn stays_behind_its_copy(place: Place, fails: fn() -> Step) -> Done {
     let unheard = Arc::<Unheard>::default();
     let between = Between::stand_in(place.server.door()?, unheard.clone()).await?;
     let config = at(&between.bootstrap()).with_publish_deadline(Duration::from_secs(2))?;
-    let member = Mortal::start(&place, |_| config, &database, &business, LANES).await?;
+    let member = start_killable(&place, |_| config, &database, &business, LANES).await?;
     until_true("a copy is on its way", PATIENCE, || unheard.published.load(Ordering::SeqCst) > 0).await;
     others_are_applied(&place, &database).await?;
     unheard.is_dead.store(true, Ordering::SeqCst);
@@ -122,11 +122,11 @@ async fn stays_behind_its_copy(place: Place, fails: fn() -> Step) -> Done {
     dead(&place).await?;
     let member = start(&place, place.config(), &database, &business, LANES).await?;
     let others: Vec<_> = ids(0..20).into_iter().filter(|id| id != "m005").collect();
-    until_true("the letter is parked", PATIENCE, || outcomes(&place, "parked") > 0).await;
+    until_true("the letter is parked", PATIENCE, || outcomes(&place.consumer(), "parked") > 0).await;
     place.until_no_lag().await;
     database.has_one_effect_each(&others, PATIENCE).await;
     end(member).await?;
-    assert_eq!(outcomes(&place, "duplicate"), 14);
+    assert_eq!(outcomes(&place.consumer(), "duplicate"), 14);
     let letters = foreign::does(&place, vec![foreign::read(&place.letters())]).await?;
     let values: Vec<_> = letters[0].iter().map(|letter| letter["value"].as_str().unwrap()).collect();
     assert!(!values.is_empty() && values.iter().all(|value| *value == "m005"), "letters: {values:?}");

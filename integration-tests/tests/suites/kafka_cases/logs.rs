@@ -1,12 +1,12 @@
 //! What a log contains besides messages: gaps of compaction, transactions of others, markers.
 
 use aftercommit_core::Settled;
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 
 use super::Done;
 use super::foreign::{self, named, read, send, transaction};
-use super::member::{Business, Step, database, end, forget, start};
-use super::place::{Place, ack, id, ids, take, take_all};
+use super::place::{Place, ack, ids, start, take, take_all};
 use crate::fixtures::kafka::server::Server;
 
 trials! { "logs":

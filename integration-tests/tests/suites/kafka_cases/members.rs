@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use aftercommit_core::{Settled, SourceError};
 use aftercommit_inbox::ConsumerError;
+use aftercommit_integration_tests::member::{
+    Business, Step, database, end, forget, id, outcomes, settlements,
+};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::time::timeout;
 
 use super::Done;
-use super::member::{Business, Step, database, end, forget, outcomes, settlements, start};
-use super::place::{Place, ack, id, take};
+use super::place::{Place, ack, start, take};
 use super::threads;
 
 trials! { "members":
@@ -61,7 +63,8 @@ async fn come_and_go(assignor: Assignor) -> Done {
     end(first).await?;
     // The bound sufficed each time: nothing had to be given to somebody else half done.
     business.was_called_once_each(&all);
-    let (duplicates, lost) = (outcomes(&place, "duplicate"), settlements(&place, "lost"));
+    let (duplicates, lost) =
+        (outcomes(&place.consumer(), "duplicate"), settlements(&place.consumer(), "lost"));
     assert_eq!((duplicates, lost), (0, 0), "duplicates, and settlements that came too late");
     forget(database).await;
     Ok(())

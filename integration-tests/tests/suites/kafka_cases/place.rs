@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use aftercommit_core::{
     BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy,
-    SettleError, Settled, Source, Subscription,
+    SettleError, Settled, Source, Subscription, chain,
 };
+use aftercommit_inbox::Running;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{Business, Killable, Tune};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use aftercommit_kafka::Config;
 use futures_util::future::try_join_all;
@@ -240,8 +243,42 @@ pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| format!("m{number:03}")).collect()
 }
 
-pub(crate) fn id(message: &Message) -> String {
-    String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
+pub(crate) async fn start(
+    place: &Place,
+    config: Config,
+    database: &Database,
+    business: &Business,
+    tune: Tune,
+) -> Result<Running, BoxError> {
+    let subscription = place.subscription().with_retry(place.retry.clone());
+    // The timeouts in `config` may be too short for a busy broker, so retry.
+    let started = until("a consumer", PATIENCE, || async {
+        let consumer = tune(business.consumer(database).shutdown_within(PATIENCE));
+        let started = async { consumer.start(broker(config.clone()).await?, subscription.clone()).await };
+        match started.await {
+            Err(error) if error.is_retryable() => Err(chain(&error)),
+            started => Ok(started),
+        }
+    });
+    Ok(started.await?)
+}
+
+/// Starts a consumer behind its own proxy.
+pub(crate) async fn start_killable(
+    place: &Arc<Place>,
+    change: impl FnOnce(Config) -> Config,
+    database: &Database,
+    business: &Business,
+    tune: Tune,
+) -> Result<Killable, BoxError> {
+    let way = place.server.way()?;
+    let config = change(by(&way));
+    let (place, database, business) = (Arc::clone(place), database.clone(), business.clone());
+    let disconnect = move || {
+        way.proxy().refuse();
+        way.proxy().cut();
+    };
+    Killable::start(async move { start(&place, config, &database, &business, tune).await }, disconnect).await
 }
 
 /// Takes exactly so many.

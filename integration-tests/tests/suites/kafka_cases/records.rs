@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::Message;
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::Done;
 use super::foreign::{self, named, read, record, send};
-use super::member::{Business, Step, database, end, forget, outcomes, start};
-use super::place::{Place, id, ids};
+use super::place::{Place, ids, start};
 use crate::fixtures::kafka::server::Server;
 
 trials! { "records":
@@ -74,7 +74,7 @@ async fn h03_a_null_header_is_no_id() -> Done {
     place.until_no_lag().await;
     database.has_one_effect_each(&ids(0..4), PATIENCE).await;
     end(member).await?;
-    assert_eq!(outcomes(&place, "parked"), 8);
+    assert_eq!(outcomes(&place.consumer(), "parked"), 8);
     let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
     assert_eq!(letters.len(), 8);
     for letter in &letters {
@@ -99,7 +99,7 @@ async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> Done {
     database.has_one_effect_each(&once, PATIENCE).await;
     end(member).await?;
     assert_eq!(place.committed().await?[&0], 100);
-    assert_eq!((outcomes(&place, "applied"), outcomes(&place, "duplicate")), (99, 1));
+    assert_eq!((outcomes(&place.consumer(), "applied"), outcomes(&place.consumer(), "duplicate")), (99, 1));
     business.was_called_once_each(&once);
     database.no_attempt_was_spent().await;
     let first =
@@ -181,7 +181,7 @@ async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> Done {
     let records = vec![named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some("v"))];
     foreign::does(&place, vec![send(&place.topic, &records)]).await?;
     let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    until_true("it is parked", PATIENCE, || outcomes(&place.consumer(), "parked") == 1).await;
     place.until_no_lag().await;
     assert_eq!(business.calls("gone"), 3);
     let letter = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0).remove(0);

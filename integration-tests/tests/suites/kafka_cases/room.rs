@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aftercommit_core::{Delivery, Settled, Source};
+use aftercommit_integration_tests::member::id;
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::timeout;
 
 use super::Done;
-use super::place::{Place, QUIET, ack, broker, id, take};
+use super::place::{Place, QUIET, ack, broker, take};
 
 trials! { "room":
     one_open_message_stops_its_partition_and_no_other,

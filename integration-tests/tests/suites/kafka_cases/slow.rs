@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{SettleError, Settled};
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::sync::Semaphore;
 
 use super::Done;
-use super::member::{Business, Step, database, end, forget, outcomes, start};
-use super::place::{Place, ack, id, ids, take};
+use super::place::{Place, ack, ids, start, take};
 
 trials! { "h22":
     a_member_stays_while_its_handler_takes_longer_than_the_poll_interval,
@@ -74,7 +74,7 @@ async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() 
     place.until_no_lag().await;
     end(member).await?;
     business.was_called_once_each(&all);
-    assert_eq!(outcomes(&place, "duplicate"), 0);
+    assert_eq!(outcomes(&place.consumer(), "duplicate"), 0);
     forget(database).await;
     Ok(())
 }
@@ -164,7 +164,8 @@ async fn the_next_owner_sees_a_duplicate() -> Done {
     database.has_one_effect_each(&["m000", "m002", "m003"].map(str::to_owned), PATIENCE).await;
     let early = start(&place, named(place.shared(), "a"), &database, &business, tune).await?;
     // It knows the later ones, and waits for the claim of the one that is held.
-    until_true("the next owner sees duplicates", PATIENCE, || outcomes(&place, "duplicate") == 2).await;
+    until_true("the next owner sees duplicates", PATIENCE, || outcomes(&place.consumer(), "duplicate") == 2)
+        .await;
     assert_eq!(place.committed().await?[&0], 1);
     permits.add_permits(1);
     database.has_one_effect_each(&ids(0..4), PATIENCE).await;
@@ -172,7 +173,7 @@ async fn the_next_owner_sees_a_duplicate() -> Done {
     end(late).await?;
     end(early).await?;
     business.was_called_once_each(&ids(0..4));
-    assert_eq!(outcomes(&place, "duplicate"), 3);
+    assert_eq!(outcomes(&place.consumer(), "duplicate"), 3);
     forget(database).await;
     Ok(())
 }

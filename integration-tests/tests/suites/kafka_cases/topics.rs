@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Broker, BrokerError, Settled};
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::Config;
 
 use super::Done;
 use super::foreign;
-use super::member::{Business, Step, database, end, forget, start};
-use super::place::{Place, SHORT_SESSION, ack, broker, by, id, ids, take, take_all};
+use super::place::{Place, SHORT_SESSION, ack, broker, by, ids, start, take, take_all};
 
 trials! { "topics":
     made_again_while_nobody_runs_with_fewer_messages,

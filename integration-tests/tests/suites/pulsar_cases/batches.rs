@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use aftercommit_integration_tests::member::{Business, Step, Tune, database, end, forget, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use tokio::sync::Semaphore;
 
 use super::Done;
 use super::foreign::{self, message, named, send, send_batches, send_chunks};
-use super::member::{Business, Mortal, Step, Tune, database, end, forget, outcomes, start};
-use super::place::{Place, ids};
+use super::place::{Place, ids, start, start_killable};
 
 trials! { "batches":
     a_crash_after_the_first_commit_of_10_loses_none_of_the_others,
@@ -40,7 +40,7 @@ async fn crash(size: usize, compression: &str) -> Done {
     let permits = Arc::new(Semaphore::new(0));
     let first =
         Business::new(move |id| if id == "m0000" { Step::Apply } else { Step::Wait(Arc::clone(&permits)) });
-    let member = Mortal::start(&place, |config| config, &database, &first, ONE_BY_ONE).await?;
+    let member = start_killable(&place, |config| config, &database, &first, ONE_BY_ONE).await?;
     database.has_one_effect_each(&all[..1], PATIENCE).await;
     // It holds the second when it dies.
     until("the second is at work", PATIENCE, || async {
@@ -56,7 +56,7 @@ async fn crash(size: usize, compression: &str) -> Done {
     place.until_no_backlog().await;
     end(member).await?;
     assert_eq!(second.count(), size - 1, "the one that was committed is not handled again");
-    assert_eq!(outcomes(&place, "duplicate"), 1);
+    assert_eq!(outcomes(place.consumer(), "duplicate"), 1);
     forget(database).await;
     Ok(())
 }
@@ -79,7 +79,7 @@ async fn a_message_in_chunks_is_left_and_the_others_flow() -> Done {
     end(member).await?;
     place.until_entries(2).await;
     assert_eq!(business.count(), 10);
-    assert_eq!(outcomes(&place, "parked"), 0);
+    assert_eq!(outcomes(place.consumer(), "parked"), 0);
     forget(database).await;
     Ok(())
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
 
 use super::Done;
-use super::member::{Business, Mortal, Step, database, end, forget, start};
-use super::place::{Place, id_of};
+use super::place::{Place, id_of, start, start_killable};
 use crate::fixtures::pulsar::server::Server;
 
 trials! { "changes":
@@ -109,7 +109,7 @@ async fn an_active_member_dies_under_2000_messages() -> Done {
     let place = Arc::new(Place::new(Some(3)).await?.blocking_keys());
     let (database, business) = (database().await?, Business::new(|_| Step::Apply));
     let change = |config: Config| config.with_subscription_type(kind);
-    let mortal = Mortal::start(&place, change, &database, &business, |consumer| consumer).await?;
+    let mortal = start_killable(&place, change, &database, &business, |consumer| consumer).await?;
     let die = || async {
         until_true("it has a share", PATIENCE, || business.count() > 0).await;
         mortal.kill();

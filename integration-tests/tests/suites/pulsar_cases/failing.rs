@@ -1,13 +1,13 @@
 //! H26: a message that always fails comes back as slowly as our own backoff says and is given up by our own count, whatever
 //! the subscription's type; the others flow.
 
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_pulsar::SubscriptionType;
 
 use super::Done;
 use super::foreign::{self, body, property, read};
-use super::member::{Business, Step, database, end, forget, outcomes, start};
-use super::place::{BACKOFF, Place, id_of};
+use super::place::{BACKOFF, Place, id_of, start};
 
 trials! { "h26":
     a_failing_message_is_given_up_on_shared,
@@ -41,13 +41,13 @@ async fn given_up(kind: SubscriptionType) -> Done {
     // A copy whose confirmation comes later than this is published again.
     let config = place.config().with_subscription_type(kind).with_publish_deadline(PATIENCE)?;
     let member = start(&place, config, &database, &business, |consumer| consumer.max_batch(1)).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place, "parked") == 1).await;
+    until_true("it is parked", PATIENCE, || outcomes(place.consumer(), "parked") == 1).await;
     let others: Vec<_> =
         (0..5).flat_map(|key| (0..20).map(move |number| id_of(key, number))).skip(1).collect();
     database.has_one_effect_each(&others, PATIENCE).await;
     place.until_no_backlog().await;
     end(member).await?;
-    let calls = business.calls(&bad);
+    let calls = business.call_times(&bad);
     assert_eq!(calls.len(), 3, "as many attempts as the policy has");
     for pair in calls.windows(2) {
         // The core takes up to a tenth off, so that messages that failed together do not come back together.

@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Broker, Destination, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_inbox::Running;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{Business, Killable, Tune};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use aftercommit_pulsar::Config;
 use futures_util::future::try_join_all;
@@ -152,6 +155,33 @@ pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| format!("m{number:04}")).collect()
 }
 
-pub(crate) fn id(message: &Message) -> String {
-    String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
+pub(crate) async fn start(
+    place: &Place,
+    config: Config,
+    database: &Database,
+    business: &Business,
+    tune: Tune,
+) -> Result<Running, BoxError> {
+    let consumer = business.consumer(database).shutdown_within(Duration::from_secs(60));
+    Ok(tune(consumer).start(broker(config).await?, place.subscription()).await?)
+}
+
+/// Starts a consumer behind its own proxy.
+pub(crate) async fn start_killable(
+    place: &Arc<Place>,
+    change: impl FnOnce(Config) -> Config,
+    database: &Database,
+    business: &Business,
+    tune: Tune,
+) -> Result<Killable, BoxError> {
+    let way = place.server.way()?;
+    let config = change(by(&way));
+    let (place, database, business) = (Arc::clone(place), database.clone(), business.clone());
+    let disconnect = move || {
+        for proxy in way.proxies() {
+            proxy.refuse();
+            proxy.cut();
+        }
+    };
+    Killable::start(async move { start(&place, config, &database, &business, tune).await }, disconnect).await
 }

@@ -4,6 +4,7 @@ use aftercommit_core::Message;
 use aftercommit_inbox::{Consumer, Handled, Router, typed};
 use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::effect;
+use aftercommit_integration_tests::member::{Business, Step, database, end, forget, outcomes};
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_sql::PgInbox;
 use serde_json::json;
@@ -11,8 +12,7 @@ use sqlx::postgres::PgConnection;
 
 use super::Done;
 use super::foreign::{self, body, message, named, property, read, send, send_batches};
-use super::member::{Business, Step, database, end, forget, outcomes, start};
-use super::place::{Place, broker, ids};
+use super::place::{Place, broker, ids, start};
 
 trials! { "records":
     h03_missing_and_empty_ids_are_parked_and_collapse_nothing,
@@ -39,7 +39,7 @@ async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
     place.until_no_backlog().await;
     database.has_one_effect_each(&ids(0..3), PATIENCE).await;
     end(member).await?;
-    assert_eq!((outcomes(&place, "parked"), outcomes(&place, "duplicate")), (12, 3));
+    assert_eq!((outcomes(place.consumer(), "parked"), outcomes(place.consumer(), "duplicate")), (12, 3));
     let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
     assert_eq!(letters.len(), 12);
     for letter in &letters {
@@ -105,7 +105,7 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
     database.has_one_effect_each(&ids(0..6), PATIENCE).await;
     end(member).await?;
     assert_eq!(
-        (outcomes(&place, "parked"), outcomes(&place, "retried")),
+        (outcomes(place.consumer(), "parked"), outcomes(place.consumer(), "retried")),
         (8, 0),
         "poison is not tried again"
     );
