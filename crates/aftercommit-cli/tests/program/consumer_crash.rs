@@ -116,7 +116,7 @@ fn without_an_inbox_a_message_is_applied_twice() {
     counter("no-inbox", &["duplicatesObserved", "duplicatesApplied", "business_rows", "processed_rows"]);
 }
 
-/// It must fail, by exactly these.
+/// Checks that exactly these assertions fail.
 fn counter(name: &str, failed: &[&str]) {
     let (home, servers) = (Home::new(), Servers::new());
     let ended = lab(&home, &servers, &["--counter", name]).expect(1);

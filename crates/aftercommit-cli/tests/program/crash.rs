@@ -1,4 +1,4 @@
-//! What runs of `consumer-crash` say, whatever the product.
+//! The expected output of `consumer-crash` on any broker.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ pub(crate) const EXPECTED: [&str; 11] = [
     "[assert] consumerExitCode=0 PASS",
 ];
 
-/// Who says what, in order.
+/// The log lines, reduced to role, message id, attempt, redelivery flag and status.
 pub(crate) fn story(ended: &Ended) -> Vec<String> {
     let lines = ended.out.lines().filter(|line| line.contains(" timestamp="));
     let value = |line: &str, key: &str| {
@@ -42,7 +42,7 @@ pub(crate) fn logs(runs: &Path) -> Vec<String> {
     runs.map(|run| fs::read_to_string(run.join("log.txt")).unwrap()).collect()
 }
 
-/// A counter-experiment must fail, by exactly these, and say that this was to be shown.
+/// Checks that exactly these assertions fail, and that the verdict calls the failure expected.
 pub(crate) fn fails_by(ended: &Ended, failed: &[&str]) {
     let asserted = ended.lines("[assert]");
     assert_eq!(asserted.len(), EXPECTED.len());

@@ -1,4 +1,4 @@
-//! A database for one test alone, so that what is left behind can be seen.
+//! A database private to one test, so that leftovers are visible.
 
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
@@ -24,7 +24,7 @@ impl Database {
         format!("{}/{}", &url[..url.rfind('/').unwrap()], self.name)
     }
 
-    /// Schemas of runs.
+    /// The schemas that runs have created.
     pub(crate) fn left(&self) -> Vec<String> {
         let schemas = "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'aftercommit%'";
         sql(&self.url(), schemas)

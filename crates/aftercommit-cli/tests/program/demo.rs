@@ -1,16 +1,16 @@
-//! The demonstration.
+//! The `demo` command.
 
 use crate::role::signal_role;
 use crate::run::{Ended, Home};
 
-/// What must hold on every product.
+/// Checks the figures that hold on every broker.
 pub(crate) fn check(ended: &Ended, seed: u64) {
     let figures = ended.json();
     let number = |name| figures.number(name);
     assert_eq!((number("publishedTotal"), number("uniqueMessageIds")), (1200, 1000));
     assert_eq!((number("business_rows"), number("duplicatesApplied"), number("lost")), (1000, 0, 0));
     assert_eq!((number("crashes"), number("seed"), number("queueDepthAfter")), (4, seed, 0));
-    // Each death between commit and confirm makes a duplicate beside the orders that were sent twice.
+    // Each crash between commit and acknowledgement adds a duplicate to the 200 that were published.
     assert!(number("duplicatesObserved") >= 203, "{}", ended.all());
     assert!(number("redeliveredCount") >= 4, "{}", ended.all());
     assert!(number("receivedTotal") >= 1204, "{}", ended.all());
@@ -32,7 +32,7 @@ fn it_needs_nothing_and_a_seed_repeats_it() {
     home.is_clean();
 }
 
-/// How many deliveries were under way at a crash differs from run to run, and so do three figures and the time.
+/// Three figures and the duration vary with the number of deliveries in flight at each crash.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn the_readme_shows_what_it_prints() {
@@ -55,7 +55,7 @@ fn the_readme_shows_what_it_prints() {
 #[test]
 fn confirming_first_loses_orders_and_says_so() {
     let home = Home::new();
-    // With this seed all four would die at orders that are sent twice.
+    // With this seed, a naive choice would put all four crashes on duplicated orders.
     let ended = home.run(&["demo", "--order", "confirm-first", "--seed", "226"]).expect(1);
     assert!(ended.out.contains("the promise is broken: "), "{}", ended.all());
     let lost = ended.lines("lost")[0].split_whitespace().nth(1).unwrap().parse::<u64>().unwrap();
@@ -63,7 +63,6 @@ fn confirming_first_loses_orders_and_says_so() {
     home.is_clean();
 }
 
-/// A run says that it goes on, also while its process does not.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn a_frozen_process_does_not_make_the_run_silent() {
@@ -75,23 +74,23 @@ fn a_frozen_process_does_not_make_the_run_silent() {
     let home = Home::new();
     let mut child = home.command(&["demo"]).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(child.stderr.take().unwrap());
-    let mut said = String::new();
+    let mut stderr = String::new();
     let mut until = |text: &str| {
         let deadline = Instant::now() + Duration::from_secs(120);
-        while !said.contains(text) {
-            assert!(Instant::now() < deadline, "not said in two minutes: {text}\n{said}");
-            assert!(steps.read_line(&mut said).unwrap() > 0, "it ended by itself: {said}");
+        while !stderr.contains(text) {
+            assert!(Instant::now() < deadline, "not said in two minutes: {text}\n{stderr}");
+            assert!(steps.read_line(&mut stderr).unwrap() > 0, "it ended by itself: {stderr}");
         }
     };
     until("crash 4");
     let role = signal_role(&home, &child, Signal::STOP);
     until("still draining the queue after ");
     kill_process(role, Signal::CONT).unwrap();
-    steps.read_to_string(&mut said).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(0), "{said}");
+    steps.read_to_string(&mut stderr).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(0), "{stderr}");
 }
 
-/// What was not handled yet is still in the queue: nothing is found out about the promise.
+/// Unhandled messages are still queued, so the run proves nothing about the guarantee.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn a_process_that_somebody_kills_is_no_broken_promise() {

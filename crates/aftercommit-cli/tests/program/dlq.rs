@@ -1,4 +1,4 @@
-//! `dlq` on the queue in a file, which needs no server.
+//! `dlq` on sqlqueue, which needs no server.
 #![cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 
 use aftercommit::{FailureClass, Message};
@@ -57,7 +57,7 @@ fn people_see_what_is_stuck_and_why() {
     );
     let shown = letters.dlq(&home, "show", &["--id", "evt-2", "--json"]).expect(0).json();
     assert_eq!((shown.text("failureClass"), shown.text("body")), ("crash", "{\"id\": \"evt-2\"}"));
-    // A message without an id is found by its place.
+    // A message without an id is selected by position.
     letters.park(&Message::new("nameless"), FailureClass::Poison);
     let last = letters.dlq(&home, "list", &["--json"]).expect(0).json();
     let place = last.at("/letters/2/position").as_str().unwrap();
@@ -78,7 +78,7 @@ fn what_could_not_be_done_is_said() {
     );
     says(&letters.dlq(&home, "list", &["--older-than", "2"]).expect(2), &["such as 90s, 2h or 7d"]);
     says(&letters.dlq(&home, "list", &["--look-at", "0"]).expect(2), &["--look-at"]);
-    // No file is made where a name is written wrong.
+    // A mistyped path creates no file.
     let queue = ["--source", "orders", "--consumer", "billing"];
     let list = |broker: &str| home.run(&[&["dlq", "list", "--broker", broker], &queue[..]].concat());
     says(&list("sqlqueue:typo.db").expect(3), &["file typo.db does not exist"]);
@@ -96,7 +96,7 @@ fn what_could_not_be_done_is_said() {
     );
     let refused = list("nats://u:secret@h").expect(2);
     assert!(!refused.all().contains("secret"), "{}", refused.all());
-    // In a place where no URL belongs, too.
+    // Passwords are also masked in unexpected arguments.
     for words in [["dlq", "amqp://u:secret@h"], ["amqp://u:secret@h", "list"]] {
         let refused = home.run(&[&words[..], &["--json"]].concat()).expect(2);
         assert!(!refused.all().contains("secret"), "{}", refused.all());
@@ -104,7 +104,7 @@ fn what_could_not_be_done_is_said() {
     assert_eq!(letters.listed(&home, &[]).len(), 1);
 }
 
-/// H27: a message that was handled meanwhile is not sent to be swallowed, and one that may have been is not handled twice.
+/// H27: a message that was handled is not replayed, and neither is one that may have been.
 #[test]
 fn the_inbox_is_asked() {
     let (home, letters) = shop();
@@ -146,7 +146,6 @@ fn the_inbox_is_asked() {
     says(&unasked, &["not checking for messages that were already handled", "replayed 0, left 0"]);
 }
 
-/// It finishes the letter in hand and gives back the rest at once.
 #[test]
 fn an_interrupted_run_leaves_the_rest() {
     use rustix::process::{Pid, Signal, kill_process};

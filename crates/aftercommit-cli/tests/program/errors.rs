@@ -1,4 +1,4 @@
-//! What cannot be run says what and where, and what to do; no password shows.
+//! Errors name the cause and the fix, and never show a password.
 
 use crate::run::{Ended, Home};
 
@@ -80,7 +80,7 @@ fn a_missing_database_is_named() {
 fn a_database_that_refuses_says_why() {
     let url = xtask::services::postgres::url().unwrap();
     let database = format!("{}/no_such_database", &url[..url.rfind('/').unwrap()]);
-    // Nothing behind it: the driver has a line number there, of the server's own source.
+    // The newline shows that the driver's "at line N" is not appended.
     fails(
         &["demo", "--database", &database],
         3,
@@ -88,7 +88,7 @@ fn a_database_that_refuses_says_why() {
     );
 }
 
-/// Both are bad input, and neither shows a part of the password.
+/// Neither error shows any part of the password.
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
 fn a_url_that_cannot_be_understood_is_2_and_says_what_is_encoded() {
@@ -160,22 +160,22 @@ fn help_and_completions_know_every_command() {
     assert!(home.run(&["lab", "--help"]).expect(0).out.contains("Examples:"));
 }
 
-/// What was asked for did not arrive: that is no success, and no panic. A reader who has enough is no failure.
+/// A failed write is an error and not a panic. A closed pipe is not an error.
 #[test]
 fn an_output_that_cannot_be_written_is_said() {
     let home = Home::new();
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let ended = home.command(&["completions", "bash"]).stdout(full).output().unwrap();
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert_eq!(ended.status.code(), Some(3), "{said}");
-    assert!(said.contains("failed to write to stdout"), "{said}");
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    assert_eq!(ended.status.code(), Some(3), "{stderr}");
+    assert!(stderr.contains("failed to write to stdout"), "{stderr}");
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let ended = home.command(&["completions", "bash"]).stdout(writer).output().unwrap();
     assert_eq!(ended.status.code(), Some(0), "{}", String::from_utf8_lossy(&ended.stderr));
 }
 
-/// A seed is what it is, and clap's own words would be of digits.
+/// clap's default message would only mention invalid digits.
 #[test]
 fn a_seed_that_is_none_says_what_one_is() {
     for seed in ["--seed=-1", "--seed=1.5", "--seed=", "--seed=99999999999999999999"] {
@@ -184,7 +184,6 @@ fn a_seed_that_is_none_says_what_one_is() {
     fails(&["demo", "--seed", "-1"], 2, &["a whole number from 0 to 18446744073709551615"]);
 }
 
-/// Whoever reads JSON gets one object, whatever happens.
 #[test]
 fn a_failure_is_one_json_object_too() {
     let says = |arguments: &[&str], code: i32, says: &str| {
@@ -205,7 +204,7 @@ fn a_failure_is_one_json_object_too() {
 #[test]
 fn a_folder_that_cannot_be_written_is_found_before_the_run() {
     let home = Home::new();
-    // The folder is there, and the one in it for this experiment is a file.
+    // The output folder exists, but a file takes the place of the experiment's subfolder.
     std::fs::create_dir(home.path("runs")).unwrap();
     std::fs::write(home.path("runs/sqlqueue-sqlite-consumer-crash"), "").unwrap();
     for out in ["runs", "/proc/self"] {
@@ -230,7 +229,7 @@ fn a_folder_that_cannot_be_made_is_found_before_the_run() {
     assert!(ended.out.is_empty() && ended.err.contains("file/runs"), "{}", ended.all());
 }
 
-/// The first command of a newcomer must need nothing but a C compiler, and no test harness.
+/// The default build needs only a C compiler, and includes no test harness.
 #[test]
 fn the_default_build_has_no_client_of_a_server() {
     let mut cargo = std::process::Command::new(env!("CARGO"));

@@ -1,4 +1,4 @@
-//! What to do about a server: another thing where nothing listens, where something else does, and where it says no.
+//! The advice differs for a closed port, a wrong protocol and refused access.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -20,7 +20,7 @@ pub(crate) fn hints(arguments: &[&str], says: &[&str]) -> Ended {
     ended
 }
 
-/// A server that reads a little and answers this, until it is dropped with the test's process.
+/// Starts a server that sends this response to every client, and returns its address.
 pub(crate) fn answering(answer: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let place = listener.local_addr().unwrap().to_string();
@@ -54,13 +54,13 @@ fn something_else_in_a_brokers_place() {
     hints(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[NOT_AMQP]);
     let closing = answering(b"");
     hints(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
-    // TLS where there is none.
+    // TLS to a plain-text port.
     let url = xtask::services::rabbitmq::url().unwrap();
     hints(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[NOT_AMQP]);
     hints(&["demo", "--broker", "amqp://u:secret@127.0.0.1:1"], &[START]);
 }
 
-/// The answer of PostgreSQL to a start: an error with this SQLSTATE, in a language that nobody reads here.
+/// A PostgreSQL startup error with this SQLSTATE. Its text is not English, so the advice must come from the code.
 macro_rules! refusal {
     ($state:literal) => {
         concat!("E\0\0\0\x26SFATAL\0VFATAL\0C", $state, "\0Mnein danke\0\0").as_bytes()
@@ -74,7 +74,7 @@ fn a_database_that_says_no() {
     let database = answering(refusal!("3D000"));
     for (place, says) in [(password, "the password in the URL"), (role, "createuser"), (database, "createdb")]
     {
-        // Without the question for TLS, which comes first otherwise.
+        // Skip the TLS request, which would come first.
         let url = format!("postgres://u:secret@{place}/d?sslmode=disable");
         hints(&["demo", "--database", &url], &["nein danke", says]);
         hints(&["migrate", "--database", &url], &["nein danke", says]);
@@ -132,7 +132,7 @@ fn something_else_in_a_databases_place() {
     );
 }
 
-/// A file is nothing that runs somewhere.
+/// A file error must not advise starting a server.
 #[test]
 fn a_file() {
     let home = Home::new();

@@ -1,4 +1,4 @@
-//! Interrupted in the middle, nothing is left: no process, no queue, no schema, no file.
+//! An interrupted run leaves no process, queue, schema or file behind.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::role::Still;
+use crate::role::Suspended;
 use crate::run::Home;
 use crate::servers::Servers;
 
-/// Starts the demonstration, and waits until so many consumers have died, so that another one is running.
+/// Starts the demo and waits for crash `number`, after which another consumer is running.
 fn after_crash(number: u8, home: &Home, servers: &Servers) -> (Child, BufReader<ChildStderr>) {
     let (broker, database) = (servers.broker(), servers.database());
-    // Whoever runs the tests may have signals ignored, as `nohup` and a shell's background jobs do.
+    // The test runner may ignore signals, as under `nohup` or in a background job.
     let mut command = home.command_of("env");
     command.arg("--default-signal=HUP,INT,QUIT,TERM").arg(home.command(&[]).get_program());
     command.args(["demo", "--broker", &broker, "--database", &database]);
@@ -27,15 +27,15 @@ pub(crate) fn wait_for_crash(
 ) -> (Child, BufReader<ChildStderr>) {
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(child.stderr.take().unwrap());
-    let mut said = String::new();
-    while !said.lines().last().is_some_and(|line| line.starts_with(&format!("crash {number}"))) {
-        let read = steps.read_line(&mut said).unwrap();
-        assert!(read > 0, "it ended by itself; if a server is missing: `cargo xtask services up`\n{said}");
+    let mut stderr = String::new();
+    while !stderr.lines().last().is_some_and(|line| line.starts_with(&format!("crash {number}"))) {
+        let read = steps.read_line(&mut stderr).unwrap();
+        assert!(read > 0, "it ended by itself; if a server is missing: `cargo xtask services up`\n{stderr}");
     }
-    // Servers may take their time for the answer, in which the run would end.
-    let still = Still::new(&child);
+    // Suspend the run, which could otherwise finish while the servers respond.
+    let suspended = Suspended::new(&child);
     assert!(there(), "what it made is there while it runs");
-    drop(still);
+    drop(suspended);
     (child, steps)
 }
 
@@ -103,10 +103,10 @@ fn interrupted_by(which: Signal) {
 }
 
 pub(crate) fn ends_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, signals: &[Signal]) {
-    // They arrive together, however long this takes: those a second apart are two wishes.
-    let still = Still::new(&child);
+    // Suspend the run so that the signals arrive together; a second apart, they would count as two.
+    let suspended = Suspended::new(&child);
     signals.iter().for_each(|which| signal(&child, *which));
-    drop(still);
+    drop(suspended);
     let mut rest = String::new();
     steps.read_to_string(&mut rest).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(130), "{rest}");
@@ -122,7 +122,7 @@ fn interrupted_by_all(signals: &[Signal]) {
     home.is_clean();
 }
 
-/// Nobody can clean up after that, but the consumer notices that the run is gone.
+/// Nothing can clean up after SIGKILL, but the consumer notices that its parent is gone.
 #[test]
 fn a_run_that_is_killed_leaves_no_process() {
     let (home, servers) = (Home::new(), Servers::new());
@@ -137,7 +137,7 @@ fn a_run_that_is_killed_leaves_no_process() {
     }
 }
 
-/// `aftercommit lab … | head -1`: nobody reads any more, and the run still removes what it made.
+/// As in `aftercommit lab … | head -1`, the run still cleans up.
 #[test]
 fn a_reader_that_goes_away_does_no_harm() {
     let (home, servers) = (Home::new(), Servers::new());

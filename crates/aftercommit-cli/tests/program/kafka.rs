@@ -5,7 +5,7 @@ mod node;
 
 use std::time::{Duration, Instant};
 
-use crate::frozen::Between;
+use crate::frozen::Proxy;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
 
@@ -30,10 +30,10 @@ impl Broker for Kafka {
         format!("{}?{}", node::plain_url(), node::SHORT)
     }
 
-    fn proxy(number: usize) -> (Between, String) {
+    fn proxy(number: usize) -> (Proxy, String) {
         let listener = node::proxied(number);
-        let between = Between::new(format!("127.0.0.1:{}", listener.port), listener.advertised);
-        (between, format!("kafka://127.0.0.1:{}?{}", listener.advertised, node::SHORT))
+        let proxy = Proxy::new(format!("127.0.0.1:{}", listener.port), listener.advertised);
+        (proxy, format!("kafka://127.0.0.1:{}?{}", listener.advertised, node::SHORT))
     }
 
     fn left(topic: &str, run: &str) -> Vec<String> {
@@ -48,7 +48,7 @@ impl Broker for Kafka {
         // Bypass the proxy: if thawed, it would forward the run's earlier requests.
         let proxy = format!("127.0.0.1:{}", node::proxied(0).advertised);
         for command in commands {
-            node::typed(&command.replacen(&proxy, &node::place(), 1)).unwrap();
+            node::run_printed(&command.replacen(&proxy, &node::place(), 1)).unwrap();
         }
         let end = Instant::now() + Duration::from_secs(60);
         while !node::left("orders.demo", run).is_empty() {

@@ -1,4 +1,4 @@
-//! A consumer with dead letters, on whichever product, and what the program does with them.
+//! Creates dead letters on any broker and runs the `dlq` commands on them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,22 +10,21 @@ use tokio::runtime::Runtime;
 
 use crate::run::{Ended, Home};
 
-/// How long something that must come may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The timeout for an expected delivery.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A consumer of a queue or topic, and a neighbour that gets the same events.
+/// A consumer, and a second one that receives the same events.
 pub(crate) struct Letters {
     url: String,
     billing: Subscription,
     audit: Subscription,
-    /// Where producers publish to.
     events: Destination,
     broker: Arc<dyn Broker>,
     runtime: Runtime,
 }
 
 impl Letters {
-    /// Declared as their consumers do it.
+    /// Declares both subscriptions.
     pub(crate) fn new(url: &str) -> Self {
         let runtime = Runtime::new().unwrap();
         let name = format!("orders.{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
@@ -52,7 +51,7 @@ impl Letters {
         Self { url: url.to_owned(), billing, audit, events, broker, runtime }
     }
 
-    /// As the consumer core gives up a message that failed a moment ago.
+    /// Dead-letters a message as the consumer would.
     pub(crate) fn park(&self, message: &Message, class: FailureClass) {
         let mut diagnostics =
             Diagnostics::new(self.billing.consumer.clone(), class, "missing field \"amount\"");
@@ -68,7 +67,7 @@ impl Letters {
         });
     }
 
-    /// The program, told whose letters.
+    /// Runs a `dlq` command for this consumer.
     pub(crate) fn dlq(&self, home: &Home, what: &str, more: &[&str]) -> Ended {
         home.run(&[&self.words(what)[..], more].concat())
     }
@@ -84,7 +83,7 @@ impl Letters {
         letters.iter().map(|letter| letter["messageId"].as_str().unwrap_or("-").to_owned()).collect()
     }
 
-    /// What the consumer gets; it stays.
+    /// Receives messages without acknowledging them.
     fn received(
         &self,
         subscription: &Subscription,
@@ -94,7 +93,7 @@ impl Letters {
             let mut source = self.broker.source(subscription).await.unwrap();
             let mut got = Vec::new();
             while !is_last(&got) {
-                let batch = tokio::time::timeout(PATIENCE, source.recv(100)).await;
+                let batch = tokio::time::timeout(TIMEOUT, source.recv(100)).await;
                 let batch = batch.unwrap_or_else(|_| {
                     panic!("{:?} is subscribed, and only this came: {got:?}", source.health())
                 });
@@ -110,7 +109,7 @@ fn id(message: &Message) -> &[u8] {
     message.id.as_deref().unwrap_or_default()
 }
 
-/// Listed, shown, replayed to its consumer alone, and discarded.
+/// Lists, shows, replays and discards dead letters. The replay must reach only their own consumer.
 pub(crate) fn story(home: &Home, url: &str) {
     let letters = Letters::new(url);
     let body = b"{\"order\":\xff\x00}";
@@ -122,10 +121,10 @@ pub(crate) fn story(home: &Home, url: &str) {
     letters.park(&Message::new("{}").with_id("stays too"), FailureClass::Invariant);
 
     let set = |ids: &[&str]| ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
-    // Longer than a healthy server needs: a busy machine is slow.
+    // Generous, for a busy machine.
     let wait = ["--wait", "3s"];
     assert_eq!(letters.listed(home, &wait), set(&["stays", "evt-1", "gone", "stays too"]));
-    // It ends when the letter is there.
+    // `show` returns at the first match, so the long wait costs nothing.
     let raw = home
         .command(&[&letters.words("show")[..], &["--id", "evt-1", "--raw", "--wait", "30s"]].concat())
         .output()
@@ -148,7 +147,7 @@ pub(crate) fn story(home: &Home, url: &str) {
     assert!(
         came.iter().all(|message| message.headers.iter().all(|(name, _)| !name.starts_with("aftercommit-")))
     );
-    // What went to everybody before this came before it.
+    // A replay that wrongly reached the other consumer would arrive before this marker.
     letters.publish(Outgoing::new(letters.events.clone(), Message::new("").with_id("last")));
     let others = letters.received(&letters.audit, |got| got.iter().any(|message| id(message) == b"last"));
     assert_eq!(others.len(), 1, "{others:?}");

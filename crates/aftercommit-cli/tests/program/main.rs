@@ -1,4 +1,4 @@
-//! The real program: against real servers where it says so, alone where it needs none.
+//! End-to-end tests of the `aftercommit` executable. Features decide which servers they use.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 #![cfg_attr(
     not(all(

@@ -1,4 +1,4 @@
-//! `migrate` makes the tables of inbox and outbox and says what it did.
+//! The `migrate` command.
 
 use crate::run::Home;
 
@@ -18,7 +18,7 @@ fn in_a_file() {
     home.run(&["migrate", "--database", "sqlite:inventory.db", "--schema", "shop"]).expect(2);
 }
 
-/// Not the write-ahead log either, whatever came of it.
+/// In particular, no write-ahead log remains.
 #[cfg(feature = "sqlite")]
 #[test]
 fn nothing_but_the_file_is_left() {
@@ -33,7 +33,6 @@ fn nothing_but_the_file_is_left() {
     assert_eq!(files(), ["inventory.db"]);
 }
 
-/// What is no path of a file is refused, and nothing is made.
 #[cfg(feature = "sqlite")]
 #[test]
 fn a_url_that_names_no_file_is_refused() {
@@ -138,9 +137,9 @@ fn a_migration_that_waits_says_for_whom() {
     });
     let mut command = home.command(&["migrate", "--database", &database.url()]);
     let mut child = command.stderr(std::process::Stdio::piped()).spawn().unwrap();
-    let mut said = String::new();
-    BufReader::new(child.stderr.take().unwrap()).read_line(&mut said).unwrap();
-    assert!(said.contains(&format!("waiting for a lock: session {pid} (")), "{said}");
+    let mut stderr = String::new();
+    BufReader::new(child.stderr.take().unwrap()).read_line(&mut stderr).unwrap();
+    assert!(stderr.contains(&format!("waiting for a lock: session {pid} (")), "{stderr}");
     runtime.block_on(holder.close()).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }

@@ -1,11 +1,11 @@
-//! `outbox`: what an operator sees, and what mends it.
+//! The `outbox` commands.
 #![cfg(feature = "sqlite")]
 
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
 use crate::run::{Ended, Home};
 
-/// `evt-1` has failed and `evt-2` is behind it; of the others each says what became of it.
+/// `evt-1` has failed and `evt-2` waits behind it. The other ids describe their status.
 const EVENTS: &str = "INSERT INTO outbox_events (event_id, aggregate_id, sequence, event_type, destination, payload, status, \
     attempts, last_error, published_at, claim_token, locked_until) VALUES \
     ('evt-1', 'order-1', 1, 'order.created', 'orders', CAST('{}' AS {bytes}), 'failed', 20, 'no queue', NULL, NULL, NULL), \
@@ -31,7 +31,7 @@ pub(crate) fn says(ended: &Ended, all: &[impl AsRef<str>]) {
 
 fn story(home: &Home, place: &[&str]) {
     let outbox = |words: &[&str]| home.run(&[&["outbox", words[0]], place, &words[1..]].concat());
-    // Without it what is pasted would mean another service's events.
+    // Suggested commands must repeat `--schema`.
     let schema = if place.contains(&"--schema") { " --schema shop" } else { "" };
 
     let stats = outbox(&["stats"]).expect(0);

@@ -3,7 +3,7 @@
 mod hints;
 mod node;
 
-use crate::frozen::Between;
+use crate::frozen::Proxy;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
 
@@ -24,10 +24,10 @@ impl Broker for Pulsar {
     }
 
     /// Proxies only the REST API.
-    fn proxy(_: usize) -> (Between, String) {
-        let between = Between::new(node::admin(), 0);
-        let url = format!("pulsar://{}?admin=http://127.0.0.1:{}", node::place(), between.port);
-        (between, node::with_token(&url, &node::token()))
+    fn proxy(_: usize) -> (Proxy, String) {
+        let proxy = Proxy::new(node::admin(), 0);
+        let url = format!("pulsar://{}?admin=http://127.0.0.1:{}", node::place(), proxy.port);
+        (proxy, node::with_token(&url, &node::token()))
     }
 
     fn left(topic: &str, run: &str) -> Vec<String> {
@@ -35,7 +35,7 @@ impl Broker for Pulsar {
     }
 
     fn clean_up(commands: &[&str], _: &str) {
-        commands.iter().copied().for_each(node::typed);
+        commands.iter().copied().for_each(node::run_printed);
     }
 
     fn check_versions(client: &str, broker: &str) {

@@ -1,4 +1,4 @@
-//! `inbox reconcile`: what one database has and the other has not, and why.
+//! The `inbox reconcile` command.
 #![cfg(feature = "sqlite")]
 
 use crate::outbox::{says, sqlite};
@@ -39,7 +39,7 @@ fn differences_are_found_and_explained() {
     let found = reconcile(&home, orders, handled, &["--json"]).expect(1).json();
     assert_eq!(found.at("/first/aloneKeys/0/eventStatus"), "failed");
 
-    // Without what is odd they agree.
+    // With the differences filtered out, the databases agree.
     let both = "WHERE id NOT IN ('c')";
     let agreed = reconcile(
         &home,
@@ -57,7 +57,7 @@ fn differences_are_found_and_explained() {
         &reconcile(&home, "SELECT NULL", "SELECT 1 WHERE false", &[]).expect(1),
         &["rows without a key in the first: 1"],
     );
-    // It only reads, whatever it is told.
+    // A query cannot write.
     for query in ["DELETE FROM orders RETURNING id", "SELECT 1) SELECT 1; DELETE FROM orders; --"] {
         reconcile(&home, query, handled, &[]).expect(3);
     }

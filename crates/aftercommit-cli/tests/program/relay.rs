@@ -1,4 +1,4 @@
-//! `relay` sends what anybody inserts into the outbox, and ends in order.
+//! The `relay` command.
 #![cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 
 use std::path::Path;
@@ -40,7 +40,7 @@ fn what_is_inserted_leaves() {
         connect(&queue).await.unwrap().declare(&subscription).await.unwrap();
         sqlx::raw_sql(INSERT).execute(&mut open(&file).await).await.unwrap();
     });
-    // Whoever runs the tests may have signals ignored.
+    // The test runner may ignore signals.
     let mut command: Command = home.command_of("env");
     command.arg("--default-signal=INT,TERM").arg(home.command(&[]).get_program());
     command.args(["relay", "--database", "sqlite:shop.db", "--broker", &queue]).stderr(Stdio::piped());
@@ -49,8 +49,8 @@ fn what_is_inserted_leaves() {
     kill_process(Pid::from_raw(relay.id().try_into().unwrap()).unwrap(), Signal::TERM).unwrap();
     let ended = relay.wait_with_output().unwrap();
     assert_eq!(ended.status.code(), Some(0));
-    let said = String::from_utf8(ended.stderr).unwrap();
-    assert!(said.contains("events are refused") && said.contains("nowhere"), "{said}");
+    let stderr = String::from_utf8(ended.stderr).unwrap();
+    assert!(stderr.contains("events are refused") && stderr.contains("nowhere"), "{stderr}");
 }
 
 #[test]

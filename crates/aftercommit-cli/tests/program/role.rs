@@ -1,4 +1,4 @@
-//! The process that a run has now.
+//! Signals a run and its current child process.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -7,25 +7,24 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::run::Home;
 
-/// Signals the process that the run has now. The run stands still meanwhile: it neither ends that process nor goes on to
-/// the next one.
+/// Signals the run's current child. The run is suspended meanwhile, so that it cannot replace the child.
 pub(crate) fn signal_role(home: &Home, run: &Child, signal: Signal) -> Pid {
     let end = Instant::now() + Duration::from_secs(30);
     loop {
-        let still = Still::new(run);
+        let suspended = Suspended::new(run);
         if let Some(role) = role_of(home) {
             kill_process(role, signal).unwrap();
             return role;
         }
-        drop(still);
+        drop(suspended);
         assert!(Instant::now() < end, "no process");
-        // Time for the run to start one.
+        // Let the run start a child.
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 fn role_of(home: &Home) -> Option<Pid> {
-    // One that has just been forked still has its parent's command.
+    // A child that was just forked still has its parent's command line.
     let is_role = |pid: &String| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline"));
         command.is_ok_and(|command| command.ends_with(b"\0role\0"))
@@ -34,10 +33,10 @@ fn role_of(home: &Home) -> Option<Pid> {
     Pid::from_raw(role.parse().unwrap())
 }
 
-/// A run that stands still until this is dropped.
-pub(crate) struct Still(Pid);
+/// Suspends a run until dropped.
+pub(crate) struct Suspended(Pid);
 
-impl Still {
+impl Suspended {
     pub(crate) fn new(run: &Child) -> Self {
         let run = Pid::from_raw(run.id().try_into().unwrap()).unwrap();
         kill_process(run, Signal::STOP).unwrap();
@@ -45,9 +44,9 @@ impl Still {
     }
 }
 
-impl Drop for Still {
+impl Drop for Suspended {
     fn drop(&mut self) {
-        // A failure means that it is gone.
+        // Fails only if the process has exited.
         let _ = kill_process(self.0, Signal::CONT);
     }
 }

@@ -1,4 +1,4 @@
-//! Starting the program in a folder of its own.
+//! Runs the program in a temporary home folder.
 
 use std::fs;
 use std::path::PathBuf;
@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-/// A home and a folder for temporary files that nobody else has.
+/// A private `HOME` and `TMPDIR`.
 pub(crate) struct Home(TempDir);
 
-/// How a run of the program ended.
+/// The exit code and output of a run.
 pub(crate) struct Ended {
     pub(crate) code: i32,
     pub(crate) out: String,
@@ -34,7 +34,7 @@ impl Home {
         command
     }
 
-    /// Another program in the same surroundings.
+    /// Another program with the same environment.
     pub(crate) fn command_of(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         let unset = [
@@ -60,7 +60,7 @@ impl Home {
         Ended { code: code.unwrap_or_else(|| panic!("{}\n{out}\n{err}", ended.status)), out, err }
     }
 
-    /// No temporary file is left, and no process that was told this folder for them.
+    /// Checks that no temporary file or process is left.
     pub(crate) fn is_clean(&self) {
         let left: Vec<_> =
             fs::read_dir(self.path("tmp")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -75,14 +75,14 @@ impl Home {
             |environment: Vec<u8>| environment.split(|byte| *byte == 0).any(|v| v == mark.as_bytes());
         let all =
             fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        // A process that ends while it is looked at is no longer there, and one that has ended has no environment.
+        // A process may exit during the scan, and a zombie has an empty environment.
         let ours = all.filter(|pid| fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_ours));
         ours.collect()
     }
 }
 
 impl Ended {
-    /// Everything it said, for the texts of failures.
+    /// The exit code and all output, for assertion messages.
     pub(crate) fn all(&self) -> String {
         format!("exit code {}\n{}\n{}", self.code, self.out, self.err)
     }

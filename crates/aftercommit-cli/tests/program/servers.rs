@@ -1,4 +1,4 @@
-//! A virtual host and a database for one test alone, so that what is left behind can be seen.
+//! A virtual host and a database private to one test, so that leftovers are visible.
 
 use xtask::services::rabbitmq::operator;
 

@@ -1,4 +1,4 @@
-//! The queue in a file, which needs no server.
+//! The lab on sqlqueue, which needs no server.
 #![cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 
 use std::collections::BTreeSet;

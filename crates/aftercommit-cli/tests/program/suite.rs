@@ -8,9 +8,9 @@ use rustix::process::Signal;
 
 use crate::crash::{EXPECTED, fails_by, logs, story};
 use crate::database::Database;
-use crate::frozen::{AT_ONCE, Between, interrupted, names_all};
+use crate::frozen::{AT_ONCE, Proxy, interrupted, names_all};
 use crate::interrupted::{ends_cleanly, wait_for_crash};
-use crate::role::Still;
+use crate::role::Suspended;
 use crate::run::{Ended, Home};
 
 /// What differs between the brokers.
@@ -37,7 +37,7 @@ pub(crate) trait Broker {
     }
 
     /// The proxy with this number, and a URL that connects through it.
-    fn proxy(number: usize) -> (Between, String);
+    fn proxy(number: usize) -> (Proxy, String);
 
     /// The topics and groups of a run that exist on the broker.
     fn left(topic: &str, run: &str) -> Vec<String>;
@@ -218,10 +218,10 @@ pub(crate) fn ctrl_c_leaves_nothing<B: Broker>() {
     B::left("orders.demo", "none");
     let command = home.command(&["demo", "--broker", &B::interrupted_url(), "--database", &database.url()]);
     let (child, steps) = wait_for_crash(1, command, &|| !database.left().is_empty());
-    let still = Still::new(&child);
+    let suspended = Suspended::new(&child);
     let run = run_in(&database).unwrap();
     assert_eq!(B::left("orders.demo", &run).len(), 3, "topic, dead letters, and group or retry topic");
-    drop(still);
+    drop(suspended);
     ends_cleanly(child, steps, &[Signal::INT]);
     assert_eq!([B::left("orders.demo", &run), database.left()].concat(), [""; 0], "left behind");
     home.is_clean();

@@ -1,4 +1,4 @@
-//! Values that come from the environment.
+//! Environment variables.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +12,7 @@ fn run(home: &Home, arguments: &[&str], variables: &[(&str, &OsStr)]) -> Ended {
     Ended { code: ended.status.code().unwrap(), out: text(ended.stdout), err: text(ended.stderr) }
 }
 
-/// The reader of an error does not see them on the command line.
+/// The value is not visible on the command line.
 #[test]
 fn an_error_names_the_variable() {
     let home = Home::new();
@@ -31,7 +31,7 @@ fn an_error_names_the_variable() {
     let url = OsStr::new("mysql://u:secret@h/d");
     let ended = run(&home, &["migrate"], &[("AFTERCOMMIT_DATABASE_URL", url)]).expect(2);
     assert!(ended.err.contains("AFTERCOMMIT_DATABASE_URL"), "{}", ended.all());
-    // What the command line says holds, and is not blamed on the variable.
+    // An option overrides the variable, and the error names the option.
     let arguments = ["demo", "--broker", "nats://h"];
     let ended = run(&home, &arguments, &[("AFTERCOMMIT_BROKER_URL", url)]).expect(2);
     assert!(ended.err.contains("--broker: ") && !ended.err.contains("AFTERCOMMIT"), "{}", ended.all());
@@ -51,7 +51,7 @@ fn an_empty_variable_counts_as_none() {
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), before);
 }
 
-/// SQLite takes no other path than one in UTF-8; a run on servers needs no file.
+/// SQLite needs a UTF-8 path; a run on servers needs no file.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn a_folder_for_temporary_files_that_cannot_be_used_is_named() {
@@ -73,7 +73,7 @@ fn a_folder_for_temporary_files_that_cannot_be_used_is_named() {
     }
 }
 
-/// Odd characters in a path are no part of a URL.
+/// Special characters in the path must not be read as URL syntax.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn a_folder_for_temporary_files_may_have_any_name() {

@@ -1,4 +1,4 @@
-//! What to do about a Kafka that does not answer, or says no.
+//! Advice for a Kafka that is unreachable or refuses access.
 
 use super::node;
 use crate::hints::{START, answering, hints};
@@ -30,7 +30,7 @@ fn something_else_in_kafkas_place() {
             &[ANSWER, "advertised.listeners"],
         );
     }
-    // Login where there is none, and TLS.
+    // TLS to a plain-text port.
     let place = node::url().replacen("kafka://", "kafkas://", 1);
     hints(&["demo", "--broker", &place], &[ANSWER]);
     let nobody = "kafka://u:secret@127.0.0.1:1,127.0.0.1:2";

@@ -1,13 +1,13 @@
-//! A Kafka of this binary's own.
+//! A Kafka node private to this test binary.
 
 use std::sync::OnceLock;
 
 use xtask::services::kafka::{Node, NodeOptions, Operator, Proxied, Security, User};
 
-/// Who may log in to the listener that asks for it.
+/// The user of the SASL listener.
 pub(super) const USER: User<'_> = User { name: "lab", password: "right" };
 
-/// The node, started by the first test that asks. It ends with this process.
+/// Started on first use, and stopped when the process exits.
 fn node() -> &'static Node {
     static NODE: OnceLock<Node> = OnceLock::new();
     NODE.get_or_init(|| {
@@ -27,12 +27,12 @@ pub(super) fn plain_url() -> String {
     format!("kafka://{}", place())
 }
 
-/// With sessions that keep a run's end from taking long, and in which no living member counts as dead on a busy machine.
+/// The session timeout is short enough for a quick cleanup, and long enough for live members on a busy machine.
 pub(super) fn url() -> String {
     format!("kafka://{}?session_timeout=5000", place())
 }
 
-/// For runs whose figures nobody looks at: a member that lives may count as dead.
+/// For runs whose figures are not checked, because a live member may time out.
 pub(super) const SHORT: &str = "session_timeout=1500";
 
 pub(super) fn with_login(password: &str) -> String {
@@ -45,8 +45,8 @@ pub(super) fn proxied(number: usize) -> Proxied {
     node().proxied()[number]
 }
 
-/// Types what a person is told to type.
-pub(super) fn typed(command: &str) -> Result<String, String> {
+/// Runs a cleanup command that the program printed.
+pub(super) fn run_printed(command: &str) -> Result<String, String> {
     let mut words = command.split(' ');
     let class = match words.next().unwrap() {
         "kafka-topics.sh" => "org.apache.kafka.tools.TopicCommand",
@@ -57,12 +57,12 @@ pub(super) fn typed(command: &str) -> Result<String, String> {
     node().tool(class, &words).map_err(|error| error.to_string())
 }
 
-/// What Kafka has of a run of `lab` or `demo`, as somebody else sees it: topic, dead letters, group.
+/// The run's topic, dead-letter topic and group, where they exist.
 pub(super) fn left(topic: &str, run: &str) -> Vec<String> {
     let topic = format!("{topic}.{run}");
     let group = format!("{topic}.inventory-service");
     let dead = format!("{group}.dead");
-    // Asked first: a broker that does not answer is not one that has nothing.
+    // Query the group first: it fails on an unresponsive broker, which would otherwise look empty.
     let groups = operator().group(&group).unwrap().map(|_| group);
     let topics = [topic, dead].into_iter().filter(|topic| operator().ends(topic).is_ok());
     topics.chain(groups).collect()
@@ -73,7 +73,7 @@ pub(super) fn has_members(group: &str) -> bool {
     operator().group(group).unwrap().is_some_and(|group| !group.members.is_empty())
 }
 
-/// One for all: it takes seconds to start.
+/// Shared, because it takes seconds to start.
 fn operator() -> &'static Operator {
     static OPERATOR: OnceLock<Operator> = OnceLock::new();
     OPERATOR.get_or_init(|| node().operator().unwrap())

@@ -1,4 +1,4 @@
-//! What to do about a Pulsar that does not answer, or says no.
+//! Advice for a Pulsar that is unreachable or refuses access.
 
 use super::node;
 use crate::hints::{START, answering, hints};
@@ -10,7 +10,7 @@ const ADMIN: &str = "check the REST API's address in the URL";
 
 #[test]
 fn a_pulsar_that_says_no() {
-    // Not signed, of nobody who may do anything, and none at all.
+    // An invalid token, a token without permissions, and no token.
     let stranger = node::with_token(&node::plain_url(), &node::token_of("stranger"));
     for url in [node::with_token(&node::plain_url(), "secret"), stranger.clone(), node::plain_url()] {
         hints(&["demo", "--broker", &url], &[TOKEN, "tokenfile="]);
@@ -39,10 +39,10 @@ fn something_else_in_pulsars_place() {
     for other in [&http, &closing, &page] {
         hints(&["demo", "--broker", &url("pulsar", &place, &format!("http://{other}"))], &[ADMIN]);
     }
-    // TLS where there is none.
+    // TLS to plain-text ports.
     hints(&["demo", "--broker", &right("pulsar+ssl", &place)], &[ANSWER]);
     hints(&["demo", "--broker", &url("pulsar", &place, &format!("https://{admin}"))], &[ADMIN]);
-    // Nothing at all.
+    // Closed ports.
     hints(
         &["demo", "--broker", &right("pulsar", "127.0.0.1:1,127.0.0.1:2")],
         &["127.0.0.1:1,127.0.0.1:2", ANSWER],

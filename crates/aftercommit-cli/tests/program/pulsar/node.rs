@@ -1,14 +1,14 @@
-//! A Pulsar of this binary's own, which wants a token.
+//! A Pulsar node private to this test binary, with token authentication.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use xtask::services::pulsar::{Node, NodeOptions, Operator};
 
-/// Who the lab is to the node.
+/// The role that the lab authenticates as.
 const SUBJECT: &str = "operator";
 
-/// The node, started by the first test that asks. It ends with this process.
+/// Started on first use, and stopped when the process exits.
 fn node() -> &'static Node {
     static NODE: OnceLock<Node> = OnceLock::new();
     NODE.get_or_init(|| {
@@ -16,7 +16,7 @@ fn node() -> &'static Node {
         let node = Node::start(options).unwrap_or_else(|error| {
             panic!("no private Pulsar node: {error}; `cargo xtask setup` installs it")
         });
-        // The first message after a start takes longer than a run of the lab waits for a receipt, on a busy machine.
+        // Warm up: on a busy machine, the first publish takes longer than the lab waits for a receipt.
         let operator = node.operator().with_deadline(Duration::from_secs(60));
         operator.create_topic("warm", None).unwrap();
         operator.publish("warm", &["warm"]).unwrap();
@@ -56,12 +56,12 @@ pub(super) fn with_token(url: &str, token: &str) -> String {
     format!("{url}&token={token}")
 }
 
-/// With all that a run needs.
+/// With the token.
 pub(super) fn url() -> String {
     with_token(&plain_url(), &token())
 }
 
-/// What Pulsar has of a run of `lab` or `demo`, as somebody else sees it: topic and dead letters.
+/// The run's topics that exist.
 pub(super) fn left(topic: &str, run: &str) -> Vec<String> {
     let topic = format!("persistent://public/default/{topic}.{run}");
     let mut topics = operator().topics("public/default").unwrap();
@@ -76,8 +76,8 @@ pub(super) fn left(topic: &str, run: &str) -> Vec<String> {
     topics
 }
 
-/// Does what a person is told to type.
-pub(super) fn typed(command: &str) {
+/// Checks a cleanup command that the program printed, and performs its equivalent.
+pub(super) fn run_printed(command: &str) {
     let words: Vec<_> = command.split(' ').collect();
     let topic = words.last().unwrap();
     match &words[..] {
