@@ -27,7 +27,7 @@ impl Acker for PulsarAcker {
         let Self { item, buffer } = *self;
         match buffer.settle(&item) {
             // The session drops the sender if it ends before the broker has responded.
-            Ok(Some(answer)) => answer.await.map_err(|_| SettleError::lost(LOST)),
+            Ok(Some(flushed)) => flushed.await.map_err(|_| SettleError::lost(LOST)),
             // Other members of the batch are unsettled, and only whole entries can be acknowledged.
             Ok(None) => Ok(Settled::Staged),
             Err(()) => Err(SettleError::lost(LOST)),

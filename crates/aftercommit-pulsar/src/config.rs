@@ -6,7 +6,6 @@ mod publishing;
 mod token;
 mod topics;
 mod url;
-mod validate;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -144,7 +143,20 @@ impl Config {
 
     /// Fails if settings conflict. Individual values are validated by their setters.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        validate::consistency(self)
+        let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
+        if self.token.is_some() && self.token_file.is_some() {
+            return invalid("the token", "a token file is also set; use only one of them");
+        }
+        if !self.tls && self.authority.is_some() && !self.admin_base().starts_with("https://") {
+            return invalid(
+                "the CA certificate",
+                "pulsar:// has no TLS: the URL must start with pulsar+ssl://",
+            );
+        }
+        if self.subscription.as_ref().is_some_and(String::is_empty) {
+            return Err(ConfigError::Empty { what: "the subscription's name" });
+        }
+        Ok(())
     }
 
     /// One service URL per host, in the order in which they are tried.

@@ -220,7 +220,7 @@ fn h24_null_and_empty_are_told_apart() {
         (message.key, message.body) = (key.map(Bytes::from), body.map(Bytes::from));
         let back = over_the_wire(&message);
         assert_eq!((back.key, back.body), (message.key, message.body));
-        assert!(back.headers.is_empty(), "what is ours is not shown");
+        assert!(back.headers.is_empty(), "internal properties are hidden");
     }
     let no_key = MessageMetadata {
         partition_key: Some(String::new()),

@@ -133,14 +133,14 @@ impl DeliveryBuffer {
         let number = state.next_number;
         state.next_number += 1;
         let generation = Arc::new(Generation::new(number));
-        let entry = GenerationState {
+        let tracked = GenerationState {
             generation: Arc::clone(&generation),
             entries: Entries::default(),
             outstanding: 0,
             unreturned: 0,
             settled: Vec::new(),
         };
-        state.generations.insert(number, entry);
+        state.generations.insert(number, tracked);
         generation
     }
 
@@ -148,12 +148,12 @@ impl DeliveryBuffer {
     pub(super) fn put(&self, generation: &Arc<Generation>, arrival: Arrival) {
         let Arrival { member, size, message, due, redelivered } = arrival;
         let mut state = self.lock();
-        let Some(entry) = state.generations.get_mut(&generation.number()) else { return };
-        if !entry.entries.arrive(member, size) {
+        let Some(tracked) = state.generations.get_mut(&generation.number()) else { return };
+        if !tracked.entries.arrive(member, size) {
             tracing::debug!(?member, "ignoring a duplicate of a message in flight");
             return;
         }
-        entry.unreturned += 1;
+        tracked.unreturned += 1;
         let (message, generation) = (Arc::new(message), Arc::clone(generation));
         let item = Item {
             message,
@@ -194,13 +194,13 @@ impl DeliveryBuffer {
     pub(crate) fn settle(&self, item: &Item) -> Result<Option<oneshot::Receiver<Settled>>, ()> {
         let mut state = self.lock();
         let ready = state.waiting.ready();
-        let entry = state.generations.get_mut(&item.generation.number()).ok_or(())?;
-        let confirmation = match entry.entries.settle(item.member) {
+        let tracked = state.generations.get_mut(&item.generation.number()).ok_or(())?;
+        let confirmation = match tracked.entries.settle(item.member) {
             Settling::Unknown => return Err(()),
             Settling::Open => None,
             Settling::Complete(size) => {
                 let (reply, receiver) = oneshot::channel();
-                entry.settled.push(Settlement {
+                tracked.settled.push(Settlement {
                     entry: item.member.entry,
                     size: size as usize,
                     since: Instant::now(),
@@ -209,15 +209,15 @@ impl DeliveryBuffer {
                 Some(receiver)
             }
         };
-        entry.outstanding = entry.outstanding.saturating_sub(1);
+        tracked.outstanding = tracked.outstanding.saturating_sub(1);
         // The flush schedule changes with the first and the last settlement, and with every one while the buffer is
         // overloaded.
-        let is_first = confirmation.is_some() && entry.settled.len() == 1;
+        let is_first = confirmation.is_some() && tracked.settled.len() == 1;
         if is_first
-            || entry.outstanding == 0 && !entry.settled.is_empty()
+            || tracked.outstanding == 0 && !tracked.settled.is_empty()
             || confirmation.is_some() && ready > self.prefetch
         {
-            entry.generation.wake();
+            tracked.generation.wake();
         }
         state.wake_starved(self.prefetch);
         drop(state);
@@ -248,11 +248,11 @@ impl DeliveryBuffer {
         let mut state = self.lock();
         let (ready, has_room) = (state.waiting.ready(), state.has_room(self.prefetch));
         state.starved |= !has_room;
-        let entry = state.generations.get(&generation.number());
-        let settled = entry.map_or(&[][..], |entry| &entry.settled);
+        let tracked = state.generations.get(&generation.number());
+        let settled = tracked.map_or(&[][..], |tracked| &tracked.settled);
         Load {
             ready,
-            has_others: ready > 0 || entry.is_some_and(|entry| entry.outstanding > 0),
+            has_others: ready > 0 || tracked.is_some_and(|tracked| tracked.outstanding > 0),
             settled: settled.iter().map(|settlement| settlement.size).sum(),
             since: settled.first().map(|settlement| settlement.since),
             has_room,
@@ -264,8 +264,8 @@ impl DeliveryBuffer {
     /// Settled entries are left out: the broker may or may not have counted them, and an error must be on the side of `false`.
     pub(super) fn has_returned(&self, backlog: u64) -> bool {
         let state = self.lock();
-        let held: usize = state.generations.values().map(|entry| entry.entries.arrived()).sum();
-        held as u64 >= backlog && state.generations.values().all(|entry| entry.unreturned == 0)
+        let held: usize = state.generations.values().map(|tracked| tracked.entries.arrived()).sum();
+        held as u64 >= backlog && state.generations.values().all(|tracked| tracked.unreturned == 0)
     }
 
     /// Takes the settlements to flush.
@@ -274,15 +274,15 @@ impl DeliveryBuffer {
         state
             .generations
             .get_mut(&generation.number())
-            .map(|entry| std::mem::take(&mut entry.settled))
+            .map(|tracked| std::mem::take(&mut tracked.settled))
             .unwrap_or_default()
     }
 
     /// Resolves the pending `ack` calls as staged, because the flush is postponed.
     pub(super) fn stage(&self, generation: &Generation) {
         let mut state = self.lock();
-        if let Some(entry) = state.generations.get_mut(&generation.number()) {
-            entry.settled.iter_mut().for_each(|settlement| settlement.respond(Settled::Staged));
+        if let Some(tracked) = state.generations.get_mut(&generation.number()) {
+            tracked.settled.iter_mut().for_each(|settlement| settlement.respond(Settled::Staged));
         }
     }
 
@@ -300,7 +300,7 @@ impl DeliveryBuffer {
     /// Ends all generations.
     pub(super) fn end_all(&self) {
         let lines: Vec<_> =
-            self.lock().generations.values().map(|entry| Arc::clone(&entry.generation)).collect();
+            self.lock().generations.values().map(|tracked| Arc::clone(&tracked.generation)).collect();
         lines.iter().for_each(|generation| self.end(generation));
     }
 
@@ -311,7 +311,7 @@ impl DeliveryBuffer {
 
 impl State {
     fn outstanding(&self) -> usize {
-        self.generations.values().map(|entry| entry.outstanding).sum()
+        self.generations.values().map(|tracked| tracked.outstanding).sum()
     }
 
     fn take(&mut self, max: usize, prefetch: usize, now: Instant) -> Result<Vec<Item>, Option<Instant>> {
@@ -321,8 +321,8 @@ impl State {
             for mut item in self.waiting.take_fresh(max, room, now)? {
                 if !item.is_outstanding {
                     item.is_outstanding = true;
-                    if let Some(entry) = self.generations.get_mut(&item.generation.number()) {
-                        entry.outstanding += 1;
+                    if let Some(tracked) = self.generations.get_mut(&item.generation.number()) {
+                        tracked.outstanding += 1;
                     }
                 }
                 // A delayed message keeps its prefetch slot, or an unbounded number would be fetched from the broker.
@@ -331,9 +331,9 @@ impl State {
                     continue;
                 }
                 if !std::mem::replace(&mut item.was_returned, true)
-                    && let Some(entry) = self.generations.get_mut(&item.generation.number())
+                    && let Some(tracked) = self.generations.get_mut(&item.generation.number())
                 {
-                    entry.unreturned -= 1;
+                    tracked.unreturned -= 1;
                 }
                 taken.push(item);
             }
@@ -351,7 +351,7 @@ impl State {
     fn wake_starved(&mut self, prefetch: usize) {
         if self.starved && self.has_room(prefetch) {
             self.starved = false;
-            self.generations.values().for_each(|entry| entry.generation.wake());
+            self.generations.values().for_each(|tracked| tracked.generation.wake());
         }
     }
 }

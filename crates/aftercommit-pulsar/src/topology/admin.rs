@@ -164,10 +164,7 @@ impl Api {
         match location {
             Some(url) if url.starts_with("https://") => Ok(url.to_owned()),
             Some(url) if url.starts_with("http://") && self.base.starts_with("http://") => Ok(url.to_owned()),
-            _ => {
-                Err(self
-                    .unreachable("the REST API redirected to an insecure or invalid URL".to_owned(), None))
-            }
+            _ => Err(self.unreachable("the REST API sent an insecure or invalid redirect".to_owned(), None)),
         }
     }
 
@@ -203,13 +200,13 @@ impl Api {
 /// The `reason` field of an error response, if there is one.
 fn api_reason(text: &str) -> Option<String> {
     let json: Value = serde_json::from_str(text).ok()?;
-    json["reason"].as_str().map(without_stack_trace).filter(|api_reason| !api_reason.is_empty())
+    json["reason"].as_str().map(without_stack_trace).filter(|reason| !reason.is_empty())
 }
 
 /// The API returns 401 both for an invalid token and for a missing permission. Only the message distinguishes them.
 fn refusal(status: StatusCode, text: &str) -> String {
-    let api_reason = api_reason(text).map(|api_reason| format!(": {api_reason}")).unwrap_or_default();
-    format!("the REST API returned {status}{api_reason}")
+    let reason = api_reason(text).map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("the REST API returned {status}{reason}")
 }
 
 fn backend(source: BoxError) -> BrokerError {

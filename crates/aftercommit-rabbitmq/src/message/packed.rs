@@ -35,21 +35,22 @@ pub(crate) fn pack(prepared: &mut Prepared, room: usize) {
     let Ok(written) = gen_field_table(&foreign)(Vec::new().into()) else { return };
     let mut body: Vec<u8> = written.write;
     body.extend_from_slice(&prepared.body);
-    let mut ours = select(|name| name.starts_with(HEADER_PREFIX));
-    ours.insert(own::PACKED.into(), AMQPValue::Boolean(true));
-    prepared.header_len = other_properties + table_len(&ours);
-    prepared.properties = prepared.properties.clone().with_headers(ours);
+    let mut internal = select(|name| name.starts_with(HEADER_PREFIX));
+    internal.insert(own::PACKED.into(), AMQPValue::Boolean(true));
+    prepared.header_len = other_properties + table_len(&internal);
+    prepared.properties = prepared.properties.clone().with_headers(internal);
     prepared.body = Bytes::from(body);
 }
 
 /// Reverses [`pack`]. A body that does not start with a table is left as it is.
 pub(crate) fn unpack(delivery: &mut Delivery) {
-    let Some(ours) = delivery.properties.headers().as_ref().filter(|table| table.contains_key(own::PACKED))
+    let Some(internal) =
+        delivery.properties.headers().as_ref().filter(|table| table.contains_key(own::PACKED))
     else {
         return;
     };
     let Some((mut table, length)) = parse_headers(&delivery.data) else { return };
-    for (name, value) in ours.into_iter().filter(|(name, _)| name.as_str() != own::PACKED) {
+    for (name, value) in internal.into_iter().filter(|(name, _)| name.as_str() != own::PACKED) {
         table.insert(name.clone(), value.clone());
     }
     delivery.properties = delivery.properties.clone().with_headers(table);

@@ -178,7 +178,7 @@ fn the_time_is_the_header_or_else_the_timestamp() {
     message.native.append("timestamp", HeaderValue::Timestamp(86_400));
     let (back, _) = over_the_wire(&message);
     assert_eq!(back.occurred_at.map(OffsetDateTime::unix_timestamp), Some(86_400));
-    assert!(over_the_wire(&back).0.headers.get("occurredAt").is_none(), "it is said already");
+    assert!(over_the_wire(&back).0.headers.get("occurredAt").is_none(), "the property already has it");
     message.headers.append("occurredAt", "1970-01-01T00:00:07Z");
     assert_eq!(over_the_wire(&message).0.occurred_at.map(OffsetDateTime::unix_timestamp), Some(7));
     let mut far = Message::new("");

@@ -18,7 +18,7 @@ pub(super) enum Depth {
 pub(super) async fn depth(client: &Client, spec: &SubscriptionSpec) -> Depth {
     let (config, queue) = (&spec.config, &spec.queue);
     match client.on_channel(config, async |channel| declare_passive(channel, queue).await).await {
-        // A quorum queue whose leader does not answer within 250 ms reports no messages and no consumers.
+        // A quorum queue whose leader does not respond within 250 ms reports no messages and no consumers.
         Ok(Ok(queue)) if queue.consumer_count() > 0 => Depth::Ready(queue.message_count()),
         Ok(Err(error)) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Depth::Denied,
         _ => Depth::Unavailable,
