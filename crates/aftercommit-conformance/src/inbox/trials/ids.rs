@@ -189,7 +189,7 @@ async fn a_field_of_the_json_body<S: InboxStore>(ctx: TestContext<S>) -> TestRes
     let bodies =
         [r#"{"order":{"id":"o-1"},"n":1}"#, r#"{"n":2,"order":{"id":"o-1"}}"#, r#"{"order":{"id":7}}"#];
     let sent = bodies.map(Message::new).into_iter().collect();
-    let reasons = ["the body is not JSON, and the message id is a field of it", "no message id"];
+    let reasons = ["cannot read the message id: the body is not JSON", "no message id"];
     let broken = ["{", r#"{"order":{}}"#].map(Message::new).into_iter().collect();
     by_policy(&ctx, IdPolicy::json("/order/id"), sent, (2, 1), broken, &reasons).await
 }
