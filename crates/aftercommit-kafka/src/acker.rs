@@ -1,4 +1,4 @@
-//! Settling one delivery of the assignment it came over.
+//! Settles a delivery against the partition assignment that it came from.
 
 use std::sync::Arc;
 
@@ -10,13 +10,12 @@ use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::partition::Item;
 use crate::source::partition::assignment::Assignment;
 
-/// The right to settle one delivery.
 struct KafkaAcker {
     item: Item,
     in_flight: InFlight,
 }
 
-/// A delivery in somebody's hands: a partition that leaves waits for it.
+/// Counts a delivery as in flight until it is dropped. A revocation waits for these.
 struct InFlight {
     assignment: Arc<Assignment>,
     buffer: Arc<DeliveryBuffer>,
@@ -45,17 +44,17 @@ impl Acker for KafkaAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { item, in_flight } = *self;
         if !in_flight.buffer.settle(&item)? {
-            // An earlier message of its partition is open: the position cannot pass it yet.
+            // An earlier offset of the partition is unsettled, so no commit can cover this one yet.
             return Ok(Settled::Staged);
         }
-        // The settlement is noted: what waits for it to leave our hands need not wait for the answer.
+        // The settlement is recorded, so a revocation no longer needs to wait for this delivery.
         drop(in_flight);
         let (assignment, offset) = (Arc::clone(item.assignment()), item.offset());
         drop(item);
         if assignment.covered(offset).await {
             Ok(Settled::Confirmed)
         } else {
-            Err(SettleError::lost("its partition left this member before the commit was answered"))
+            Err(SettleError::lost("the partition was revoked before the offset commit was confirmed"))
         }
     }
 
@@ -64,14 +63,16 @@ impl Acker for KafkaAcker {
         match when {
             Redelivery::After(delay) if delay > longest_hold => Err(SettleError::Unsupported {
                 product: PRODUCT,
-                request: format!("hold a delivery for {delay:?}, the longest is {longest_hold:?}"),
+                request: format!(
+                    "hold a delivery for {delay:?}; the maximum is {longest_hold:?} (longest_hold)"
+                ),
             }),
             _ => self.in_flight.buffer.give_back(self.item, when),
         }
     }
 
     fn is_lost(&self) -> bool {
-        // A partition that leaves lets what runs finish; what did not begin is for its next owner.
+        // After a revocation, running handlers may finish; deliveries not yet started belong to the next owner.
         self.item.assignment().is_revoked()
     }
 }

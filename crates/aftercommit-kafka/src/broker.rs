@@ -15,33 +15,33 @@ use crate::source::KafkaSource;
 use crate::source::topics::Topics;
 use crate::topology;
 
-/// Kafka, reached with one configuration.
+/// A [`Broker`] backed by a Kafka cluster.
 #[derive(Clone, Debug)]
 pub struct Kafka {
     config: Arc<Config>,
 }
 
-/// Connects to Kafka once, to see that hosts, credentials and certificates are right.
+/// Connects to Kafka and verifies the hosts, credentials and certificates.
 ///
 /// # Errors
-/// [`BrokerError::Denied`] for wrong credentials, [`BrokerError::Unreachable`] when nothing answers within the request
-/// timeout or no certificate is trusted, [`BrokerError::Config`] for settings that contradict each other and for files that
-/// cannot be read.
+/// - [`BrokerError::Denied`] if the credentials are rejected.
+/// - [`BrokerError::Unreachable`] if no broker responds within the request timeout, or its certificate is not trusted.
+/// - [`BrokerError::Config`] if settings conflict or a certificate file cannot be read.
 ///
 /// # Cancel safety
-/// A dropped future leaves nothing behind.
+/// Cancel safe.
 pub async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
     Ok(Arc::new(Kafka::connect(config).await?))
 }
 
 impl Kafka {
-    /// As [`connect`], with the concrete type.
+    /// Like [`connect`], but returns the concrete type.
     ///
     /// # Errors
-    /// As [`connect`].
+    /// See [`connect`].
     ///
     /// # Cancel safety
-    /// As [`connect`].
+    /// Cancel safe.
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
         with_link(&config, |link| link.metadata(None).map(drop)).await?;
         Ok(Self { config: Arc::new(config) })
@@ -86,7 +86,7 @@ impl Broker for Kafka {
         topology::check_names(subscription)?;
         let topic = topology::dead_letter_topic(subscription);
         topology::exists(&self.config, &topic).await?;
-        // No letter is left out, wherever the subscription itself begins.
+        // Dead letters are read from the beginning, whatever the subscription's start setting.
         let config = Config { start: Start::Earliest, ..(*self.config).clone() };
         let topics = Topics::new(&*topic, Vec::new());
         let snapshot = Snapshot::take(&config, &topic).await?;

@@ -1,4 +1,4 @@
-//! What every client of this crate has in common.
+//! The librdkafka settings that all clients share.
 
 pub(crate) mod context;
 pub(crate) mod link;
@@ -12,13 +12,12 @@ use tracing::debug;
 
 use crate::config::{Config, Sasl};
 
-/// How often a client that lives long tells what it knows, for its [`KnownBrokers`] and for health.
+/// Long-lived clients emit statistics, which drive health and `KnownBrokers`.
 pub(crate) const STATISTICS: (&str, &str) = ("statistics.interval.ms", "1000");
 
-/// The settings that producers, consumers and admin clients share.
 pub(crate) fn base(config: &Config) -> ClientConfig {
-    // Before librdkafka does it, which has OpenSSL clean up when the process exits: a client that is just connecting by then would
-    // crash it.
+    // If librdkafka initialised OpenSSL, it would register an exit handler that crashes a client that is still
+    // connecting.
     openssl_sys::init();
     let mut client = ClientConfig::new();
     let millis = |time: Duration| time.as_millis().to_string();
@@ -26,7 +25,7 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
         .set("bootstrap.servers", &config.bootstrap)
         .set("client.id", &config.name)
         .set("security.protocol", protocol(config))
-        // A topic is declared or made by the operator, never by using its name.
+        // Topics are created only by `declare` or by the operator.
         .set("allow.auto.create.topics", "false")
         .set("topic.metadata.refresh.interval.ms", millis(config.metadata_refresh))
         .set("socket.timeout.ms", millis(config.request_timeout))
@@ -55,7 +54,7 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
     client
 }
 
-/// The library takes no less.
+/// librdkafka's minimum.
 const MIN_SETUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const fn protocol(config: &Config) -> &'static str {
@@ -67,18 +66,18 @@ const fn protocol(config: &Config) -> &'static str {
     }
 }
 
-/// Fails for settings that contradict each other and for files that cannot be read. Blocks.
+/// Fails if settings conflict or a certificate file cannot be read. Blocks.
 pub(crate) fn check(config: &Config) -> Result<(), BrokerError> {
     config.check()?;
     let certificate = config.client_certificate.iter().flat_map(|(certificate, key)| [certificate, key]);
     for file in config.authority.iter().chain(certificate) {
         if let Err(error) = std::fs::File::open(file) {
-            let reason = format!("{} cannot be read: {error}", file.display());
-            return Err(ConfigError::Invalid { what: "a certificate's file", reason }.into());
+            let reason = format!("cannot read {}: {error}", file.display());
+            return Err(ConfigError::Invalid { what: "a certificate file", reason }.into());
         }
     }
     if config.user.is_some() && !config.tls && config.sasl.unwrap_or_default() == Sasl::Plain {
-        debug!("the password travels as it is: sasl=plain without TLS");
+        debug!("sasl=plain without TLS sends the password unencrypted");
     }
     Ok(())
 }

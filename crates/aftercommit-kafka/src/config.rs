@@ -1,4 +1,4 @@
-//! How to reach a cluster and how to behave towards it.
+//! Connection, consumer, producer and topic settings.
 
 mod consuming;
 mod options;
@@ -15,7 +15,7 @@ use aftercommit_core::{ConfigError, Secret};
 
 pub use options::{Assignor, Compression, Sasl, Start};
 
-/// Settings of a connection to Kafka. Secrets are shown by neither `Debug` nor any error.
+/// Kafka connection settings. Secrets never appear in `Debug` output or errors.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `host:port`, separated by commas.
@@ -23,7 +23,7 @@ pub struct Config {
     pub(crate) tls: bool,
     pub(crate) user: Option<String>,
     pub(crate) password: Option<Secret>,
-    /// `None`: plain, if there is a user.
+    /// `None` means PLAIN if a user is set.
     pub(crate) sasl: Option<Sasl>,
     pub(crate) authority: Option<PathBuf>,
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
@@ -50,23 +50,26 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults for a URL: `kafka://user:password@host:9092,host2:9092?key=value`, or `kafkas://` for TLS.
+    /// Parses a URL of the form `kafka://user:password@host:9092,host2:9092?key=value`, or `kafkas://` for TLS.
     ///
-    /// The hosts are where the client asks first; it learns all others from them. The host defaults to `localhost`, the
-    /// port to 9092. Without a user there is no login. In user and password `/` is written `%2F`, `@` is `%40`, `:` is
-    /// `%3A`, `#` is `%23`, `?` is `%3F`, `%` is `%25`.
+    /// The hosts are the bootstrap servers. The host defaults to `localhost` and the port to 9092. Without a user, the
+    /// client does not authenticate. In the user and password, percent-encode `/` as `%2F`, `@` as `%40`, `:` as `%3A`,
+    /// `#` as `%23`, `?` as `%3F` and `%` as `%25`.
     ///
-    /// Query keys, each named after the `with_…` that it stands for: `sasl` (`plain`, `scram-sha-256`, `scram-sha-512`),
-    /// `cacertfile` ([`with_authority`](Self::with_authority)), `certfile` and `keyfile`
-    /// ([`with_client_certificate`](Self::with_client_certificate)), `client_id`, `group`, `group_instance_id`, `assignor`
-    /// (`cooperative-sticky`, `range`), `start` (`earliest`, `latest`), `compression` (`none`, `gzip`, `snappy`, `lz4`,
-    /// `zstd`), `partitions`, `replication`, `run_ahead`; in milliseconds `session_timeout`, `max_poll_interval`, `drain`,
-    /// `close_within`, `longest_hold`, `metadata_refresh`, `publish_deadline`, `request_timeout`; in seconds `dedup_window`;
-    /// in bytes `fetch_buffer`, `max_message_size`. Any other key is an error, and so is a path.
+    /// Each query key corresponds to a `with_…` method. Unknown keys and paths are rejected.
+    ///
+    /// - Authentication: `sasl` (`plain`, `scram-sha-256`, `scram-sha-512`), `cacertfile`
+    ///   ([`with_authority`](Self::with_authority)), `certfile` and `keyfile`
+    ///   ([`with_client_certificate`](Self::with_client_certificate)).
+    /// - Names: `client_id`, `group`, `group_instance_id`.
+    /// - Choices: `assignor` (`cooperative-sticky`, `range`), `start` (`earliest`, `latest`), `compression` (`none`,
+    ///   `gzip`, `snappy`, `lz4`, `zstd`).
+    /// - Counts: `partitions`, `replication`, `run_ahead`. Bytes: `fetch_buffer`, `max_message_size`.
+    /// - Milliseconds: `session_timeout`, `max_poll_interval`, `drain`, `close_within`, `longest_hold`,
+    ///   `metadata_refresh`, `publish_deadline`, `request_timeout`. Seconds: `dedup_window`.
     ///
     /// # Errors
-    /// [`ConfigError`] when the URL cannot be understood or its settings contradict each other; its text never contains the
-    /// URL.
+    /// [`ConfigError`] if the URL is invalid or its settings conflict. The error never contains the URL.
     pub fn new(kafka_url: &str) -> Result<Self, ConfigError> {
         url::parse(kafka_url)
     }
@@ -103,7 +106,7 @@ impl Config {
         }
     }
 
-    /// Sets user and password, for callers that keep them apart from the URL.
+    /// Sets the user and password separately from the URL.
     #[must_use]
     pub fn with_credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.user = Some(user.into());
@@ -111,21 +114,21 @@ impl Config {
         self
     }
 
-    /// Sets how the client proves who it is (default plain, where there is a user).
+    /// Sets the SASL mechanism (default PLAIN if a user is set).
     #[must_use]
     pub const fn with_sasl(mut self, sasl: Sasl) -> Self {
         self.sasl = Some(sasl);
         self
     }
 
-    /// Trusts the certificates in this PEM file instead of those of the operating system.
+    /// Trusts the CA certificates in this PEM file instead of the operating system's.
     #[must_use]
     pub fn with_authority(mut self, pem: impl Into<PathBuf>) -> Self {
         self.authority = Some(pem.into());
         self
     }
 
-    /// Shows the server this certificate; both files are PEM.
+    /// Sets the client certificate and key for mutual TLS. Both files are PEM.
     #[must_use]
     pub fn with_client_certificate(
         mut self,
@@ -136,33 +139,33 @@ impl Config {
         self
     }
 
-    /// Sets the name under which the broker lists the client (default `aftercommit`). Quotas go by it.
+    /// Sets `client.id` (default `aftercommit`), which brokers use for logs and quotas.
     #[must_use]
     pub fn with_client_id(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Sets how long a request may take, and opening a connection (default 5 s).
+    /// Sets the timeout for a request and for opening a connection (default 5 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above 5 min.
+    /// [`ConfigError`] below 100 ms or above 5 min.
     pub fn with_request_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.request_timeout = between(timeout, "the request timeout in milliseconds", 100, 300_000)?;
         Ok(self)
     }
 
-    /// Sets how old what is known of topics and leaders may become (default 30 s): a partition that is added is read, and
-    /// published to, within this time. Topics that move are noticed at once.
+    /// Sets the metadata refresh interval (default 30 s). An added partition is read and published to within this time;
+    /// leader changes are noticed immediately.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, which would turn it off, and above an hour.
+    /// [`ConfigError`] below 10 ms or above 1 h.
     pub fn with_metadata_refresh(mut self, refresh: Duration) -> Result<Self, ConfigError> {
         self.metadata_refresh = between(refresh, "the metadata refresh in milliseconds", 10, 3_600_000)?;
         Ok(self)
     }
 
-    /// Fails where settings contradict each other. Each of them was looked at when it was set.
+    /// Checks combinations of settings. The setters have validated each value.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         validate::timeouts(self)?;
         validate::access(self)

@@ -1,4 +1,4 @@
-//! rdkafka's errors in the words of the contracts. Decided by code, never by text.
+//! Maps rdkafka errors to the core error types, by code and never by text.
 
 use aftercommit_core::{BrokerError, ConfigError};
 use rdkafka::error::KafkaError;
@@ -6,14 +6,13 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 
 pub(crate) const PRODUCT: &str = "kafka";
 
-/// What a code means to us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// No answer, or none of a broker that knows.
+    /// No response, or none from the responsible broker.
     Unreachable,
-    /// Wrong credentials, no permission.
+    /// Wrong credentials or a missing permission.
     Denied,
-    /// A topic or partition that is missing or cannot be.
+    /// A missing or invalid topic or partition.
     Topology,
     Other,
 }
@@ -58,7 +57,7 @@ pub(crate) const fn kind(code: Code) -> Kind {
     }
 }
 
-/// The code, of the errors too that the library's own function leaves out.
+/// Like `rdkafka_error_code`, but also covers admin errors.
 pub(crate) fn code(error: &KafkaError) -> Option<Code> {
     match error {
         KafkaError::AdminOp(code) => Some(*code),
@@ -66,24 +65,24 @@ pub(crate) fn code(error: &KafkaError) -> Option<Code> {
     }
 }
 
-/// Whether a partition is not there (any more).
+/// Whether the error reports a missing topic or partition.
 pub(crate) fn is_missing(error: &KafkaError) -> bool {
     let codes =
         [Code::UnknownTopicOrPartition, Code::UnknownTopic, Code::UnknownPartition, Code::UnknownTopicId];
     error.rdkafka_error_code().is_some_and(|code| codes.contains(&code))
 }
 
-/// What happened, for a person: the broker's own words where there are some. Never the value of a setting.
+/// A readable reason, in the broker's words where available. Never includes a setting's value.
 pub(crate) fn reason(error: &KafkaError) -> String {
     match (error, code(error)) {
-        (KafkaError::ClientConfig(_, _, key, _), _) => format!("the client does not take the setting {key}"),
+        (KafkaError::ClientConfig(_, _, key, _), _) => format!("librdkafka rejected the setting {key}"),
         (KafkaError::ClientCreation(reason), _) => reason.clone(),
         (_, Some(code)) => code_text(code),
         (error, None) => error.to_string(),
     }
 }
 
-/// A code in the words of its library: `Broker: …` where the broker sent it, `Local: …` where the client found out.
+/// librdkafka's description of a code: `Broker: …` if the broker sent it, `Local: …` if the client detected it.
 pub(crate) fn code_text(code: Code) -> String {
     let text = code.to_string();
     // "Name (words)"
@@ -93,7 +92,7 @@ pub(crate) fn code_text(code: Code) -> String {
     }
 }
 
-/// Why something could not be done with a topic.
+/// Maps a failed `action` on the resource named by `place`.
 pub(crate) fn broker_error(
     address: &str,
     place: &str,
@@ -116,7 +115,8 @@ pub(crate) fn broker_error(
     }
 }
 
-/// Why a client could not be made: always a setting. The library's error may hold a value, and is not kept.
+/// Maps a failure to create a client, which is always due to a setting. Drops the source error, which may contain its
+/// value.
 pub(crate) fn config_error(error: &KafkaError) -> BrokerError {
     BrokerError::Config(ConfigError::Invalid { what: "the Kafka client", reason: reason(error) })
 }

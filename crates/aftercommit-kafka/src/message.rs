@@ -1,4 +1,4 @@
-//! Messages ↔ Kafka records. The README says which field travels where.
+//! Converts between messages and Kafka records. See `docs/kafka.md` for the mapping.
 
 mod envelope;
 mod incoming;
@@ -7,7 +7,7 @@ mod outgoing;
 pub(crate) use incoming::incoming;
 pub(crate) use outgoing::{Prepared, prepare};
 
-/// Native properties that are kept under these names.
+/// Keys of `Message::native`.
 mod native {
     /// The record's timestamp, in milliseconds since the Unix epoch. A copy carries it in
     /// [`FIRST_TIMESTAMP`](super::FIRST_TIMESTAMP).
@@ -15,13 +15,13 @@ mod native {
     pub(super) const CONTENT_TYPE: &str = "content_type";
 }
 
-/// Where the content type travels, as CloudEvents' binding for Kafka has it.
+/// The content type header of the CloudEvents Kafka binding.
 const CONTENT_TYPE: &str = "content-type";
 
-/// The header in which a retry, dead letter or replay has the timestamp of its original.
+/// The header in which a retry, dead letter or replay carries the original record's timestamp.
 const FIRST_TIMESTAMP: &str = "aftercommit-original-timestamp";
 
-/// The name under which a header is shown whose own name is not UTF-8.
+/// Replaces a header name that is not UTF-8.
 const UNREADABLE: &str = "\u{fffd}";
 
 #[cfg(test)]

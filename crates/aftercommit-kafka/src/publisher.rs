@@ -1,4 +1,4 @@
-//! Publishing with a positive answer.
+//! Publishes records and waits for the broker's acknowledgement.
 
 mod lane;
 mod outcome;
@@ -20,10 +20,10 @@ use outcome::Failure;
 /// Three producers, each created when it is first needed.
 pub(crate) struct KafkaPublisher {
     config: Arc<Config>,
-    /// Sends messages as they come, many in one batch.
+    /// Sends messages in shared batches.
     shared: Lane,
-    /// Sends each message in a batch of its own: brokers refuse a batch as a whole for one bad message in it, or because
-    /// messages that each would fit are too large together.
+    /// Sends one message per batch. Brokers reject a whole batch for one bad record, or because its records are too
+    /// large together.
     single: Lane,
     /// The last attempt for a retry or dead letter, whose original may have been compressed better than `single` does it.
     densest: Lane,
@@ -55,7 +55,8 @@ impl Publisher for KafkaPublisher {
         // The source topic accepted the original, and a copy that is not sent blocks its partition: only the broker may refuse it.
         let is_copy = is_retry_or_dead_letter(&prepared.topic);
         if found > max && !is_copy {
-            let reason = format!("key, headers and body have {found} bytes, the most is {max}");
+            let reason =
+                format!("key, headers and body are {found} bytes; the maximum is {max} (max_message_size)");
             return Err(PublishError::TooLarge { destination, reason });
         }
         let fits = found <= max;

@@ -1,4 +1,4 @@
-//! A subscription that goes on by itself.
+//! The Kafka source: a group member that replaces its client when that becomes unusable.
 
 pub(crate) mod buffer;
 mod fetch;
@@ -23,10 +23,9 @@ use group::rejoin;
 use settings::SourceSettings;
 use topics::Topics;
 
-/// How many deliveries are out unsettled if nobody says.
+/// The default limit on unsettled deliveries.
 const PREFETCH: u16 = 200;
 
-/// The deliveries of one subscription to one member of a group.
 pub(crate) struct KafkaSource {
     settings: SourceSettings,
     signal: Signal,
@@ -40,7 +39,7 @@ enum State {
     Ended(String),
 }
 
-/// Looks for a way back into the group, until it is dropped.
+/// The task that rejoins the group. Aborted on drop.
 struct RejoinTask(JoinHandle<Result<Membership, String>>);
 
 impl Drop for RejoinTask {
@@ -50,7 +49,7 @@ impl Drop for RejoinTask {
 }
 
 impl KafkaSource {
-    /// Joins the group, and answers with an error if that cannot be begun now. The topics are there.
+    /// Starts joining the group. The topics must exist.
     pub(crate) fn open(
         config: &Config,
         topics: Topics,
@@ -64,11 +63,11 @@ impl KafkaSource {
         Ok(Self { settings, signal, state })
     }
 
-    /// Cancel safe: the state changes after the last wait.
+    /// Cancel safe: the state changes only after the last await.
     async fn step(&mut self, max: usize) -> Result<Option<Batch>, SourceError> {
         match &mut self.state {
             State::Member(member) => match member.take(max).await {
-                // The shelf answers with at least one.
+                // The buffer never returns an empty batch.
                 Ok(deliveries) => Ok(Some(Batch::new(deliveries).ok_or(SourceError::Closed)?)),
                 Err(End::Closed) => Err(SourceError::Closed),
                 Err(End::Failed(what)) => Err(SourceError::Backend { what, source: None }),
@@ -82,8 +81,8 @@ impl KafkaSource {
                 self.state = match result {
                     Ok(Ok(member)) => State::Member(member),
                     Ok(Err(what)) => State::Ended(what),
-                    // The runtime ends.
-                    Err(ended) => State::Ended(format!("nobody joins again: {ended}")),
+                    // The runtime is shutting down.
+                    Err(ended) => State::Ended(format!("the task that rejoins the group ended: {ended}")),
                 };
                 Ok(None)
             }
@@ -93,7 +92,7 @@ impl KafkaSource {
 
     fn start_rejoin(&mut self, end: End) {
         let (settings, signal) = (self.settings.clone(), self.signal.clone());
-        let previous = std::mem::replace(&mut self.state, State::Ended("it has ended".to_owned()));
+        let previous = std::mem::replace(&mut self.state, State::Ended("the source has stopped".to_owned()));
         let State::Member(previous) = previous else { return };
         self.state = match (end, settings.config.instance.clone()) {
             (End::Fenced(what), Some(instance)) => State::Rejoining(RejoinTask(tokio::spawn(
@@ -108,9 +107,9 @@ impl KafkaSource {
                     Ok(rejoin::join(&settings, &signal).await)
                 })))
             }
-            // Who has no name is not fenced.
+            // Only static members can be fenced.
             (End::Fenced(what) | End::Failed(what), _) => State::Ended(what),
-            (End::Closed, _) => State::Ended("it is closed".to_owned()),
+            (End::Closed, _) => State::Ended("the source is closed".to_owned()),
         };
     }
 }
@@ -142,7 +141,7 @@ impl Source for KafkaSource {
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         match self.state {
             State::Member(member) => member.close().await,
-            // Nothing of it is to be committed: whoever has the partitions reads them again.
+            // There is nothing to commit; the partitions' next owner reads the records again.
             State::Rejoining(_) => {
                 self.signal.set_down("the source is closed");
                 Ok(())

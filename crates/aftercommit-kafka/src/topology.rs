@@ -1,4 +1,4 @@
-//! Topics and groups: making what is ours, and looking at what is there.
+//! Topic and group names, and the declaration and checking of topics.
 
 mod admin;
 mod check;
@@ -19,10 +19,10 @@ pub(crate) use declare::declare;
 pub(crate) use inspect::{exists, require_all};
 pub(crate) use retries::{Retry, retry};
 
-/// Kafka's limit for the names of topics.
+/// Kafka's limit for topic names.
 const MAX_NAME_LEN: usize = 249;
 
-/// Whether Kafka takes this as a topic's name.
+/// Whether this is a valid topic name.
 pub(crate) fn is_topic(name: &str) -> bool {
     (1..=MAX_NAME_LEN).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_topic_byte)
 }
@@ -31,8 +31,8 @@ const fn is_topic_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
 
-/// The topic of one consumer's dead letters. Each consumer has its own, since consumers of one topic give up on different
-/// messages. Its name is that of the group which reads it, too.
+/// The name of a consumer's dead-letter topic, and of the group that reads it. Each consumer has its own, because
+/// consumers of one topic fail on different messages.
 pub(crate) fn dead_letter_topic(subscription: &Subscription) -> String {
     format!("{}.{}.dead", subscription.source, subscription.consumer.in_letters())
 }
@@ -49,29 +49,29 @@ pub(crate) fn group(config: &Config, subscription: &Subscription) -> String {
     config.group.clone().unwrap_or_else(own)
 }
 
-/// Its key decides the partition, of which there is one.
+/// Needs no routing key, because the topic has one partition.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new(dead_letter_topic(subscription))
 }
 
-/// Fails before anything is asked where names cannot be, or ask for what Kafka does not have.
+/// Rejects invalid names and bindings without contacting the broker.
 pub(crate) fn check_names(subscription: &Subscription) -> Result<(), BrokerError> {
     let dead = dead_letter_topic(subscription);
     if !is_topic(&subscription.source) {
-        let reason = "a topic has 1 to 249 of the letters a-z, A-Z, 0-9, . _ -".to_owned();
-        return Err(ConfigError::Invalid { what: "the topic's name", reason }.into());
+        let reason = "use 1 to 249 of the characters a-z, A-Z, 0-9, . _ -".to_owned();
+        return Err(ConfigError::Invalid { what: "the topic name", reason }.into());
     }
     if dead.len() > MAX_NAME_LEN {
-        let what = "the dead-letter topic's name";
+        let what = "the length of the dead-letter topic name";
         return Err(ConfigError::TooLarge { what, found: dead.len(), most: MAX_NAME_LEN }.into());
     }
     let longest = retries::retries(subscription).into_iter().map(|retry| retry.topic.len()).max();
     if let Some(found) = longest.filter(|length| *length > MAX_NAME_LEN) {
-        let what = "the longest name of a retry topic";
+        let what = "the length of the longest retry topic name";
         return Err(ConfigError::TooLarge { what, found, most: MAX_NAME_LEN }.into());
     }
     if !subscription.bindings.is_empty() {
-        let reason = "Kafka has no routes: who publishes names the topic".to_owned();
+        let reason = "Kafka has no routes; remove the binding and publish to the topic directly".to_owned();
         return Err(ConfigError::Invalid { what: "a binding", reason }.into());
     }
     Ok(())

@@ -11,11 +11,11 @@ use crate::client::table::{Ack, GiveBack};
 use crate::error::PRODUCT;
 use crate::source::{Held, LONGEST_DELAY, Leases};
 
-const LOST: &str = "its lease has ended";
-const CLOSED: &str = "its source was closed";
+const LOST: &str = "the lease has expired";
+const CLOSED: &str = "the source was closed";
 
-/// The right to settle one delivery. Dropped unused it settles nothing: the lease is renewed no more, and when it ends the
-/// message comes again.
+/// Settles one delivery. If it is dropped unused, its lease is no longer renewed, and the message is redelivered when
+/// that expires.
 pub(crate) struct QueueAcker {
     held: Held,
     leases: Arc<Leases>,
@@ -34,7 +34,7 @@ impl QueueAcker {
         if self.held.is_lost() { Err(SettleError::lost(LOST)) } else { Ok(()) }
     }
 
-    /// The table decides, whatever this process believes: a lease that has ended and that nobody took is still ours.
+    /// The table decides ownership: an expired lease that no other source has claimed is still ours.
     fn settled(&self, ours: bool) -> Result<Settled, SettleError> {
         self.leases.remove(self.held.lease());
         if ours { Ok(Settled::Confirmed) } else { Err(SettleError::lost(LOST)) }
@@ -55,10 +55,10 @@ impl Acker for QueueAcker {
             Redelivery::After(delay) if delay > LONGEST_DELAY => {
                 return Err(SettleError::Unsupported {
                     product: PRODUCT,
-                    request: format!("keep a message back for {delay:?}, the longest is {LONGEST_DELAY:?}"),
+                    request: format!("delay a message for {delay:?}; the maximum is {LONGEST_DELAY:?}"),
                 });
             }
-            // Never early: a part of a millisecond counts as a whole one.
+            // Rounded up, so that the message is never early.
             Redelivery::After(delay) => Some(millis(delay) + 1),
         };
         self.is_ours()?;
@@ -73,7 +73,7 @@ impl Acker for QueueAcker {
 
 impl Drop for QueueAcker {
     fn drop(&mut self) {
-        // Does nothing for what was settled.
+        // Has no effect after a settlement.
         self.leases.abandon(self.held.lease());
     }
 }

@@ -14,42 +14,44 @@ use crate::publisher::QueuePublisher;
 use crate::source::QueueSource;
 use crate::topology;
 
-/// A queue in an SQLite file, opened with one configuration.
+/// A [`Broker`] backed by an SQLite file.
 #[derive(Clone, Debug)]
 pub struct SqlQueue {
     config: Arc<Config>,
     file: Arc<File>,
 }
 
-/// Opens the queue's file, and makes it and its tables where they are missing. Any number of processes may do so at once.
+/// Opens the queue file, creating it and its tables if necessary. Any number of processes may do so concurrently.
 ///
 /// # Errors
-/// [`BrokerError::Unreachable`] when the file cannot be opened or is locked, [`BrokerError::Denied`] when it or its folder
-/// is read-only, [`BrokerError::Topology`] when it is damaged or of a newer version. Each names the path and what to do.
+/// Each error names the path and the fix.
+/// - [`BrokerError::Unreachable`] if the file cannot be opened or is locked.
+/// - [`BrokerError::Denied`] if the file or its directory is read-only.
+/// - [`BrokerError::Topology`] if the file is damaged or has a newer schema version.
 ///
 /// # Cancel safety
-/// A dropped future may have made the file.
+/// Cancel safe, but the file may already have been created.
 pub async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
     Ok(Arc::new(SqlQueue::connect(config).await?))
 }
 
 impl SqlQueue {
-    /// As [`connect`], with the concrete type.
+    /// Like [`connect`], but returns the concrete type.
     ///
     /// # Errors
-    /// As [`connect`].
+    /// See [`connect`].
     ///
     /// # Cancel safety
-    /// As [`connect`].
+    /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
         let file = File::open(&config).await?;
         Ok(Self { config: Arc::new(config), file })
     }
 
-    /// What is in a queue now, for tests and tools.
+    /// Counts the messages in a queue, for tests and tools.
     ///
     /// # Errors
-    /// [`BrokerError::Topology`] when there is no such queue, otherwise as [`connect`].
+    /// [`BrokerError::Topology`] if the queue does not exist; otherwise see [`connect`].
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -78,7 +80,7 @@ impl SqlQueue {
 fn missing(queue: &str) -> BrokerError {
     BrokerError::Topology {
         place: format!("queue {queue}"),
-        reason: "it does not exist; declare the subscription".to_owned(),
+        reason: "the queue does not exist; declare the subscription".to_owned(),
         source: None,
     }
 }
@@ -110,13 +112,13 @@ impl Broker for SqlQueue {
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        // Whether the file is there at all; it is written for the first time by a publish.
+        // Checks only that the file is readable. The first write happens on publish.
         self.file.read(|conn| Box::pin(async move { table::version(conn).await })).await?;
         Ok(Box::new(QueuePublisher::new(Arc::clone(&self.file), &self.config)))
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        // The default exchange leads to every queue by its name. What waits longer, the queue itself keeps.
+        // The default exchange routes to any queue by name. Delayed retries use the queue's native delay instead.
         after
             .is_zero()
             .then(|| Outgoing::new(Destination::new("").with_routing_key(&*subscription.source), message))

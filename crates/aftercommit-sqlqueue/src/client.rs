@@ -1,4 +1,4 @@
-//! One queue file as this process has it: one connection that writes, one that reads.
+//! This process's access to a queue file: one connection for writes and one for reads.
 
 pub(crate) mod clock;
 mod open;
@@ -21,22 +21,22 @@ use slot::ConnectionSlot;
 pub(crate) use open::BoxFuture;
 pub(crate) use write::Write;
 
-/// Shared by all brokers of this process on one file: SQLite has one write lock per file, and who waits for it in a queue
-/// of ours can share a transaction with the others that wait.
+/// Shared by all brokers in this process that use the same file. SQLite has one write lock per file, so writes queue
+/// here and share transactions.
 pub(crate) struct File {
     path: PathBuf,
     busy: Duration,
     waiting: Mutex<VecDeque<Box<dyn write::Job>>>,
     writer: tokio::sync::Mutex<ConnectionSlot>,
     reader: tokio::sync::Mutex<ConnectionSlot>,
-    /// Raised whenever this process may have made a message visible.
+    /// Incremented whenever this process may have made a message visible.
     changes: watch::Sender<u64>,
 }
 
 static FILES: LazyLock<Mutex<HashMap<PathBuf, Weak<File>>>> = LazyLock::new(Default::default);
 
 impl File {
-    /// Opens the file, and makes it and its tables where they are missing.
+    /// Opens the file, creating it and its tables if necessary.
     pub(crate) async fn open(config: &Config) -> Result<Arc<Self>, FileError> {
         open::prepare(&config.path, config.busy_timeout).await?;
         let path = config.path.canonicalize();
@@ -66,12 +66,12 @@ impl File {
         &self.path
     }
 
-    /// Tells of each change of this process that may have made a message visible.
+    /// Subscribes to this process's writes that may have made a message visible.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Reads. A dropped future costs the connection, which is opened again.
+    /// Runs a read query. Cancelling it drops the connection, which is reopened on the next use.
     pub(crate) async fn read<T: Send>(
         &self,
         query: impl for<'c> FnOnce(&'c mut SqliteConnection) -> BoxFuture<'c, Result<T, sqlx::Error>> + Send,

@@ -1,4 +1,4 @@
-//! Where the queue is and how to behave towards it.
+//! The queue file's location and settings.
 
 mod url;
 
@@ -19,22 +19,23 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults for a URL: `sqlqueue:path/to/queue.db` or `sqlqueue:///absolute/path/queue.db`; `sqlite:` instead of
-    /// `sqlqueue:` means the same. In the path `%`, `?` are written `%25`, `%3f`.
+    /// Parses a URL of the form `sqlqueue:path/to/queue.db` or `sqlqueue:///absolute/path/queue.db`.
+    ///
+    /// `sqlite:` is accepted in place of `sqlqueue:`. In the path, percent-encode `%` as `%25` and `?` as `%3f`.
     ///
     /// Query keys: `visibility` (seconds), `poll`, `busy_timeout`, `publish_deadline` (milliseconds), `max_message_size`
     /// (bytes). Any other key is an error.
     ///
     /// # Errors
-    /// [`ConfigError`] when the URL cannot be understood.
+    /// [`ConfigError`] if the URL is invalid.
     pub fn new(url: &str) -> Result<Self, ConfigError> {
         url::parse(url)
     }
 
-    /// The defaults for a file.
+    /// Creates the default settings for a file.
     ///
     /// # Errors
-    /// [`ConfigError`] for no path, or for a database in memory: nothing would survive the process.
+    /// [`ConfigError`] if the path is empty or `:memory:`.
     pub fn at(path: impl Into<PathBuf>) -> Result<Self, ConfigError> {
         const WHAT: &str = "the queue file's path";
         let path = path.into();
@@ -42,7 +43,7 @@ impl Config {
             return Err(ConfigError::Empty { what: WHAT });
         }
         if path.as_os_str() == ":memory:" {
-            let reason = "a queue in memory does not survive its process: name a file".to_owned();
+            let reason = "an in-memory queue does not survive a restart; specify a file".to_owned();
             return Err(ConfigError::Invalid { what: WHAT, reason });
         }
         Ok(Self {
@@ -55,58 +56,58 @@ impl Config {
         })
     }
 
-    /// The queue's file.
+    /// Returns the path of the queue file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Sets the visibility timeout (default 30 s): after it the messages of a process that died come again. A process that
-    /// lives renews its leases every third of it, however long a handler takes.
+    /// Sets the visibility timeout (default 30 s), after which a crashed process's messages are redelivered. A running
+    /// source renews its leases every third of this time, however long a handler takes.
     ///
     /// # Errors
-    /// [`ConfigError`] below 100 ms and above a day.
+    /// [`ConfigError`] below 100 ms or above 1 day.
     pub fn with_visibility(mut self, visibility: Duration) -> Result<Self, ConfigError> {
         const WHAT: &str = "the visibility timeout in milliseconds";
         self.visibility = between(visibility, WHAT, 100, 24 * 3600 * 1000)?;
         Ok(self)
     }
 
-    /// Sets the longest pause between two looks for messages of other processes (default 250 ms). Looks come every 20 ms
-    /// after a message, and ever rarer the longer none comes. What this process publishes is noticed at once.
+    /// Sets the maximum interval between polls for messages from other processes (default 250 ms). The interval starts
+    /// at 20 ms and doubles while the queue is idle. Messages published by this process are noticed immediately.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above a minute.
+    /// [`ConfigError`] for 0 or above 1 min.
     pub fn with_poll(mut self, longest: Duration) -> Result<Self, ConfigError> {
-        self.poll = between(longest, "the longest poll pause in milliseconds", 1, 60_000)?;
+        self.poll = between(longest, "the maximum poll interval in milliseconds", 1, 60_000)?;
         Ok(self)
     }
 
-    /// Sets how long a write waits for the write of another process (default 5 s). The first configuration of a file in a
-    /// process decides.
+    /// Sets how long a write waits for another process's write lock (default 5 s). Within a process, the first
+    /// configuration that opens a file determines the value.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above a minute.
+    /// [`ConfigError`] for 0 or above 1 min.
     pub fn with_busy_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
         self.busy_timeout = between(timeout, "the busy timeout in milliseconds", 1, 60_000)?;
         Ok(self)
     }
 
-    /// Sets by when a publish is answered (default 10 s); after it the answer is `Unknown`.
+    /// Sets how long a publish waits for its commit before it fails as `Unknown` (default 10 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above an hour.
+    /// [`ConfigError`] for 0 or above 1 h.
     pub fn with_publish_deadline(mut self, deadline: Duration) -> Result<Self, ConfigError> {
         self.publish_deadline = between(deadline, "the publish deadline in milliseconds", 1, 3_600_000)?;
         Ok(self)
     }
 
-    /// Sets the most bytes of a message, headers included (default 4 MiB).
+    /// Sets the maximum message size in bytes, including headers (default 4 MiB).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0 and above 512 MiB, which SQLite could not keep.
+    /// [`ConfigError`] for 0 or above 512 MiB.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the largest message in bytes";
+        const WHAT: &str = "the maximum message size in bytes";
         const MAX: usize = 512 << 20;
         match bytes {
             0 => return Err(ConfigError::Zero { what: WHAT }),
@@ -126,7 +127,7 @@ fn between(
     match usize::try_from(duration.as_millis()).unwrap_or(usize::MAX) {
         0 => Err(ConfigError::Zero { what }),
         found if found < least => {
-            let because = "a lease that is renewed every third of it";
+            let because = "lease renewal";
             Err(ConfigError::TooSmall { what, found, least, because })
         }
         found if found > most => Err(ConfigError::TooLarge { what, found, most }),

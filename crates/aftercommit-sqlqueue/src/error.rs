@@ -1,4 +1,4 @@
-//! SQLite's errors in the words of the contracts, by result code.
+//! Maps SQLite errors to the core error types, by result code.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -30,32 +30,34 @@ pub(crate) enum FileFault {
 impl fmt::Display for FileFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Gone => "it is gone; put it back, or start anew to begin with an empty one",
+            Self::Gone => "the file is gone; restore it, or restart to create an empty queue",
             Self::Locked => "another process holds its write lock; end the transaction that is open there",
-            Self::Full => "the disk is full; make room",
+            Self::Full => "the disk is full; free some space",
             Self::ReadOnly => {
-                "it, its folder or its disk is read-only; give this user the right to write there"
+                "the file, its directory or its disk is read-only; grant this user write permission"
             }
             Self::CannotOpen => {
-                "it cannot be opened; see to its folder and to the right to read and write there"
+                "the file cannot be opened; check that its directory exists and that this user has read and write \
+                 permission"
             }
-            Self::Disk => "the disk failed to read or write; see to the disk",
+            Self::Disk => "a disk read or write failed; check the disk",
             Self::Damaged => {
-                "it is damaged or no SQLite file; end the programs that use it and restore a copy"
+                "the file is damaged or not an SQLite database; stop the programs that use it and restore a \
+                 backup"
             }
-            Self::NoTables => "it has no tables of this queue; start anew to make them",
+            Self::NoTables => "the file has no queue tables; restart to create them",
             Self::Foreign => {
-                "its tables are not as this queue makes them; restore them, or give the queue a file of its own"
+                "the queue tables have an unexpected schema; restore them, or give the queue a file of its own"
             }
-            Self::Newer => "its tables are of a newer version; run a newer program",
-            Self::NoWal => "it cannot have a write-ahead log there; use a local disk",
-            Self::Interrupted => "the process is ending and the answer was not waited for",
+            Self::Newer => "the tables have a newer schema version; upgrade this program",
+            Self::NoWal => "the file system does not support write-ahead logging; use a local disk",
+            Self::Interrupted => "the runtime shut down before the write was confirmed",
             Self::Other => "SQLite failed",
         })
     }
 }
 
-/// An error with the file's name. Cheap to clone: one failed transaction may answer many.
+/// An error with the file's path. Cheap to clone, because one failed transaction may fail many writes.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("the queue file {}: {fault}", path.display())]
 pub(crate) struct FileError {
@@ -75,7 +77,6 @@ impl FileError {
         Self { path: path.to_owned(), fault, source: Some(Arc::new(source)) }
     }
 
-    /// For an address beside a product's name.
     pub(crate) fn address(&self) -> String {
         self.path.display().to_string()
     }
@@ -109,12 +110,12 @@ impl From<FileError> for SettleError {
     }
 }
 
-/// What is wrong with the file may be over soon and says nothing of the message: it may be sent again.
+/// A file error may be transient and is unrelated to the message, so the publish may be retried.
 pub(crate) fn publish_error(destination: Destination, error: FileError) -> PublishError {
     PublishError::Unknown { destination, reason: error.to_string(), source: Some(Box::new(error)) }
 }
 
-/// Primary result codes of SQLite: the low byte of an extended one.
+/// Classifies by SQLite's primary result code, the low byte of the extended one.
 fn classify(error: &sqlx::Error) -> FileFault {
     let Some(code) = code(error) else {
         return match error {
@@ -123,7 +124,7 @@ fn classify(error: &sqlx::Error) -> FileFault {
         };
     };
     match code & 0xff {
-        // No such table or column: our statements are right where our tables are.
+        // A missing table or column: our statements are valid against our schema.
         1 | 17 => FileFault::Foreign,
         5 | 6 => FileFault::Locked,
         3 | 8 => FileFault::ReadOnly,

@@ -1,4 +1,4 @@
-//! Messages as rows, and back.
+//! Converts between messages and table rows.
 
 use aftercommit_core::headers::json;
 use aftercommit_core::{Headers, Message, Origin};
@@ -9,10 +9,10 @@ use time::{OffsetDateTime, UtcOffset};
 
 pub(crate) use json::TooDeep;
 
-/// Where headers stand that cannot be read, as they were found.
+/// The header that holds the raw text of headers that cannot be decoded.
 const UNREADABLE: &str = "aftercommit-unreadable-headers";
 
-/// A message on its way into a table: everything but its body is encoded.
+/// A message with its headers encoded for storage.
 pub(crate) struct Envelope {
     pub(crate) message: Message,
     pub(crate) headers: Option<String>,
@@ -26,7 +26,7 @@ impl Envelope {
         Ok(Self { message, headers, native })
     }
 
-    /// Bytes of everything that is kept.
+    /// The stored size in bytes.
     pub(crate) fn size(&self) -> usize {
         let message = &self.message;
         let bytes =
@@ -50,8 +50,7 @@ impl Envelope {
     }
 }
 
-/// The message of a row with the envelope's columns. Never fails: a row that somebody else wrote is handed out as far as
-/// it can be understood.
+/// Decodes a contents row. Never fails: a row written by another program is decoded as far as possible.
 pub(crate) fn decode(row: &SqliteRow) -> Message {
     let mut message = Message::default();
     message.id = bytes(row, "message_id");
@@ -77,7 +76,7 @@ fn bytes(row: &SqliteRow, column: &str) -> Option<Bytes> {
     row.try_get_unchecked::<Option<Vec<u8>>, _>(column).ok().flatten().map(Bytes::from)
 }
 
-/// SQLite does not check that a text is UTF-8.
+/// SQLite does not validate that text is UTF-8.
 fn text(row: &SqliteRow, column: &str) -> Option<String> {
     let bytes = row.try_get_unchecked::<Option<Vec<u8>>, _>(column).ok().flatten()?;
     Some(

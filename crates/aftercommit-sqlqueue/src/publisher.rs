@@ -1,4 +1,4 @@
-//! Publishing: a row for each queue, synced to the disk before the answer.
+//! Publishes one row per matching queue, and returns after the disk sync.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,12 +27,14 @@ impl QueuePublisher {
         let destination = || destination.clone();
         let envelope = Envelope::new(outgoing.message).map_err(|TooDeep| PublishError::Refused {
             destination: destination(),
-            reason: "its headers are nested too deep".to_owned(),
+            reason: "the headers are nested too deeply".to_owned(),
             later: false,
         })?;
         let (size, max) = (envelope.size(), self.max_message_size);
         if size > max {
-            let reason = format!("{size} bytes with its headers, the most is {max}");
+            let reason = format!(
+                "the message is {size} bytes including headers; the maximum is {max} (max_message_size)"
+            );
             return Err(PublishError::TooLarge { destination: destination(), reason });
         }
         Ok(envelope)
@@ -51,7 +53,8 @@ impl Publisher for QueuePublisher {
             Ok(Ok(Routed::Stored(position))) => Ok(Receipt::new(destination, Some(position.to_string()))),
             Ok(Ok(Routed::NoRoute)) => Err(PublishError::Unroutable { destination }),
             Ok(Ok(Routed::NoExchange)) => {
-                let reason = "there is no such exchange".to_owned();
+                let reason =
+                    "the exchange does not exist; declare a subscription that binds to it".to_owned();
                 Err(PublishError::Refused { destination, reason, later: true })
             }
             Ok(Err(error)) => Err(publish_error(destination, error)),

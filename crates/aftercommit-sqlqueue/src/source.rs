@@ -1,4 +1,4 @@
-//! A subscription that goes on by itself.
+//! The source: polls a queue and leases its messages.
 
 mod backoff;
 mod fetch;
@@ -28,13 +28,13 @@ use renewer::LeaseRenewer;
 
 pub(crate) use leases::{Held, Leases};
 
-/// How many deliveries are out unsettled if nobody says.
+/// The default limit on unsettled deliveries.
 const PREFETCH: u16 = 200;
 
-/// The longest that a message may be given back for.
+/// The maximum redelivery delay.
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The longest pause while the file does not work.
+/// The maximum poll interval while the file or queue is unavailable.
 const MAX_ERROR_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The deliveries of one queue.
@@ -46,7 +46,7 @@ pub(crate) struct QueueSource {
     prefetch: u16,
     max_backoff: Duration,
     backoff: PollBackoff,
-    /// A fetch under way outlives the `recv` that asked for it: what it claims is handed out by the next one.
+    /// An in-flight fetch outlives a cancelled `recv`. The next `recv` delivers what it claimed.
     fetching: Option<JoinHandle<Fetched>>,
     ready: VecDeque<(Held, Claimed)>,
     renewer: JoinHandle<()>,
@@ -87,8 +87,7 @@ impl QueueSource {
         Batch::new(deliveries.collect())
     }
 
-    /// Starts a fetch, or goes on with the one under way, and takes in what it has claimed. Answers how long to wait at
-    /// most if that is nothing.
+    /// Starts or resumes a fetch and buffers what it claimed. If that is nothing, returns the maximum backoff.
     async fn fetch_more(&mut self, max: usize) -> Option<Duration> {
         if self.fetching.is_none() {
             self.backoff.begin_poll();
@@ -100,7 +99,7 @@ impl QueueSource {
             None => return None,
         };
         self.fetching = None;
-        // A fetch fails with its runtime alone.
+        // The task fails only when the runtime shuts down.
         let fetched = fetched.unwrap_or(Fetched::Nothing);
         self.health.observe(&fetched);
         match fetched {
@@ -160,13 +159,14 @@ impl Source for QueueSource {
             return Ok(());
         }
         self.file.write(Release(unsettled)).await.map_err(|error| SourceError::Backend {
-            what: "what is unsettled could not be given back and comes again when its leases end".to_owned(),
+            what: "failed to release unsettled messages; they are redelivered when their leases expire"
+                .to_owned(),
             source: Some(Box::new(error)),
         })
     }
 }
 
-/// As the death of the process: leases end by themselves.
+/// Behaves like a crash: the leases are left to expire.
 impl Drop for QueueSource {
     fn drop(&mut self) {
         self.renewer.abort();

@@ -1,41 +1,42 @@
-//! Names, and what a check has found.
+//! Queue names and startup findings.
 
 use aftercommit_core::{Binding, Destination, Finding, Subscription};
 
 use crate::client::table::Inspection;
 
-/// The queue of one consumer's dead letters. Each consumer has its own, since consumers of one queue give up on different
+/// A consumer's dead-letter queue. Each consumer has its own, because consumers of one queue fail on different
 /// messages.
 pub(crate) fn dead_letter_queue(subscription: &Subscription) -> String {
     format!("{}.{}.dead", subscription.source, subscription.consumer)
 }
 
-/// The default exchange leads to every queue by its name.
+/// The default exchange routes to any queue by name.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new("").with_routing_key(dead_letter_queue(subscription))
 }
 
-/// What threatens the promise, of what was found in the file.
+/// Reports what threatens the delivery guarantee.
 pub(crate) fn findings(subscription: &Subscription, found: &Inspection) -> Vec<Finding> {
     let declare = "declare the subscription";
     let mut findings = Vec::new();
     let source = format!("queue {}", subscription.source);
     if !found.source {
-        findings.push(Finding::refuse(&source, "it is missing: nothing can be consumed", declare));
+        findings.push(Finding::refuse(&source, "the queue is missing: nothing can be consumed", declare));
     }
     if !found.dead_letters {
-        let what = "it is missing: messages that are given up on have no place to go and stay in the source";
+        let what = "the queue is missing: messages cannot be dead-lettered and stay in the source queue";
         findings.push(Finding::refuse(format!("queue {}", dead_letter_queue(subscription)), what, declare));
     }
     for Binding { from, key } in &found.unbound {
-        let what =
-            format!("no route from exchange {from:?} with key {key:?}: publishers fail or reach others only");
+        let what = format!(
+            "no route from exchange {from:?} with key {key:?}: publishes fail or reach only other queues"
+        );
         findings.push(Finding::refuse(&source, what, declare));
     }
     if found.shared {
         findings.push(Finding::warn(
             "the queue file",
-            "it holds tables that are not the queue's: their writers and the queue's wait for each other",
+            "the file contains other tables: their writers and the queue's block each other",
             "give the queue a file of its own",
         ));
     }

@@ -1,4 +1,4 @@
-//! The broker suite on a queue in an SQLite file, as tests with the trials' names.
+//! The broker conformance suite on a queue in an SQLite file.
 
 mod stage;
 

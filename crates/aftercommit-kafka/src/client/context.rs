@@ -16,7 +16,8 @@ use tracing::{debug, trace, warn};
 
 use crate::error::{self, Kind};
 
-/// The client's own log. What matters of it is said by health, errors and warnings of ours, so it is quiet at info.
+/// Forwards librdkafka's log, mostly below `info`: what matters is already reported through health, errors and
+/// warnings.
 pub(crate) fn log(level: RDKafkaLogLevel, fac: &str, message: &str) {
     match level {
         RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical => {
@@ -29,7 +30,7 @@ pub(crate) fn log(level: RDKafkaLogLevel, fac: &str, message: &str) {
     }
 }
 
-/// Hears what a client says of its connections, because a request only says that it got no answer.
+/// Records a client's connection errors, because a failed request only reports a timeout.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientEvents {
     errors: Arc<Mutex<ConnectionErrors>>,
@@ -38,29 +39,30 @@ pub(crate) struct ClientEvents {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionErrors {
-    /// Why access was refused, if it was.
+    /// Why access was denied.
     pub(crate) denied: Option<String>,
-    /// The last trouble of a connection.
+    /// The most recent connection error.
     pub(crate) last_error: Option<(Instant, String)>,
     /// Whether all brokers were reported down since [`ClientEvents::take_all_down`].
     all_down: bool,
 }
 
-/// Whether a client still knows whom to ask. A broker that starts or stops may name no broker at all; the library then
-/// forgets those that it knew, those of its settings with them, and takes the latter back only if its threads end in the
-/// right order (librdkafka's issue 5301). One that has none sends nothing any more, and says nothing of it.
+/// Detects a client that has lost its broker list, after which it silently sends nothing.
+///
+/// A starting or stopping broker may return metadata without brokers. librdkafka then drops all it knows, including the
+/// bootstrap servers, and restores those only if its threads exit in the right order (librdkafka issue 5301).
 #[derive(Debug, Default)]
 pub(crate) struct KnownBrokers {
-    /// How many statistics in a row named no broker.
+    /// Consecutive statistics that listed no broker.
     empty: AtomicU32,
     lost: Notify,
 }
 
 impl KnownBrokers {
-    /// In this many statistics one after the other: where the library takes them back, it does so at once.
+    /// When librdkafka does restore the bootstrap servers, it does so immediately.
     const MAX_EMPTY: u32 = 3;
 
-    /// Answers whether it is found to be gone by these.
+    /// Returns `true` once, when these statistics establish the loss.
     pub(crate) fn note(&self, statistics: &Statistics) -> bool {
         let knows = |broker: &Broker| broker.source == "configured" || broker.source == "learned";
         if statistics.brokers.values().any(knows) {
@@ -78,10 +80,9 @@ impl KnownBrokers {
         self.empty.load(Ordering::Relaxed) >= Self::MAX_EMPTY
     }
 
-    /// Waits until it is gone.
     async fn wait_lost(&self) {
         loop {
-            // Made before looking, so that nothing is missed in between.
+            // Created before the check, so that no notification is missed.
             let notified = self.lost.notified();
             if self.is_lost() {
                 return;
@@ -101,17 +102,16 @@ impl ClientEvents {
         std::mem::take(&mut self.errors.lock().unwrap_or_else(PoisonError::into_inner).all_down)
     }
 
-    /// The last trouble, unless it is older.
     pub(crate) fn error_since(&self, since: Instant) -> Option<String> {
         self.errors().last_error.filter(|(at, _)| *at >= since).map(|(_, reason)| reason)
     }
 
-    /// Whether the client speaks to nobody any more.
+    /// Whether the client has lost its broker list for good.
     pub(crate) fn has_lost_brokers(&self) -> bool {
         self.known_brokers.is_lost()
     }
 
-    /// Waits until the client speaks to nobody any more.
+    /// Waits until the client has lost its broker list.
     pub(crate) async fn brokers_lost(&self) {
         self.known_brokers.wait_lost().await;
     }
@@ -120,7 +120,7 @@ impl ClientEvents {
         let Some(code) = error::code(error) else { return };
         let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
         if code == Code::AllBrokersDown {
-            // It says how many they are, and nothing of why.
+            // This error carries only a count, not a cause.
             errors.all_down = true;
             return;
         }
@@ -143,19 +143,19 @@ impl ClientContext for ClientEvents {
 
     fn stats(&self, statistics: Statistics) {
         if self.known_brokers.note(&statistics) {
-            warn!("a client has forgotten all brokers, since they named none for a moment: it is replaced");
+            warn!("the Kafka client lost its broker list after an empty metadata response; replacing it");
         }
     }
 }
 
-/// For clients that only ask.
+/// For metadata clients, which never produce.
 impl ProducerContext for ClientEvents {
     type DeliveryOpaque = ();
 
     fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}
 }
 
-/// As a member of no group.
+/// For consumers that never join a group.
 impl ConsumerContext for ClientEvents {}
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
         assert!(!known_brokers.note(&knowing(&["configured"])), "they are back");
         assert!(!known_brokers.note(&none) && !known_brokers.note(&none) && !known_brokers.is_lost());
         assert!(known_brokers.note(&none) && known_brokers.is_lost());
-        assert!(!known_brokers.note(&none), "said once");
+        assert!(!known_brokers.note(&none), "reported once");
         assert!(!known_brokers.note(&knowing(&["learned", "logical"])) && !known_brokers.is_lost());
     }
 
@@ -192,7 +192,7 @@ mod tests {
             events.known_brokers.note(&none);
         }
         waiting.await.unwrap();
-        // Also who comes later.
+        // A later waiter returns too.
         events.brokers_lost().await;
     }
 }

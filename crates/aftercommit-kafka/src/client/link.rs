@@ -1,4 +1,4 @@
-//! One client for looking at the cluster. What is here blocks, for a bounded time.
+//! A short-lived client for metadata requests. Every call blocks, for a bounded time.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::error::{Kind, PRODUCT, broker_error, config_error, kind};
 
 /// How long to wait for a connection before checking why there is none.
 const SLICE: Duration = Duration::from_millis(100);
-/// Long enough to hear all that there is: without a time, it is one event.
+/// Long enough to drain all events; a zero timeout would serve only one.
 const EVENT_POLL: Duration = Duration::from_millis(5);
 /// How long connections must keep failing before a request fails early. One failure proves nothing: a broker may be
 /// restarting, and a host may have several addresses.
@@ -42,7 +42,7 @@ impl Link {
         &self.config
     }
 
-    /// The cluster's brokers and topics, or one topic of it.
+    /// Fetches the metadata of the cluster, or of one topic.
     pub(crate) fn metadata(&self, topic: Option<&str>) -> Result<Metadata, BrokerError> {
         let (since, timeout) = (Instant::now(), self.config.request_timeout);
         let (mut wait, mut down_since) = (SLICE, None);
@@ -52,14 +52,14 @@ impl Link {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
             };
-            // Events of connections are heard here alone.
+            // Connection errors are reported only while polling.
             self.client.poll(EVENT_POLL);
             if let Some(reason) = self.events.errors().denied {
                 return Err(BrokerError::Denied { product: PRODUCT, address: self.address(), reason });
             }
             let code = crate::error::code(&error);
             if code.map(kind) != Some(Kind::Unreachable) || since.elapsed() >= timeout {
-                return Err(self.failed(topic, error, format!("no answer within {timeout:?}")));
+                return Err(self.failed(topic, error, format!("no response within {timeout:?}")));
             }
             let all_down = self.events.take_all_down();
             if code == Some(Code::OperationTimedOut) {
@@ -79,7 +79,7 @@ impl Link {
     /// `otherwise` is the reason if the client reported no connection error. It reports none for a closed connection.
     fn failed(&self, topic: Option<&str>, error: KafkaError, otherwise: String) -> BrokerError {
         let place = topic.map_or_else(|| "the cluster".to_owned(), |topic| format!("topic {topic}"));
-        let mut failed = broker_error(&self.address(), &place, "ask for the cluster's metadata", error);
+        let mut failed = broker_error(&self.address(), &place, "fetch the cluster metadata", error);
         if let BrokerError::Unreachable { reason, .. } = &mut failed {
             *reason = self.events.errors().last_error.map_or(otherwise, |(_, last_error)| last_error);
         }
@@ -95,7 +95,7 @@ impl Link {
     }
 }
 
-/// Opens a link for what `operation` asks, off the async threads. A client that ends slowly is not waited for.
+/// Runs `operation` with a new link on a blocking thread. Does not wait for the client to shut down, which can be slow.
 pub(crate) async fn with_link<T: Send + 'static>(
     config: &Config,
     operation: impl FnOnce(&Link) -> Result<T, BrokerError> + Send + 'static,
@@ -104,7 +104,7 @@ pub(crate) async fn with_link<T: Send + 'static>(
     let (reply, answer) = oneshot::channel();
     let task = spawn_blocking(move || match Link::open(&config) {
         Ok(link) => {
-            // Whoever asked may have gone.
+            // The caller may have been cancelled.
             let _ = reply.send(operation(&link));
         }
         Err(error) => {
@@ -113,13 +113,13 @@ pub(crate) async fn with_link<T: Send + 'static>(
     });
     match answer.await {
         Ok(answer) => answer,
-        // The reply was dropped unsent: `operation` panicked, or the runtime ends.
+        // The sender was dropped: `operation` panicked, or the runtime is shutting down.
         Err(ended) => {
             let source = match task.await {
                 Err(panicked) => Box::new(panicked) as _,
                 Ok(()) => Box::new(ended) as _,
             };
-            Err(BrokerError::Backend { product: PRODUCT, action: "ask the cluster", source })
+            Err(BrokerError::Backend { product: PRODUCT, action: "query the cluster", source })
         }
     }
 }

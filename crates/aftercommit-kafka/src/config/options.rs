@@ -1,12 +1,12 @@
-/// How the client proves who it is.
+/// The SASL authentication mechanism.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sasl {
-    /// User name and password as they are: with TLS only.
+    /// PLAIN. Sends the password unencrypted, so use it only with TLS.
     #[default]
     Plain,
-    /// A proof of the password, hashed with SHA-256.
+    /// SCRAM-SHA-256.
     ScramSha256,
-    /// A proof of the password, hashed with SHA-512.
+    /// SCRAM-SHA-512.
     ScramSha512,
 }
 
@@ -20,20 +20,20 @@ impl Sasl {
     }
 }
 
-/// How partitions are spread over the members of a group. All members must have the same.
+/// The partition assignment strategy. All members of a group must use the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Assignor {
-    /// Only the partitions that move stop for a rebalance.
+    /// A rebalance pauses only the partitions that move.
     #[default]
     CooperativeSticky,
-    /// Every partition stops for a rebalance; neighbours are members of one topic's numbering.
+    /// A rebalance pauses every partition. Each member gets a contiguous range.
     Range,
 }
 
-/// Where a new group begins. A group whose committed offset is out of range continues at the oldest record in either case.
+/// Where a new group starts. A group whose committed offset is out of range always continues at the oldest record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// At the oldest message there is: nothing is left out.
+    /// At the oldest retained record.
     #[default]
     Earliest,
     /// At the end of each partition, which is committed when the partition is first assigned. Partitions added later are read
@@ -41,19 +41,19 @@ pub enum Start {
     Latest,
 }
 
-/// How what is published is compressed. The broker keeps it so, and every reader must know the method.
+/// The compression codec for published records. The broker stores them compressed, so every consumer must support it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// Small and slow.
+    /// gzip: small and slow.
     Gzip,
-    /// Fast.
+    /// Snappy: fast.
     Snappy,
-    /// Fast.
+    /// LZ4: fast.
     Lz4,
-    /// Small, and faster than gzip.
+    /// Zstandard: small, and faster than gzip.
     Zstd,
 }
 

@@ -1,4 +1,4 @@
-//! Settings of publishers.
+//! Producer settings.
 
 use std::time::Duration;
 
@@ -8,23 +8,25 @@ use aftercommit_core::settings::{between, most};
 use super::{Compression, Config};
 
 impl Config {
-    /// Sets by when a publish must be answered (default 10 s); after it the answer is `Unknown`.
+    /// Sets how long a publish waits for the broker's acknowledgement before it fails as `Unknown` (default 10 s).
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, and above an hour.
+    /// [`ConfigError`] below 100 ms or above 1 h.
     pub fn with_publish_deadline(mut self, deadline: Duration) -> Result<Self, ConfigError> {
         self.publish_deadline = between(deadline, "the publish deadline in milliseconds", 100, 3_600_000)?;
         Ok(self)
     }
 
-    /// Sets how many bytes of key, headers and body are sent at most (default 1,048,588, the brokers' own default of
-    /// `message.max.bytes`). What is larger is refused before it is sent; topics may have a lower limit, which the broker
-    /// sees to. Retries and dead letters are exempt: only their topic's `max.message.bytes` limits them.
+    /// Sets the maximum size in bytes of key, headers and body (default 1,048,588, Kafka's default
+    /// `message.max.bytes`).
+    ///
+    /// Larger messages are rejected before sending; the broker enforces any lower topic limit. Retries and dead letters
+    /// are limited only by their topic's `max.message.bytes`.
     ///
     /// # Errors
-    /// [`ConfigError`] below 1,000, and above 1,000,000,000.
+    /// [`ConfigError`] below 1,000 or above 1,000,000,000.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the largest message in bytes";
+        const WHAT: &str = "the maximum message size in bytes";
         const LEAST: usize = 1000;
         self.max_message_size = match most(bytes, WHAT, 1_000_000_000)? {
             found if found < LEAST => {
@@ -36,7 +38,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets how what is published is compressed (default not at all).
+    /// Sets the compression codec for published records (default none).
     #[must_use]
     pub const fn with_compression(mut self, compression: Compression) -> Self {
         self.compression = compression;

@@ -1,4 +1,4 @@
-//! Settings of topics that are declared and checked.
+//! Settings for declaring and checking topics.
 
 use std::time::Duration;
 
@@ -8,28 +8,28 @@ use aftercommit_core::settings::{between, most};
 use super::Config;
 
 impl Config {
-    /// Declares topics with this many partitions (default: the broker's `num.partitions`). A topic that is there with
-    /// another number is an error. Dead letters always have one.
+    /// Sets the partition count of declared topics (default: the broker's `num.partitions`). Declaring fails if the
+    /// topic exists with a different count. The dead-letter topic always has one partition.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, and above 100,000.
+    /// [`ConfigError`] for 0 or above 100,000.
     pub fn with_partitions(mut self, partitions: u32) -> Result<Self, ConfigError> {
-        self.partitions = Some(count(partitions, "the partitions of a topic", 100_000)?);
+        self.partitions = Some(count(partitions, "the partition count", 100_000)?);
         Ok(self)
     }
 
-    /// Declares topics with this many copies of each partition. By default the source topic gets the broker's
+    /// Sets the replication factor of declared topics. By default the source topic gets the broker's
     /// `default.replication.factor`, and retry and dead-letter topics inherit the factor of a replicated source topic.
     ///
     /// # Errors
-    /// [`ConfigError`] for 0, and above 32,767.
+    /// [`ConfigError`] for 0 or above 32,767.
     pub fn with_replication(mut self, replicas: u32) -> Result<Self, ConfigError> {
-        self.replication = Some(count(replicas, "the replication of a topic", 32_767)?);
+        self.replication = Some(count(replicas, "the replication factor", 32_767)?);
         Ok(self)
     }
 
-    /// Sets for how long the inbox remembers ids (default 7 days): a topic that keeps messages longer is warned of, since
-    /// one that is read anew from its beginning would be handled again.
+    /// Sets the deduplication window that the startup check assumes when no inbox retention is set (default 7 days).
+    /// The check warns if the topic retains records longer, because an offset reset would process them again.
     ///
     /// # Errors
     /// [`ConfigError::Zero`].

@@ -28,7 +28,7 @@ pub(super) enum Probe {
     Record(i64),
     /// Only transaction markers and aborted records follow.
     End,
-    /// No answer in time, as under a fetch quota.
+    /// No response in time, as under a fetch quota.
     TimedOut,
 }
 
@@ -117,7 +117,7 @@ impl Drop for Inspector {
     /// On its own thread: closing a consumer blocks while the broker is unavailable.
     fn drop(&mut self) {
         if let Some(client) = self.client.take() {
-            let closing = std::thread::Builder::new().name("kafka inspector closes".to_owned());
+            let closing = std::thread::Builder::new().name("kafka inspector close".to_owned());
             // If no thread can be started, the closure and the client are dropped here.
             drop(closing.spawn(move || drop(client)));
         }

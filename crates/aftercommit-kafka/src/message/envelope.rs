@@ -1,11 +1,11 @@
-//! Envelope fields, which all travel as headers except the key.
+//! Envelope fields. All except the key are stored in headers.
 
 use aftercommit_core::envelope::{self, header};
 use aftercommit_core::{HeaderValue, Headers, Message};
 
 use super::{CONTENT_TYPE, native};
 
-/// Fills the fields from headers that came in.
+/// Fills the fields from the received headers.
 pub(super) fn read(message: &mut Message) {
     envelope::read(message);
     message.id = envelope::bytes(&message.headers, header::MESSAGE_ID);
@@ -16,7 +16,7 @@ pub(super) fn read(message: &mut Message) {
     }
 }
 
-/// Writes the fields that the headers, as they go out, do not say already.
+/// Writes the fields that the outgoing headers do not already contain.
 pub(super) fn write(message: &Message, headers: &mut Headers) {
     envelope::write_bytes(headers, header::MESSAGE_ID, message.id.as_ref());
     envelope::write_text(headers, header::EVENT_TYPE, message.event_type.as_deref());

@@ -7,7 +7,6 @@ use tracing::warn;
 
 use super::{FIRST_TIMESTAMP, UNREADABLE, envelope, native};
 
-/// A record as a message.
 pub(crate) fn incoming(record: &BorrowedMessage<'_>) -> Message {
     from_record(record)
 }
@@ -33,12 +32,12 @@ pub(super) fn from_record<R: Record>(record: &R) -> Message {
 pub(super) fn headers<H: rdkafka::message::Headers>(record: &H) -> Headers {
     (0..record.count())
         .map(|index| {
-            // rdkafka panics at a name that is not UTF-8, which no broker refuses; then its value cannot be had either.
+            // Brokers accept names that are not UTF-8, but rdkafka panics on them, which also loses the value.
             let read = AssertUnwindSafe(|| {
                 record.try_get(index).map(|header| (header.key.to_owned(), value(header.value)))
             });
             catch_unwind(read).ok().flatten().unwrap_or_else(|| {
-                warn!(index, "a header has a name that is not UTF-8; its value is left out");
+                warn!(index, "header name is not UTF-8; dropping its value");
                 (UNREADABLE.to_owned(), HeaderValue::Null)
             })
         })

@@ -6,28 +6,28 @@ use rdkafka::message::{Header, OwnedHeaders};
 use super::{FIRST_TIMESTAMP, envelope, native};
 use crate::topology::is_retry_or_dead_letter;
 
-/// A message ready to be sent. It has no timestamp: the record's is that of sending, since retention counts from it, and the
-/// broker deletes a message with an old one before anybody has read it.
+/// A record ready to send. It is always stamped with the send time: retention counts from the timestamp, so the broker
+/// could delete a record with an old one before it is read.
 #[derive(Clone, Debug)]
 pub(crate) struct Prepared {
     pub(crate) topic: String,
-    /// `None`: by the key.
+    /// `None` partitions by key.
     pub(crate) partition: Option<i32>,
     pub(crate) key: Option<Bytes>,
     pub(crate) body: Option<Bytes>,
     headers: Headers,
 }
 
-/// Why a message has no form in Kafka.
+/// Why a message cannot be represented as a Kafka record.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unsendable {
-    #[error("{0:?} is no topic's name: 1 to 249 of the letters a-z, A-Z, 0-9, . _ -")]
+    #[error("invalid topic name {0:?}: use 1 to 249 of the characters a-z, A-Z, 0-9, . _ -")]
     Topic(String),
-    #[error("the routing key {0:?} is no partition's number; empty, the message's key decides")]
+    #[error("routing key {0:?} is not a partition number; leave it empty to partition by the message key")]
     Partition(String),
     #[error(transparent)]
     TooDeep(#[from] TooDeep),
-    #[error("a header's name has a NUL, at which readers would cut it")]
+    #[error("a header name contains a NUL byte, at which consumers would truncate it")]
     Nul,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn prepare(outgoing: &Outgoing) -> Result<Prepared, Unsendable> {
     })
 }
 
-/// Travels with the origin, so a copy that was shortened to fit has neither.
+/// Sent only together with the origin headers, so a copy that was trimmed to fit has neither.
 fn first_timestamp(Outgoing { destination, message, .. }: &Outgoing) -> Option<i64> {
     let has_origin = [dead_letter::header::DESTINATION, origin::header::DESTINATION]
         .iter()
@@ -82,7 +82,7 @@ impl Prepared {
         )
     }
 
-    /// The bytes of key, headers and body.
+    /// The size of key, headers and body in bytes.
     pub(crate) fn len(&self) -> usize {
         let optional = |bytes: Option<&Bytes>| bytes.map_or(0, Bytes::len);
         let headers =
@@ -91,7 +91,7 @@ impl Prepared {
     }
 }
 
-/// Headers as they travel: each value a text or null. Order and repeated names are kept.
+/// Converts each value to bytes or null, Kafka's only header types. Keeps order and repeated names.
 fn to_wire(headers: &Headers) -> Result<Headers, Unsendable> {
     headers.iter().map(|(name, value)| Ok((name.to_owned(), value_out(value)?))).collect()
 }

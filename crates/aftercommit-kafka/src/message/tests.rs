@@ -14,7 +14,7 @@ fn outgoing(message: Message) -> Outgoing {
 
 const SENT: i64 = 1_700_000_000_001;
 
-/// As the broker would hand it out.
+/// Returns the message as a consumer would receive it.
 fn over_the_wire(message: &Message) -> Message {
     let prepared = prepare(&outgoing(message.clone())).unwrap();
     let vec = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| bytes.to_vec());
@@ -299,7 +299,7 @@ fn what_has_no_form_in_kafka_is_refused() {
     assert!(prepare(&outgoing(message)).is_err());
 }
 
-/// A record whose second header's name is not UTF-8, at which rdkafka panics.
+/// Headers whose second name is not UTF-8, on which rdkafka panics.
 struct Strange;
 
 impl rdkafka::message::Headers for Strange {

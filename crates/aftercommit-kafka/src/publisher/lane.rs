@@ -1,4 +1,4 @@
-//! One producer after the other, with the same settings.
+//! A producer that is created on first use and replaced when it fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,25 +19,23 @@ use crate::config::{Compression, Config};
 use crate::error::code;
 use crate::message::Prepared;
 
-/// Between two tries to hand a record to a client whose queue is full.
 const QUEUE_FULL_BACKOFF: Duration = Duration::from_millis(10);
-/// How long a topic that seems missing is waited for: it may have been made a moment ago.
+/// How long to wait for a topic that appears missing, in case it was just created.
 const PROPAGATION: Duration = Duration::from_millis(500);
-/// What a record takes besides key, headers and body, generously.
+/// A generous bound on a record's size beyond key, headers and body.
 const OVERHEAD: usize = 64 * 1024;
 /// The highest `message.max.bytes` that the client accepts.
 const MAX_MESSAGE_BYTES: usize = 1_000_000_000;
-/// What the client keeps that is not confirmed, at least.
+/// The minimum capacity of the client's queue of unacknowledged records.
 const MIN_QUEUE_BYTES: usize = 64 << 20;
 
-/// How messages travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Batching {
-    /// What is there goes in one batch.
+    /// Queued records share a batch.
     Shared,
-    /// A batch for each, compressed, so that what fits at all does.
+    /// One record per batch, compressed so that it fits if it can.
     Single,
-    /// A batch for each, with the strongest compression that the client has.
+    /// One record per batch, with the client's strongest compression.
     Densest,
 }
 
@@ -53,7 +51,7 @@ impl Lane {
         Self { settings, request_timeout: config.request_timeout, producer: Mutex::new(None) }
     }
 
-    /// Sends one record and waits for the answer.
+    /// Sends one record and waits for its delivery report.
     pub(super) async fn send(&self, record: &Prepared, deadline: Instant) -> Result<Delivery, Failure> {
         let since = std::time::Instant::now();
         let (mut refreshed, mut renewed) = (false, false);
@@ -65,7 +63,7 @@ impl Lane {
                         biased;
                         answered = timeout_at(deadline, answer) => answered,
                         () = producer.events.brokers_lost() => {
-                            // Dropped, it cannot send the record later by itself.
+                            // Dropping the producer keeps it from sending the record later.
                             self.discard(&producer).await;
                             return Err(Failure::BrokersLost);
                         }
@@ -88,7 +86,7 @@ impl Lane {
                     refreshed = true;
                     let (topic, timeout) = (record.topic.clone(), self.request_timeout);
                     let refresh = spawn_blocking(move || producer.refresh_metadata(&topic, timeout));
-                    // Whatever came of it, the client knows by now, or says the same again.
+                    // Whatever the result, the next attempt either succeeds or reports the same error.
                     let _ = timeout_at(deadline, refresh).await;
                 }
                 Some(Code::Fatal) if !renewed => {
@@ -111,22 +109,22 @@ impl Lane {
         Ok(Arc::clone(current.insert(Arc::new(created))))
     }
 
-    /// A client that met an error by which it could send twice or out of order sends nothing any more.
+    /// A producer stops for good after an error that could duplicate or reorder records.
     async fn discard_if_fatal(&self, producer: &Arc<Producer>) {
         let Some(reason) = producer.fatal() else { return };
         if self.discard(producer).await {
-            warn!(reason, "the producer is replaced");
+            warn!(reason, "replacing the producer after a fatal error");
         }
     }
 
-    /// Lets the next publish open another client. Answers whether this one was still in use.
+    /// Makes the next publish create a new producer. Returns whether this one was still current.
     async fn discard(&self, producer: &Arc<Producer>) -> bool {
         let mut current = self.producer.lock().await;
         current.take_if(|known| Arc::ptr_eq(known, producer)).is_some()
     }
 }
 
-/// What the client says of a topic by what it knew when it last looked, which may be long ago.
+/// Whether the error comes from the client's metadata cache, which may be stale.
 const fn is_from_cached_metadata(code: Code) -> bool {
     matches!(
         code,
@@ -142,7 +140,7 @@ fn settings(config: &Config, batching: Batching) -> ClientConfig {
     let deadline = config.publish_deadline.as_millis().to_string();
     let largest = match batching {
         Batching::Shared => config.max_message_size.saturating_add(OVERHEAD).min(MAX_MESSAGE_BYTES),
-        // The client compares the size before compression, which the topic's limit says nothing about.
+        // The client checks the size before compression, whereas the topic's limit applies after it.
         Batching::Single | Batching::Densest => MAX_MESSAGE_BYTES,
     };
     let queue = largest.saturating_mul(4).max(MIN_QUEUE_BYTES) / 1024;
@@ -152,7 +150,7 @@ fn settings(config: &Config, batching: Batching) -> ClientConfig {
         .set("linger.ms", "0")
         .set(STATISTICS.0, STATISTICS.1)
         .set("delivery.timeout.ms", deadline)
-        // The same partition for a key as the Java clients choose.
+        // Maps keys to the same partitions as the Java clients.
         .set("partitioner", "murmur2_random")
         .set("message.max.bytes", largest.to_string())
         .set("queue.buffering.max.kbytes", queue.min(2_147_483_647).to_string())

@@ -1,4 +1,4 @@
-//! What it means that a publish had no positive answer.
+//! Classifies failed publishes.
 
 use aftercommit_core::{Destination, PublishError};
 use rdkafka::error::KafkaError;
@@ -9,13 +9,13 @@ use crate::error::{code, code_text, reason};
 /// Why a record was not confirmed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The client did not take it.
+    /// The client did not accept the record.
     NotSent(KafkaError),
-    /// The client reported this for it.
+    /// The delivery report was an error.
     Sent { error: KafkaError, cause: Option<String> },
-    /// The client reported nothing by the deadline.
+    /// No delivery report arrived by the deadline.
     TimedOut { cause: Option<String> },
-    /// The client speaks to nobody any more, and will report nothing.
+    /// The client lost its broker list and will never report.
     BrokersLost,
 }
 
@@ -24,7 +24,7 @@ impl Failure {
         Self::Sent { error, cause }
     }
 
-    /// Whether the same record may be taken in a batch of its own. Nothing of the refused batch was kept.
+    /// Whether the record might be accepted in a batch of its own. The broker stored nothing of the rejected batch.
     pub(super) fn is_batch_error(&self) -> bool {
         let Self::Sent { error, .. } = self else { return false };
         matches!(
@@ -44,17 +44,17 @@ impl Failure {
         matches!(self, Self::Sent { error, .. } if verdict(code(error)) == Verdict::TooLarge)
     }
 
-    /// The answer to who published it.
     pub(super) fn into_error(self, destination: Destination) -> PublishError {
         let (error, cause, is_sent) = match self {
             Self::NotSent(error) => (error, None, false),
             Self::Sent { error, cause } => (error, cause, true),
             Self::TimedOut { cause } => {
-                let reason = with_cause("no answer by the deadline".to_owned(), cause);
+                let reason = with_cause("no acknowledgement within the publish deadline".to_owned(), cause);
                 return PublishError::Unknown { destination, reason, source: None };
             }
             Self::BrokersLost => {
-                let reason = "no answer: the client had forgotten all brokers, and is replaced".to_owned();
+                let reason =
+                    "no acknowledgement: the client lost its broker list and was replaced".to_owned();
                 return PublishError::Unknown { destination, reason, source: None };
             }
         };
@@ -69,7 +69,7 @@ impl Failure {
                 PublishError::Unknown { destination, reason, source: Some(Box::new(error)) }
             }
             Verdict::Unknown => {
-                let reason = format!("it was not sent: {}", explained(&error));
+                let reason = format!("not sent: {}", explained(&error));
                 PublishError::Refused { destination, reason, later: true }
             }
         }
@@ -89,11 +89,11 @@ enum Verdict {
     Refused {
         later: bool,
     },
-    /// It may have been kept.
+    /// The record may have been stored.
     Unknown,
 }
 
-/// What a code says of the record. All that is not sure to mean "not kept" is open.
+/// Any code that does not prove that the record was not stored is `Unknown`.
 const fn verdict(code: Option<Code>) -> Verdict {
     match code {
         Some(Code::MessageSizeTooLarge | Code::MessageBatchTooLarge) => Verdict::TooLarge,
@@ -104,7 +104,7 @@ const fn verdict(code: Option<Code>) -> Verdict {
             | Code::UnknownPartition
             | Code::TopicAuthorizationFailed
             | Code::ClusterAuthorizationFailed
-            // Before it is written. After it is another code, and open.
+            // Raised before the append, unlike `NotEnoughReplicasAfterAppend`.
             | Code::NotEnoughReplicas
             | Code::PolicyViolation,
         ) => Verdict::Refused { later: true },
@@ -119,17 +119,19 @@ const fn verdict(code: Option<Code>) -> Verdict {
     }
 }
 
-/// The client's words, with what they mean where that is not plain.
+/// The client's error text, with an explanation where that is unclear.
 fn explained(error: &KafkaError) -> String {
     let meaning = match code(error) {
         Some(Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownTopicId) => {
-            "the topic does not exist, and is not made by publishing to it"
+            "the topic does not exist, and publishing does not create it"
         }
-        Some(Code::UnknownPartition) => "the topic has no partition of the number that the routing key names",
+        Some(Code::UnknownPartition) => "the topic has no partition with the number given as the routing key",
         Some(Code::TopicAuthorizationFailed) => "no permission to write to the topic",
-        Some(Code::NotEnoughReplicas) => "fewer copies are in sync than min.insync.replicas asks for",
-        Some(Code::InvalidRecord) => "the broker does not take such a record: a compacted topic needs a key",
-        Some(Code::QueueFull) => "the client's queue is full of messages without an answer",
+        Some(Code::NotEnoughReplicas) => "fewer replicas are in sync than min.insync.replicas requires",
+        Some(Code::InvalidRecord) => {
+            "the broker rejected the record as invalid; a record for a compacted topic needs a key"
+        }
+        Some(Code::QueueFull) => "the client's queue is full of unacknowledged messages",
         _ => return reason(error),
     };
     format!("{meaning} ({})", code(error).map(code_text).unwrap_or_default())

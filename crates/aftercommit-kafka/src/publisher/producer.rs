@@ -1,4 +1,4 @@
-//! A client of the library that sends, and how it ends.
+//! Wraps one librdkafka producer.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    /// Blocks for some milliseconds: it starts threads.
+    /// Blocks for a few milliseconds while the client starts its threads.
     pub(super) fn open(config: &ClientConfig) -> KafkaResult<Self> {
         let events = ClientEvents::default();
         let client = config.create_with_context(events.clone())?;
         Ok(Self { client: Some(client), events })
     }
 
-    /// Hands a record over to the client. An error: it was not taken, and is not sent.
+    /// Queues a record. After an error it is certain not to be sent.
     pub(super) fn enqueue(&self, record: &Prepared) -> Result<DeliveryFuture, KafkaError> {
         let client = self.client.as_ref().ok_or(KafkaError::Canceled)?;
         let outgoing = FutureRecord::<[u8], [u8]> {
@@ -39,16 +39,16 @@ impl Producer {
         client.send_result(outgoing).map_err(|(error, _)| error)
     }
 
-    /// Looks for a topic, so that the client knows what became of it. Blocks.
+    /// Refreshes the client's cached metadata for a topic. Blocks.
     pub(super) fn refresh_metadata(&self, topic: &str, timeout: Duration) {
         if let Some(client) = &self.client
             && let Err(error) = client.client().fetch_metadata(Some(topic), timeout)
         {
-            debug!(%error, topic, "could not look for the topic");
+            debug!(%error, topic, "failed to refresh the topic's metadata");
         }
     }
 
-    /// Why this client sends nothing any more, if it does not.
+    /// The fatal error that stopped this client, if any.
     pub(super) fn fatal(&self) -> Option<String> {
         let fatal = self.client.as_ref()?.client().fatal_error();
         fatal.map(|(code, reason)| format!("{}: {reason}", crate::error::code_text(code)))
@@ -56,11 +56,11 @@ impl Producer {
 }
 
 impl Drop for Producer {
-    /// On a thread of its own: it waits for the client's threads, half a second and more.
+    /// On a separate thread, because joining the client's threads takes half a second or more.
     fn drop(&mut self) {
         if let Some(client) = self.client.take() {
-            let ending = std::thread::Builder::new().name("kafka producer ends".to_owned());
-            // Where there can be no thread, the closure is dropped here, and the client with it.
+            let ending = std::thread::Builder::new().name("kafka producer close".to_owned());
+            // If no thread can be started, the closure and the client are dropped here.
             drop(ending.spawn(move || drop(client)));
         }
     }

@@ -1,4 +1,4 @@
-//! Deliveries between the polling thread and `recv`, and the account of what is settled.
+//! Buffers deliveries between the polling thread and `recv`, and tracks their settlement.
 
 mod revoke;
 
@@ -16,20 +16,20 @@ use super::topics::Partition;
 use super::unparker::{Unparker, Unparkers};
 use crate::source::partition::offsets::Settling;
 
-const LOST: &str = "its partition is no longer assigned to this member";
+const LOST: &str = "the partition is no longer assigned to this member";
 
-/// Everything that is unsettled in this client: never more than the prefetch.
+/// All unsettled records of one client: never more than the prefetch.
 #[derive(Debug)]
 pub(crate) struct DeliveryBuffer {
     prefetch: usize,
     longest_hold: Duration,
     run_ahead: usize,
     state: Mutex<State>,
-    /// For `recv`.
+    /// Wakes `recv`.
     filled: Notify,
-    /// For the polling thread: there is room, or something came out of somebody's hands.
+    /// Woken when a slot is freed or a delivery of a revoked partition finishes.
     poller: Unparker,
-    /// For the committing thread.
+    /// Woken when there is something to commit or load.
     committer: Unparker,
 }
 
@@ -37,30 +37,30 @@ pub(crate) struct DeliveryBuffer {
 struct State {
     partitions: BTreeMap<Partition, PartitionState>,
     ready: VecDeque<Item>,
-    /// By due time; the number keeps those of one instant apart and in order.
+    /// Deliveries released for redelivery, by due time. The sequence number orders those due at the same instant.
     held: BTreeMap<(Instant, u64), Item>,
     next_sequence: u64,
     /// Settled messages, for the polling thread to free: one for each that it allocates. The allocator then reuses the memory
     /// from that thread's cache, whereas freeing on another thread takes its slow, shared path.
     to_free: Vec<Arc<Message>>,
-    /// Deliveries settled since the committing thread last asked.
+    /// Deliveries settled since the commit thread last asked.
     settlements: usize,
-    /// The polling thread left messages where they were, because the shelf was full.
+    /// The polling thread stopped reading because of backpressure.
     starved: bool,
     failed: Option<End>,
     closed: bool,
 }
 
-/// Why `recv` answers no deliveries.
+/// Why the buffer will return no more deliveries.
 #[derive(Clone, Debug)]
 pub(crate) enum End {
     Closed,
     Failed(String),
-    /// The group knows this member's name under another membership.
+    /// Another member has this static member's instance id.
     Fenced(String),
-    /// The client will not read some of its partitions any more.
+    /// The client will never read some of its partitions.
     Stuck(String),
-    /// The client speaks to nobody any more.
+    /// The client lost its broker list.
     BrokersLost(String),
 }
 
@@ -84,12 +84,12 @@ impl DeliveryBuffer {
         }
     }
 
-    /// The longest delay that a delivery may be given back for.
+    /// The maximum redelivery delay.
     pub(crate) const fn longest_hold(&self) -> Duration {
         self.longest_hold
     }
 
-    /// How many more deliveries there is room for. None: the bell rings when there is.
+    /// The number of free prefetch slots. If it is 0, the next settlement wakes the polling thread.
     pub(crate) fn free_slots(&self) -> usize {
         let mut state = self.lock();
         let open: usize = state.partitions.values().map(|tracked| tracked.offsets.open()).sum();
@@ -98,7 +98,7 @@ impl DeliveryBuffer {
         free_slots
     }
 
-    /// Whether the partition may be read on: it is ours, and not too far ahead of an open message.
+    /// Whether the partition is assigned and within the run-ahead limit.
     pub(crate) fn may_read(&self, partition: Partition) -> bool {
         let mut state = self.lock();
         let Some(tracked) = state.partitions.get(&partition) else { return false };
@@ -107,11 +107,11 @@ impl DeliveryBuffer {
         may_read
     }
 
-    /// A partition is ours from now on.
+    /// Starts a new assignment of the partition.
     pub(crate) fn assign(&self, partition: Partition) {
         let tracked = PartitionState::new(Arc::new(Assignment::new(partition)), self.prefetch);
         self.begin(partition, tracked);
-        // The broker is asked what an earlier owner left.
+        // The commit thread loads the committed offset.
         self.committer.unpark();
     }
 
@@ -122,14 +122,14 @@ impl DeliveryBuffer {
         }
     }
 
-    /// Those of which the broker has not said what an earlier owner left.
+    /// The assignments whose committed offset has not been loaded yet.
     pub(crate) fn unloaded(&self) -> Vec<Arc<Assignment>> {
         let state = self.lock();
         let unloaded = state.partitions.values().filter(|tracked| !tracked.is_loaded());
         unloaded.map(|tracked| Arc::clone(&tracked.assignment)).collect()
     }
 
-    /// The broker has said where the group is in a partition, and what is reserved there.
+    /// Sets the committed offset and the reservation stored at the broker.
     pub(crate) fn load(
         &self,
         assignment: &Arc<Assignment>,
@@ -139,12 +139,12 @@ impl DeliveryBuffer {
         self.change(assignment, |tracked| tracked.load(start_offset, reserved));
     }
 
-    /// The broker has confirmed a commit.
+    /// Records a confirmed commit.
     pub(crate) fn committed(&self, due: &PendingCommit) {
         self.change(&due.assignment, |tracked| tracked.committed(due));
     }
 
-    /// Changes what is known of an assignment, as long as it lasts, and lets go what needs not wait any more.
+    /// Updates an assignment if it is still current, and releases the records that no longer have to wait.
     fn change(&self, assignment: &Arc<Assignment>, change: impl FnOnce(&mut PartitionState)) {
         let mut state = self.lock();
         let State { partitions, ready, .. } = &mut *state;
@@ -160,7 +160,7 @@ impl DeliveryBuffer {
         }
     }
 
-    /// Lays down what was fetched. It is dropped if the partition is not ours any more.
+    /// Adds a fetched record, or drops it if the partition was revoked.
     pub(crate) fn put(&self, partition: Partition, offset: i64, message: impl Into<Arc<Message>>) {
         let message = message.into();
         let mut state = self.lock();
@@ -170,8 +170,8 @@ impl DeliveryBuffer {
         if tracked.offsets.deliver(offset).is_err() {
             let rewound = tracked.rewound(Arc::new(Assignment::new(partition)));
             drop(state);
-            tracing::warn!(?partition, offset, "the partition is read anew from an earlier offset");
-            // What is out was delivered over positions that mean nothing now.
+            tracing::warn!(?partition, offset, "the partition was rewound to an earlier offset");
+            // The offsets of in-flight deliveries are now meaningless.
             self.begin(partition, rewound);
             return self.put(partition, offset, message);
         }
@@ -195,7 +195,7 @@ impl DeliveryBuffer {
         drop(settled);
     }
 
-    /// Everything of the partition below this offset was laid down or is never handed out.
+    /// Records that everything below this offset was buffered or will never be delivered.
     pub(crate) fn pass(&self, partition: Partition, position: i64) {
         let mut state = self.lock();
         let Some(tracked) = state.active(partition) else { return };
@@ -230,7 +230,7 @@ impl DeliveryBuffer {
         self.lock().partitions.get(&partition)?.start_offset
     }
 
-    /// Whether the group has been somewhere in this partition.
+    /// Whether the group has a committed or current position in this partition.
     pub(crate) fn has_position(&self, partition: Partition) -> bool {
         self.lock().partitions.get(&partition).is_some_and(PartitionState::has_position)
     }
@@ -251,7 +251,7 @@ impl DeliveryBuffer {
         }
     }
 
-    /// Notes that a delivery is settled: `Ok(true)` when a commit covers it next.
+    /// Settles a delivery. Returns whether the next commit covers it.
     pub(crate) fn settle(&self, item: &Item) -> Result<bool, SettleError> {
         let mut state = self.lock();
         let tracked = state.of_item(item).ok_or_else(|| SettleError::lost(LOST))?;
@@ -273,10 +273,10 @@ impl DeliveryBuffer {
         Ok(covered)
     }
 
-    /// Takes a delivery back, to hand it out again from here.
+    /// Holds a delivery in the client for redelivery.
     pub(crate) fn give_back(&self, item: Item, when: Redelivery) -> Result<Settled, SettleError> {
         let mut state = self.lock();
-        // Who gets a leaving partition next, reads it from the broker.
+        // The next owner of a revoked partition fetches the record from the broker.
         if state.of_item(&item).is_none() || item.assignment().is_revoked() {
             return Err(SettleError::lost(LOST));
         }
@@ -292,7 +292,7 @@ impl DeliveryBuffer {
         Ok(Settled::Staged)
     }
 
-    /// A delivery left the hands it was in, settled or not.
+    /// Records that a delivery is no longer in flight, settled or not.
     pub(crate) fn returned(&self, assignment: &Assignment) {
         assignment.finish_delivery();
         if assignment.is_revoked() {
@@ -300,12 +300,12 @@ impl DeliveryBuffer {
         }
     }
 
-    /// Everything that is assigned.
+    /// All assigned partitions.
     pub(crate) fn partitions(&self) -> Vec<Partition> {
         self.lock().partitions.keys().copied().collect()
     }
 
-    /// What is settled and not committed.
+    /// The settled positions that are not committed yet.
     pub(crate) fn uncommitted(&self) -> Vec<(Arc<Assignment>, i64)> {
         let state = self.lock();
         let uncommitted = state.partitions.values();
@@ -317,7 +317,7 @@ impl DeliveryBuffer {
         std::mem::take(&mut self.lock().settlements)
     }
 
-    /// Whether more settlements are to come, and neither a delivery nor a rebalance waits for the committing thread.
+    /// Whether more settlements are expected, and neither a delivery nor a rebalance waits for the commit thread.
     pub(crate) fn can_postpone_commit(&self) -> bool {
         let state = self.lock();
         let is_urgent = |tracked: &PartitionState| {
@@ -327,7 +327,7 @@ impl DeliveryBuffer {
             && !state.partitions.values().any(is_urgent)
     }
 
-    /// What goes into the next commit, of all partitions that have something for one.
+    /// Builds the next commit from the partitions that `choose` selects among those that are due.
     pub(crate) fn due(
         &self,
         choose: impl FnOnce(Vec<Arc<Assignment>>) -> Vec<Arc<Assignment>>,
@@ -339,11 +339,11 @@ impl DeliveryBuffer {
         chosen.iter().filter_map(|assignment| partitions.get_mut(&assignment.partition())?.due()).collect()
     }
 
-    /// This client will never deliver again, for this reason.
+    /// Ends deliveries from this client once the buffer is empty. The first reason is kept.
     pub(crate) fn fail(&self, reason: End) {
         let mut state = self.lock();
-        // The commits of a mute client get no answer, and a consumer that shuts down waits for its acks without calling
-        // `recv`. A source that is being closed asks the broker what it has.
+        // Without brokers no commit is confirmed, and a consumer that is shutting down waits for its acks without
+        // calling `recv`, so they are failed here. A closing source verifies its offsets with another client instead.
         if matches!(reason, End::BrokersLost(_)) && !state.closed {
             state.end();
         }
@@ -369,18 +369,18 @@ enum Empty {
 }
 
 impl State {
-    /// The account of a partition that is assigned and not being revoked.
+    /// The state of a partition that is assigned and not being revoked.
     fn active(&mut self, partition: Partition) -> Option<&mut PartitionState> {
         self.partitions.get_mut(&partition).filter(|tracked| !tracked.assignment.is_revoked())
     }
 
-    /// The partition that an item came over, as long as that assignment lasts.
+    /// The state of the item's partition, if its assignment is still current.
     fn of_item(&mut self, item: &Item) -> Option<&mut PartitionState> {
         let known = self.partitions.get_mut(&item.assignment().partition())?;
         Arc::ptr_eq(&known.assignment, item.assignment()).then_some(known)
     }
 
-    /// Up to `max` deliveries, those due again first.
+    /// Takes up to `max` items, due redeliveries first.
     fn take(&mut self, max: usize, now: Instant) -> Result<Vec<Item>, Empty> {
         if self.closed {
             return Err(Empty::For(End::Closed));
@@ -404,7 +404,7 @@ impl State {
         }
     }
 
-    /// All assignments are over.
+    /// Ends all assignments.
     fn end(&mut self) {
         for tracked in std::mem::take(&mut self.partitions).into_values() {
             tracked.assignment.end();

@@ -2,32 +2,32 @@ use std::sync::{Mutex, PoisonError};
 
 use aftercommit_core::Signal;
 
-/// What can keep a source from working.
+/// The reasons for which a source can be unready, in ascending priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aspect {
-    /// The group: not joined yet, or rebalancing.
+    /// The member has not joined yet, or the group is rebalancing.
     Group,
     /// Start positions that are not committed yet.
     Start,
     /// Assigned partitions that cannot be fetched or decoded.
     Fetch,
-    /// The connections to the brokers.
+    /// No broker is connected.
     Link,
     /// The topic is missing.
     Topic,
     /// An ACL keeps the member from joining the group or subscribing to the topic.
     Access,
-    /// Where the group is in its partitions: the broker does not say.
+    /// The group's committed offsets cannot be fetched.
     Position,
-    /// The commits of offsets.
+    /// Offset commits fail.
     Commit,
-    /// The source itself: it ended.
+    /// The source has stopped.
     End,
 }
 
 const ASPECTS: usize = Aspect::End as usize + 1;
 
-/// Why a source does not work, part by part; the signal shows the weightiest.
+/// Keeps one reason per [`Aspect`], and reports the one with the highest priority.
 #[derive(Debug)]
 pub(crate) struct SourceHealth {
     signal: Signal,
@@ -52,7 +52,7 @@ impl SourceHealth {
     pub(crate) fn set(&self, aspect: Aspect, reason: Option<String>) {
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         let known = &mut reasons[aspect as usize];
-        // It ends once, and what comes after that is not why.
+        // The first reason for stopping is the cause; later ones are consequences.
         if aspect != Aspect::End || known.is_none() {
             *known = reason;
         }

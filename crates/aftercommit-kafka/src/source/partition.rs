@@ -1,4 +1,4 @@
-//! What is known of a partition for as long as it is ours.
+//! The state of a partition during one assignment.
 
 pub(crate) mod assignment;
 pub(super) mod offsets;
@@ -15,11 +15,12 @@ use assignment::Assignment;
 use offsets::Offsets;
 use reservation::Reservation;
 
-/// The broker forgets where a group is in topics that it is not subscribed to, some time after the last commit
-/// (`offsets.retention.minutes`), although it has members. So the place is told again from time to time.
+/// The broker expires a group's offsets for topics that it is not subscribed to (the retry tiers)
+/// `offsets.retention.minutes` after their last commit, even if the group has members. They are therefore recommitted
+/// periodically.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// A delivery that nobody holds.
+/// A fetched record, and the assignment that it came from.
 #[derive(Debug)]
 pub(crate) struct Item {
     message: Arc<Message>,
@@ -48,7 +49,7 @@ impl Item {
     }
 }
 
-/// What goes into a commit for one partition.
+/// One partition's part of a commit.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingCommit {
     pub(crate) assignment: Arc<Assignment>,
@@ -57,7 +58,7 @@ pub(crate) struct PendingCommit {
 }
 
 impl PendingCommit {
-    /// Whether it tells the broker of something settled.
+    /// Whether it moves the committed offset forward.
     pub(crate) fn advances_offset(&self) -> bool {
         self.position > self.assignment.committed()
     }
@@ -68,7 +69,7 @@ pub(super) struct PartitionState {
     pub(super) assignment: Arc<Assignment>,
     pub(super) offsets: Offsets,
     reservation: Reservation,
-    /// Laid down here, and to be handed out when the broker has confirmed that somebody may have had them.
+    /// Fetched records whose reservation the broker has not confirmed yet.
     waiting: VecDeque<Item>,
     /// The offset at which reading begins: the group's committed one, or one set by `skip_to`.
     pub(super) start_offset: Option<i64>,
@@ -82,7 +83,7 @@ impl PartitionState {
         Self::with(assignment, Reservation::new(prefetch))
     }
 
-    /// The same partition, read anew from an earlier offset.
+    /// The state of the same partition after a rewind to an earlier offset.
     pub(super) fn rewound(&self, assignment: Arc<Assignment>) -> Self {
         Self::with(assignment, self.reservation.rewound())
     }
@@ -100,7 +101,7 @@ impl PartitionState {
         }
     }
 
-    /// The broker has said where the group is, and what is reserved there.
+    /// Sets the committed offset and the reservation stored at the broker.
     pub(super) fn load(&mut self, start_offset: Option<i64>, reserved: Option<i64>) {
         self.start_offset = self.start_offset.or(start_offset);
         self.reservation.load(reserved);
@@ -118,12 +119,12 @@ impl PartitionState {
         self.reservation.is_loaded()
     }
 
-    /// Whether the group has been somewhere in it.
+    /// Whether the group has a committed or current position in this partition.
     pub(super) fn has_position(&self) -> bool {
         self.start_offset.or(self.offsets.position()).is_some()
     }
 
-    /// Lays down what was delivered. Answers it if it may be handed out now.
+    /// Adds a fetched record. Returns the next item if it may be delivered now.
     pub(super) fn push(&mut self, offset: i64, message: Arc<Message>) -> Option<Item> {
         if self.offsets.open() == 1 && self.assignment.committed() == i64::MIN {
             self.assignment.begin(offset);
@@ -137,20 +138,20 @@ impl PartitionState {
         item
     }
 
-    /// The next one that waits, if it may be handed out now.
+    /// Returns the next waiting item if its reservation is confirmed.
     pub(super) fn release(&mut self) -> Option<Item> {
         let redelivered = self.reservation.redelivered(self.waiting.front()?.offset)?;
         let item = self.waiting.pop_front()?;
         Some(Item { redelivered, ..item })
     }
 
-    /// What a commit would tell the broker that it does not know.
+    /// The settled position, if it is ahead of the committed offset.
     pub(super) fn uncommitted(&self) -> Option<i64> {
         self.offsets.position().filter(|position| *position > self.assignment.committed())
     }
 
-    /// Nothing of it is handed out any more. `first_undelivered`: the first that lies ready and was not; `given_back`: what was given back and lies
-    /// here. All else that is not settled may go down with whoever has it.
+    /// Stops deliveries. Unsettled offsets below `first_undelivered` stay reserved unless they are in `given_back`,
+    /// because their handler may still crash the process.
     pub(super) fn revoke(&mut self, first_undelivered: Option<i64>, given_back: &[i64]) {
         let first_undelivered =
             first_undelivered.or(self.waiting.front().map(|item| item.offset)).unwrap_or(i64::MAX);
@@ -158,7 +159,8 @@ impl PartitionState {
         self.waiting.clear();
     }
 
-    /// This process goes on, and nobody in it has anything of the partition any more: no message of it was anybody's end.
+    /// Shrinks the reservation to the settled records if none is in flight: the process survived, so none caused a
+    /// crash.
     pub(super) fn clear(&mut self) {
         if self.assignment.in_flight() == 0 {
             self.end(|_| false);
@@ -203,7 +205,7 @@ impl PartitionState {
         Some(PendingCommit { assignment, position, reserved })
     }
 
-    /// The broker has confirmed this commit.
+    /// Records a confirmed commit.
     pub(super) fn committed(&mut self, due: &PendingCommit) {
         self.last_commit = Instant::now();
         self.is_start_due &= self.start_offset > Some(due.position);

@@ -6,7 +6,7 @@ use super::topics::Topics;
 use crate::client;
 use crate::config::{Assignor, Config};
 
-/// What is consumed, and as whom. Enough to join again.
+/// What a source consumes and as which group: everything needed to rejoin.
 #[derive(Clone, Debug)]
 pub(crate) struct SourceSettings {
     pub(crate) config: Config,
@@ -29,8 +29,8 @@ pub(super) fn client_config(config: &Config, group: &str) -> ClientConfig {
         .set("queued.max.messages.kbytes", (config.fetch_buffer / 1024).max(1).to_string())
         .set("fetch.wait.max.ms", "500")
         .set("fetch.error.backoff.ms", "100")
-        // Topics are looked for before they are read. For so long after that, a missing one is taken for one that is still being
-        // made.
+        // Topics are checked before they are read. For this long, the client assumes that a missing one is still being
+        // created.
         .set("topic.metadata.propagation.max.ms", "1000")
         .set(client::STATISTICS.0, client::STATISTICS.1)
         .set(

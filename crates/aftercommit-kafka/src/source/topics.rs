@@ -1,9 +1,9 @@
-//! What one subscription is read from, and who reads which part of it.
+//! The topics that one subscription reads.
 //!
-//! The group shares out the partitions of the subscription's own topic, and nothing else. Who has one of them reads the partition of
-//! the same number of each topic that leads back to this consumer, too: it moves along with the first, and a key stays with one
-//! member. Subscribed to like the first, they would count like it for the cooperative assignor, which evens out the sum alone: a
-//! third member was given the whole topic, and the others nothing but partitions where messages rarely come.
+//! The group assigns only the source topic's partitions. The owner of one also reads the same partition number of each
+//! retry tier, so a key stays with one member. Subscribing to the tiers would not work: the cooperative assignor
+//! balances only the total count, and can give one member the whole source topic and the others only idle tier
+//! partitions.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,20 +11,18 @@ use rdkafka::TopicPartitionList;
 
 use crate::topology::Retry;
 
-/// The topics of one subscription: its own, then those that lead back to its consumer.
+/// The source topic, followed by its retry tiers.
 #[derive(Clone, Debug)]
 pub(crate) struct Topics(Vec<Retry>);
 
-/// One partition of one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Partition {
-    /// Which of the topics.
+    /// The index into [`Topics`].
     pub(crate) topic: usize,
     pub(crate) number: i32,
 }
 
 impl Partition {
-    /// Of the subscription's own topic.
     #[cfg(test)]
     pub(crate) const fn source(number: i32) -> Self {
         Self { topic: 0, number }
@@ -41,9 +39,8 @@ impl Topics {
         Self([source].into_iter().chain(retries).collect())
     }
 
-    /// The subscription's own topic.
     pub(crate) fn source(&self) -> &str {
-        // There is always one.
+        // The list is never empty.
         self.0.first().map_or("", |source| &source.topic)
     }
 
@@ -55,7 +52,7 @@ impl Topics {
         self.0.iter().map(|known| known.topic.as_str())
     }
 
-    /// For a person.
+    /// Names a partition in messages.
     pub(crate) fn describe(&self, partition: Partition) -> String {
         let of = if partition.is_source() { String::new() } else { format!(" of {}", self.name(partition)) };
         format!("partition {}{of}", partition.number)
@@ -66,7 +63,7 @@ impl Topics {
         Some(Partition { topic, number })
     }
 
-    /// What goes with partitions of the subscription's own topic, these included.
+    /// The given source partitions, and the matching partitions of every retry tier.
     pub(crate) fn with_retries(&self, given: &TopicPartitionList) -> Vec<Partition> {
         let numbers = given.elements().into_iter().map(|element| element.partition());
         numbers.flat_map(|number| (0..self.0.len()).map(move |topic| Partition { topic, number })).collect()
@@ -80,10 +77,9 @@ impl Topics {
         list
     }
 
-    /// How long a message is to wait that has this timestamp, in milliseconds since 1970.
+    /// The remaining delay of a record with this timestamp, in milliseconds since the Unix epoch.
     ///
-    /// Clocks differ, and anybody may write any timestamp: it was published before it was read, so it never waits for more than
-    /// the delay from now on.
+    /// Clocks differ and a producer can set any timestamp, so the result never exceeds the tier's delay.
     pub(crate) fn wait(&self, partition: Partition, timestamp: Option<i64>) -> Duration {
         let delay = self.0.get(partition.topic).map_or(Duration::ZERO, |known| known.delay);
         if delay.is_zero() {
@@ -91,7 +87,7 @@ impl Topics {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let timestamp = timestamp.and_then(|millis| u64::try_from(millis).ok()).map(Duration::from_millis);
-        // The timestamp is cut to milliseconds, so it may be one too early.
+        // The timestamp is truncated, so it may be up to a millisecond early.
         let passed = timestamp
             .map_or(Duration::ZERO, |timestamp| now.saturating_sub(timestamp + TIMESTAMP_RESOLUTION));
         delay.saturating_sub(passed)

@@ -2,18 +2,17 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// Wakes one thread. Ringing before the thread sleeps is not lost.
+/// Wakes one thread. A wake-up sent before the thread parks is not lost.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unparker(Arc<OnceLock<Thread>>);
 
 impl Unparker {
-    /// The calling thread is the one to wake.
+    /// Registers the calling thread as the one to wake. Only the first call has an effect.
     pub(crate) fn register(&self) {
-        // Set once, by the thread that the bell was made for.
         let _ = self.0.set(thread::current());
     }
 
-    /// On the thread that listens: sleeps until it rings, at most so long.
+    /// Parks the calling thread until it is unparked or the timeout elapses.
     pub(crate) fn park(timeout: Duration) {
         thread::park_timeout(timeout);
     }
@@ -25,11 +24,9 @@ impl Unparker {
     }
 }
 
-/// The bells of a source's two threads.
+/// The unparkers of a source's two threads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unparkers {
-    /// The polling thread's.
     pub(crate) poller: Unparker,
-    /// The committing thread's.
     pub(crate) committer: Unparker,
 }

@@ -1,4 +1,4 @@
-//! The admin client. What is here blocks, for a bounded time.
+//! The admin client. Every call blocks, for a bounded time.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// On a thread of a runtime that may block.
+    /// Must be called on a blocking thread of a tokio runtime.
     pub(crate) fn open(config: &Config) -> Result<Self, BrokerError> {
         let client = base(config)
             .create_with_context(ClientEvents::default())
@@ -42,14 +42,14 @@ impl Admin {
         AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
     }
 
-    /// Makes topics, as far as they are missing.
+    /// Creates the topics that do not exist yet.
     pub(super) fn create(&self, topics: &[NewTopic<'_>]) -> Result<(), BrokerError> {
-        let failed = |topic: &str, error| broker_error(&self.address, &place(topic), "make a topic", error);
+        let failed = |topic: &str, error| broker_error(&self.address, &place(topic), "create a topic", error);
         let first = topics.first().map_or("", |topic| topic.name);
         let created = self.runtime.block_on(self.client.create_topics(topics, &self.options()));
         for refused in created.map_err(|error| failed(first, error))?.into_iter().filter_map(Result::err) {
             match refused {
-                // Somebody else was faster.
+                // Created concurrently by another process.
                 (_, Code::TopicAlreadyExists) => {}
                 (topic, code) => return Err(failed(&topic, KafkaError::AdminOp(code))),
             }
@@ -68,12 +68,12 @@ impl Admin {
         delete().map_err(|error| broker_error(&self.address, &place(topic), "delete records", error))
     }
 
-    /// The settings of a topic. `None`: we may not see them.
+    /// A topic's settings, or `None` without the DescribeConfigs permission.
     pub(super) fn topic(&self, topic: &str) -> Result<Option<Settings>, BrokerError> {
         self.describe(ResourceSpecifier::Topic(topic), &place(topic))
     }
 
-    /// The settings of a broker. `None`: we may not see them.
+    /// A broker's settings, or `None` without the DescribeConfigs permission.
     pub(super) fn broker(&self, id: i32) -> Result<Option<Settings>, BrokerError> {
         self.describe(ResourceSpecifier::Broker(id), &format!("broker {id}"))
     }
@@ -84,12 +84,12 @@ impl Admin {
         let code = match found {
             Ok(Ok(resource)) => return Ok(Some(Settings::new(resource))),
             Ok(Err(code)) | Err(KafkaError::AdminOp(code)) => code,
-            Err(error) => return Err(broker_error(&self.address, place, "look at settings", error)),
+            Err(error) => return Err(broker_error(&self.address, place, "describe the settings", error)),
         };
         if kind(code) == Kind::Denied {
-            debug!(place, %code, "settings that we may not see are not checked");
+            debug!(place, %code, "no permission to describe these settings; skipping their checks");
             return Ok(None);
         }
-        Err(broker_error(&self.address, place, "look at settings", KafkaError::AdminOp(code)))
+        Err(broker_error(&self.address, place, "describe the settings", KafkaError::AdminOp(code)))
     }
 }

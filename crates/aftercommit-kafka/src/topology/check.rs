@@ -1,4 +1,4 @@
-//! Looks for settings that break the promise and changes nothing.
+//! The read-only startup check for settings that break the delivery guarantee.
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
@@ -26,7 +26,7 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
         found.push(missing(source, "nothing can be consumed"));
     }
     if dead_info.is_none() {
-        let lost = "messages that are given up on have no place to go and hold their partition up";
+        let lost = "messages cannot be dead-lettered and block their partition";
         found.push(missing(&dead, lost));
     }
     let admin = Admin::open(link.config())?;
@@ -54,10 +54,7 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
     }
     for Retry { topic, delay } in retries(subscription) {
         let Some(info) = inspect(link, &topic)? else {
-            found.push(missing(
-                &topic,
-                "messages that fail have no place to wait in, and hold their partition up",
-            ));
+            found.push(missing(&topic, "failed messages cannot be retried and block their partition"));
             continue;
         };
         if let Some(own) = source_info.filter(|own| own.partitions < info.partitions) {
@@ -76,12 +73,12 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
 fn missing(topic: &str, lost: &str) -> Finding {
     Finding::refuse(
         place(topic),
-        format!("it does not exist: {lost}"),
-        "declare the subscription, or make it as your operators do",
+        format!("the topic does not exist: {lost}"),
+        "declare the subscription, or create the topic with your own tooling",
     )
 }
 
-/// The settings of one broker: those looked at are the same on all of a cluster that is set up with care.
+/// The settings of any one broker. The checked ones are assumed to be the same across the cluster.
 fn any_broker(link: &Link, admin: &Admin) -> Result<Option<Settings>, BrokerError> {
     let metadata = link.metadata(None)?;
     match metadata.brokers().first() {

@@ -16,13 +16,12 @@ use crate::client::link::{Link, with_link};
 use crate::config::Config;
 
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
-/// Between two looks for a topic that was just made.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a topic that was made may have no leader, at least: a busy controller takes its time with many of them.
+/// The minimum wait for a new topic's leaders. A busy controller is slow when many topics are created.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Makes the topic, that of the dead letters and those that lead back, as far as they are missing.
+/// Creates the source topic, the dead-letter topic and the retry tiers, where they are missing.
 pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Result<(), BrokerError> {
     check_names(subscription)?;
     let subscription = subscription.clone();
@@ -46,7 +45,8 @@ fn create_missing(link: &Link, subscription: &Subscription) -> Result<(), Broker
     if let Some(partitions) = config.partitions
         && found.partitions != partitions
     {
-        let reason = format!("it has {} partitions, and {partitions} are configured", found.partitions);
+        let reason =
+            format!("the topic has {} partitions, but {partitions} are configured", found.partitions);
         return Err(BrokerError::Topology { place: place(source), reason, source: None });
     }
     let mut missing = Vec::new();
@@ -101,7 +101,7 @@ fn create(
 ) -> Result<(), BrokerError> {
     let settings: Vec<_> = owned_topics.iter().map(|owned| owned.settings(source, replication)).collect();
     let topics = owned_topics.iter().zip(&settings).map(|(owned, settings)| {
-        // Letters are few, and looked at in the order in which they came.
+        // Dead letters are few, and one partition keeps them in order.
         let partitions = if owned.is_dead_letter() { 1 } else { partitions };
         let topic = NewTopic::new(&owned.topic, partitions, factor(replication.factor));
         settings.iter().fold(topic, |topic, (name, value)| topic.set(name, value))
@@ -112,7 +112,7 @@ fn create(
 /// A topic that belongs to one consumer.
 struct OwnedTopic {
     topic: String,
-    /// How long messages wait there. `None`: it is for dead letters.
+    /// The delay of a retry tier; `None` for the dead-letter topic.
     delay: Option<Duration>,
 }
 
@@ -128,11 +128,11 @@ impl OwnedTopic {
         self.delay.is_none()
     }
 
-    /// The settings that it is made with. `source`: those of the subscription's topic.
+    /// The settings to create it with, given those of the source topic.
     fn settings(&self, source: &Settings, replication: Replication) -> Vec<(&'static str, String)> {
         let kept = match self.delay {
             None => -1,
-            // No shorter than in the topic, and by far longer than anything waits.
+            // At least the source topic's retention, and far longer than the delay.
             Some(delay) => match source.number("retention.ms") {
                 Some(-1) => -1,
                 retention => retention.unwrap_or(0).max(WEEK).max(millis(delay).saturating_mul(4)),
@@ -148,7 +148,7 @@ impl OwnedTopic {
         }
         settings.extend(replication.min_in_sync.map(|min| ("min.insync.replicas", min.to_string())));
         if !self.is_dead_letter() {
-            // The broker's clock says since when a message waits, not that of whoever published it.
+            // The delay counts from the broker's clock, not the producer's.
             settings.push(("message.timestamp.type", "LogAppendTime".to_owned()));
         }
         settings
@@ -159,7 +159,7 @@ fn factor(replicas: Option<i32>) -> TopicReplication<'static> {
     TopicReplication::Fixed(replicas.unwrap_or(-1))
 }
 
-/// Waits until the leaders know the topic: before that, who opens it is told that it does not exist.
+/// Waits until every partition's leader knows the topic. Until then, clients are told that it does not exist.
 fn wait_for_leaders(link: &Link, topic: &str) -> Result<TopicInfo, BrokerError> {
     let timeout = link.config().request_timeout.max(LEADER_TIMEOUT);
     let since = Instant::now();
@@ -171,14 +171,14 @@ fn wait_for_leaders(link: &Link, topic: &str) -> Result<TopicInfo, BrokerError> 
             return Ok(found);
         }
         if since.elapsed() >= timeout {
-            let reason = format!("it was made, and has no leader after {timeout:?}");
+            let reason = format!("the topic was created, but has no leader after {timeout:?}");
             return Err(BrokerError::Topology { place: place(topic), reason, source: None });
         }
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// By asking it where the partition ends.
+/// Tested by asking the leader for the partition's end offset.
 fn is_known_to_leader(link: &Link, topic: &str, partition: i32, since: Instant) -> bool {
     let left =
         LEADER_TIMEOUT.saturating_sub(since.elapsed()).clamp(POLL_INTERVAL, link.config().request_timeout);

@@ -1,4 +1,4 @@
-//! Which settings threaten the promise, and what they can do to messages.
+//! Findings about topic and broker settings that can lose or repeat messages.
 
 use std::time::Duration;
 
@@ -7,38 +7,38 @@ use aftercommit_core::Finding;
 use super::settings::Settings;
 
 const DAY: i64 = 24 * 3600 * 1000;
-/// How much larger than a message its dead letter may be: more than the diagnostics take.
+/// Headroom for the diagnostic headers of a dead letter.
 const DIAGNOSTICS: i64 = 16 * 1024;
 
-/// What a topic that is read may do to messages.
+/// Findings for the source topic.
 pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     let window = millis(window);
     if settings.is_compacted() {
-        let what = "it is compacted: older messages of a key vanish, unread ones too";
+        let what = "the topic is compacted: older messages of a key are deleted, even if unread";
         found.push(Finding::warn(
             place,
             what,
-            "set cleanup.policy=delete, unless the newest of a key is enough",
+            "set cleanup.policy=delete, unless only the latest message of each key matters",
         ));
     }
     if settings.has_policy("delete") {
         let retention = settings.retention();
         if let Some(bytes) = settings.retention_bytes() {
-            let what = format!("retention.bytes is {bytes}: what a consumer that lags has not read vanishes");
-            found.push(Finding::warn(place, what, "set retention.bytes=-1 and keep messages by time"));
+            let what = format!("retention.bytes is {bytes}: a lagging consumer can lose unread messages");
+            found.push(Finding::warn(place, what, "set retention.bytes=-1 and limit retention by time"));
         }
         if let Some(millis) = retention.filter(|millis| *millis < DAY) {
             let kept = time(millis);
-            let what = format!("messages are kept for {kept} only: what is not read by then vanishes");
+            let what = format!("messages are kept for {kept} only: any still unread by then are lost");
             found.push(Finding::warn(place, what, "set retention.ms to more than the longest outage"));
         }
         if retention.is_none_or(|millis| millis > window) && settings.number("retention.ms").is_some() {
             let kept =
-                retention.map_or_else(|| "without end".to_owned(), |millis| format!("for {}", time(millis)));
+                retention.map_or_else(|| "indefinitely".to_owned(), |millis| format!("for {}", time(millis)));
             let what = format!(
-                "messages are kept {kept}, and the inbox knows them for {}: when offsets are reset or lost, older ones \
-                 are handled again",
+                "messages are kept {kept}, but the inbox deduplicates them for {}: older ones are processed again \
+                 if offsets are reset or lost",
                 time(window)
             );
             let fix =
@@ -50,7 +50,7 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
     found
 }
 
-/// What becomes of the place up to which a group has read while it is away.
+/// Warns if an idle group's offsets expire before the topic's records.
 pub(super) fn offsets(place: &str, topic: &Settings, broker: &Settings) -> Option<Finding> {
     let minutes = broker.number("offsets.retention.minutes")?;
     let kept = minutes.saturating_mul(60_000);
@@ -60,8 +60,8 @@ pub(super) fn offsets(place: &str, topic: &Settings, broker: &Settings) -> Optio
     };
     is_longer.then(|| {
         let what = format!(
-            "a group that is away for {} begins anew (offsets.retention.minutes of the broker), while messages are kept \
-             longer: the inbox must still know them",
+            "the offsets of a group that is inactive for {} expire (the broker's offsets.retention.minutes), but \
+             messages are kept longer: they are redelivered, and the inbox must still deduplicate them",
             time(kept)
         );
         Finding::warn(place, what, "set offsets.retention.minutes to more than the topic's retention")
@@ -76,7 +76,7 @@ pub(super) fn replay(place: &str, topic: &Settings, broker: &Settings, inbox: Du
     Finding::replay_after_downtime(place, inbox, kept, Duration::from_secs(minutes.saturating_mul(60)))
 }
 
-/// What the topic of the dead letters may do to them. `largest`: of the messages that may become dead letters.
+/// Findings for the dead-letter topic. `largest` is the source topic's `max.message.bytes`.
 pub(super) fn dead_letters(
     place: &str,
     replicas: usize,
@@ -85,24 +85,24 @@ pub(super) fn dead_letters(
 ) -> Vec<Finding> {
     let mut found = Vec::new();
     if settings.is_compacted() {
-        let what = "it is compacted: of the letters of one key all but the last vanish, and those without a key are \
-                    refused";
+        let what = "the topic is compacted: only the last dead letter of each key is kept, and those without a key are \
+             rejected";
         found.push(Finding::refuse(place, what, "set cleanup.policy=delete"));
     }
     if let Some(millis) = settings.retention() {
-        let what = format!("dead letters vanish after {}", time(millis));
+        let what = format!("dead letters are deleted after {}", time(millis));
         found.push(Finding::warn(place, what, "set retention.ms=-1"));
     }
     if let Some(bytes) = settings.retention_bytes() {
-        let what = format!("retention.bytes is {bytes}: above it the oldest dead letters vanish");
+        let what = format!("retention.bytes is {bytes}: beyond that, the oldest dead letters are deleted");
         found.push(Finding::warn(place, what, "set retention.bytes=-1"));
     }
-    found.extend(too_small(place, settings, largest, "cannot be given up on, and hold their partition up"));
+    found.extend(too_small(place, settings, largest, "cannot be dead-lettered and block their partition"));
     found.extend(durability(place, replicas, settings));
     found
 }
 
-/// What a topic may do to messages that wait in it for so long.
+/// Findings for a retry tier with this delay.
 pub(super) fn retries(
     place: &str,
     replicas: usize,
@@ -112,58 +112,62 @@ pub(super) fn retries(
 ) -> Vec<Finding> {
     let mut found = Vec::new();
     if settings.is_compacted() {
-        let what = "it is compacted: of the messages of one key that wait there all but the last vanish, and those \
-                    without a key are refused";
+        let what = "the topic is compacted: only the last retry of each key is kept, and those without a key are \
+             rejected";
         found.push(Finding::refuse(place, what, "set cleanup.policy=delete"));
     }
     let delay = millis(delay);
     if let Some(kept) = settings.retention().filter(|kept| *kept < delay.saturating_add(DAY)) {
-        let waits = if delay == 0 { "at once".to_owned() } else { format!("after {}", time(delay)) };
-        let what = format!(
-            "messages are to come back {waits} and are kept for {}: in an outage they vanish unread",
-            time(kept)
-        );
+        let waits = if delay == 0 { "immediately".to_owned() } else { format!("after {}", time(delay)) };
+        let what =
+            format!("retries are due {waits} and are kept for {}: an outage can lose them", time(kept));
         found.push(Finding::warn(
             place,
             what,
-            "set retention.ms to more than the delay and the longest outage",
+            "set retention.ms to more than the delay plus the longest outage",
         ));
     }
     if let Some(bytes) = settings.retention_bytes() {
-        let what = format!("retention.bytes is {bytes}: above it the oldest messages vanish that wait there");
+        let what = format!("retention.bytes is {bytes}: beyond that, the oldest waiting retries are deleted");
         found.push(Finding::warn(place, what, "set retention.bytes=-1"));
     }
-    found.extend(too_small(place, settings, largest, "cannot wait there, and hold their partition up"));
+    found.extend(too_small(place, settings, largest, "cannot be retried and block their partition"));
     found.extend(durability(place, replicas, settings));
     found
 }
 
-/// Why a topic that leads back to a consumer must not have more partitions than the one that the consumer reads.
+/// Describes a retry tier that has more partitions than the source topic.
 pub(super) fn unread(partitions: i32, own: i32) -> String {
-    format!("it has {partitions} partitions, and the subscription's topic {own}: nobody reads those beyond")
+    format!(
+        "the retry topic has {partitions} partitions, but the source topic has {own}: the extra ones are never \
+         read"
+    )
 }
 
 fn too_small(place: &str, settings: &Settings, largest: Option<i64>, then: &str) -> Option<Finding> {
     let (own, largest) = (settings.largest_message()?, largest?);
     (own < largest).then(|| {
         let what = format!(
-            "it takes messages up to {own} bytes, and the topic has them up to {largest}: larger ones {then}"
+            "the topic accepts messages up to {own} bytes, but the source topic up to {largest}: larger ones \
+             {then}"
         );
         Finding::warn(place, what, alter(place, "max.message.bytes", with_headers(largest)))
     })
 }
 
-/// What can lose messages that the broker said it has.
+/// Findings about settings that can lose acknowledged messages.
 fn durability(place: &str, replicas: usize, settings: &Settings) -> Vec<Finding> {
     let mut found = Vec::new();
     if replicas > 1 && settings.number("min.insync.replicas") == Some(1) {
         let what = format!(
-            "min.insync.replicas is 1 of {replicas} copies: a message is confirmed when one broker has it, and lost with it"
+            "min.insync.replicas is 1 of {replicas} replicas: a message is acknowledged when one broker has it, \
+             and is lost if that broker fails"
         );
         found.push(Finding::warn(place, what, alter(place, "min.insync.replicas", 2)));
     }
     if replicas > 1 && settings.is_on("unclean.leader.election.enable") {
-        let what = "unclean.leader.election.enable is on: a broker that lacks confirmed messages may become the leader";
+        let what = "unclean.leader.election.enable is on: a replica that lacks acknowledged messages can become the \
+             leader";
         found.push(Finding::warn(place, what, "set unclean.leader.election.enable=false"));
     }
     found
@@ -187,7 +191,7 @@ pub(super) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// In the largest unit that is exact enough for a person.
+/// Formats milliseconds in the largest exact unit.
 fn time(millis: i64) -> String {
     const HOUR: i64 = DAY / 24;
     match millis {

@@ -9,34 +9,27 @@ use crate::client::link::{Link, with_link};
 use crate::config::Config;
 use crate::error::broker_error;
 
-/// What the cluster says of a topic.
+/// A topic's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TopicInfo {
     pub(super) partitions: i32,
-    /// How many copies the partition with the fewest has.
+    /// The lowest replica count of any partition.
     pub(super) replicas: usize,
-    /// Whether every partition has a leader.
     pub(super) has_leaders: bool,
 }
 
-/// Fails with [`BrokerError::Topology`] if the topic is missing. Makes nothing.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// Fails with [`BrokerError::Topology`] if the topic is missing. Cancel safe.
 pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerError> {
     if !is_topic(topic) {
-        let reason = "it is no topic's name".to_owned();
-        return Err(ConfigError::Invalid { what: "the topic's name", reason }.into());
+        let reason = "use 1 to 249 of the characters a-z, A-Z, 0-9, . _ -".to_owned();
+        return Err(ConfigError::Invalid { what: "the topic name", reason }.into());
     }
     let topic = topic.to_owned();
     with_link(config, move |link| require(link, &topic)).await
 }
 
-/// The topics that lead back to a subscription's consumer. Fails with [`BrokerError::Topology`] if one is missing, or the
-/// subscription's own. Makes nothing.
-///
-/// # Cancel safety
-/// Cancel safe.
+/// Returns the subscription's retry tiers, including those of earlier policies. Fails with [`BrokerError::Topology`] if
+/// the source topic or a current tier is missing. Cancel safe.
 pub(crate) async fn require_all(
     config: &Config,
     subscription: &Subscription,
@@ -60,7 +53,8 @@ pub(crate) async fn require_all(
 }
 
 fn require(link: &Link, topic: &str) -> Result<(), BrokerError> {
-    let reason = "it does not exist: declare the subscription, or make it as your operators do";
+    let reason =
+        "the topic does not exist; declare the subscription, or create the topic with your own tooling";
     let missing = || BrokerError::Topology { place: place(topic), reason: reason.to_owned(), source: None };
     inspect(link, topic)?.map(drop).ok_or_else(missing)
 }
@@ -69,18 +63,18 @@ pub(super) fn place(topic: &str) -> String {
     format!("topic {topic}")
 }
 
-/// `None`: there is no such topic.
+/// Returns `None` if the topic does not exist.
 pub(super) fn inspect(link: &Link, topic: &str) -> Result<Option<TopicInfo>, BrokerError> {
     let metadata = link.metadata(Some(topic))?;
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else { return Ok(None) };
     match found.error().map(Code::from) {
         None => Ok(Some(describe(found))),
-        // Between making it and electing leaders.
+        // The topic was just created, and leaders are being elected.
         Some(Code::LeaderNotAvailable) => Ok(Some(TopicInfo { has_leaders: false, ..describe(found) })),
         Some(Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownTopicId) => Ok(None),
         Some(code) => {
             let error = KafkaError::MetadataFetch(code);
-            Err(broker_error(&link.address(), &place(topic), "look at a topic", error))
+            Err(broker_error(&link.address(), &place(topic), "fetch the topic metadata", error))
         }
     }
 }

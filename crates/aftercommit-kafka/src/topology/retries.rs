@@ -1,20 +1,20 @@
-//! The topics through which messages come back to one consumer alone.
+//! The names of a consumer's retry tiers.
 
 use std::time::Duration;
 
 use aftercommit_core::Subscription;
 
-/// A topic that gives back what is published to it: to one consumer, and not before its delay is over.
+/// A retry tier: a topic that one consumer reads after a fixed delay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Retry {
     pub(crate) topic: String,
     pub(crate) delay: Duration,
 }
 
-/// The largest first, each with its milliseconds.
+/// Units and their length in milliseconds, largest first.
 const UNITS: [(&str, u128); 4] = [("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1)];
 
-/// Where a message waits for so long; without a delay it comes back at once.
+/// The tier for this delay. A zero delay means immediate redelivery.
 pub(crate) fn retry(subscription: &Subscription, after: Duration) -> Retry {
     let at_once = format!("{}.{}.retry", subscription.source, subscription.consumer.in_letters());
     if after.is_zero() {
@@ -24,7 +24,7 @@ pub(crate) fn retry(subscription: &Subscription, after: Duration) -> Retry {
     Retry { topic: format!("{at_once}.{suffix}"), delay }
 }
 
-/// All that a subscription needs: the one without a delay, and one for each tier of its policy.
+/// The tiers that a subscription needs: the immediate one, and one per delay of its retry policy.
 pub(crate) fn retries(subscription: &Subscription) -> Vec<Retry> {
     let delays = [Duration::ZERO].into_iter().chain(subscription.retry.tiers());
     let mut retries: Vec<_> = delays.map(|delay| retry(subscription, delay)).collect();
@@ -32,7 +32,7 @@ pub(crate) fn retries(subscription: &Subscription) -> Vec<Retry> {
     retries
 }
 
-/// A topic of this subscription for another delay: its policy had that one before, and messages may still wait there.
+/// Recognises a tier of this subscription by name. One from an earlier policy may still hold messages.
 pub(crate) fn former(subscription: &Subscription, topic: &str) -> Option<Retry> {
     let at_once = retry(subscription, Duration::ZERO).topic;
     let delay = parse_delay(topic.strip_prefix(&at_once)?.strip_prefix('.')?)?;
@@ -45,7 +45,7 @@ pub(super) fn owner(topic: &str) -> Option<&str> {
     delayed.map_or(topic, |(rest, _)| rest).strip_suffix(".retry")
 }
 
-/// In the largest unit that is exact, and milliseconds at least: what is shorter waits a little longer.
+/// Rounds the delay up to milliseconds and formats it in the largest exact unit.
 fn format_delay(delay: Duration) -> (String, Duration) {
     let millis = delay.as_nanos().div_ceil(1_000_000);
     let exact = UNITS.iter().find(|(_, size)| millis.is_multiple_of(*size));

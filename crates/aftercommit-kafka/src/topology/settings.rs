@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use rdkafka::admin::ConfigResource;
 
-/// Settings as the broker lists them.
+/// The settings of a topic or broker.
 #[derive(Debug, Default)]
 pub(super) struct Settings(BTreeMap<String, String>);
 
@@ -34,12 +34,12 @@ impl Settings {
         self.has_policy("compact")
     }
 
-    /// Whether messages are removed by age or size.
+    /// Whether `cleanup.policy` includes this policy.
     pub(super) fn has_policy(&self, policy: &str) -> bool {
         self.text("cleanup.policy").is_some_and(|text| text.split(',').any(|one| one.trim() == policy))
     }
 
-    /// How long messages are kept, in milliseconds; `None` without end, or unknown.
+    /// The retention in milliseconds; `None` if unlimited or unknown.
     pub(super) fn retention(&self) -> Option<i64> {
         self.number("retention.ms").filter(|millis| *millis >= 0)
     }

@@ -64,7 +64,7 @@ fn what_cannot_be_is_found_before_anything_is_asked() {
     assert!(check_names(&routed).unwrap_err().to_string().contains("no routes"));
 }
 
-/// A topic as the broker makes it without being told anything.
+/// A topic with Kafka's default settings, except for `changed`.
 fn by_default(changed: &[(&str, &str)]) -> Settings {
     let mut all = vec![
         ("cleanup.policy", "delete"),
@@ -100,8 +100,8 @@ fn each_threat_to_a_source_is_found() {
         (&[("cleanup.policy", "compact,delete")], "compacted"),
         (&[("retention.bytes", "1000")], "retention.bytes is 1000"),
         (&[("retention.ms", "3600000")], "kept for 1 h only"),
-        (&[("retention.ms", "-1")], "without end"),
-        (&[("retention.ms", "604800001")], "inbox knows them for 7 d"),
+        (&[("retention.ms", "-1")], "indefinitely"),
+        (&[("retention.ms", "604800001")], "inbox deduplicates them for 7 d"),
     ] {
         let findings = source("topic t", 1, &by_default(changed), WEEK);
         let [(Severity::Warn, text)] = found(&findings)[..] else { panic!("{changed:?}: {findings:?}") };
@@ -120,7 +120,7 @@ fn each_threat_to_a_source_is_found() {
 fn offsets_that_are_forgotten_before_the_messages_are_found() {
     let broker = Settings::of(&[("offsets.retention.minutes", "60")]);
     let finding = offsets("topic t", &by_default(&[]), &broker).unwrap();
-    assert!(finding.what.contains("away for 1 h"), "{finding}");
+    assert!(finding.what.contains("inactive for 1 h"), "{finding}");
     let endless = by_default(&[("retention.ms", "-1")]);
     assert!(offsets("topic t", &endless, &Settings::of(&[("offsets.retention.minutes", "10080")])).is_some());
     assert_eq!(offsets("topic t", &endless, &Settings::default()), None, "unseen is not found");
@@ -147,7 +147,7 @@ fn each_threat_to_dead_letters_is_found() {
     let compacted = dead_letters("topic d", 1, &kept(("cleanup.policy", "compact")), None);
     assert_eq!(found(&compacted)[0].0, Severity::Refuse);
     for (settings, what) in [
-        (by_default(&[]), "vanish after 7 d"),
+        (by_default(&[]), "deleted after 7 d"),
         (kept(("retention.bytes", "5")), "retention.bytes is 5"),
         (kept(("max.message.bytes", "1000")), "up to 1000 bytes"),
     ] {

@@ -1,4 +1,4 @@
-//! Answers that a real broker gives only when it is in trouble, from the client library's imitation of one.
+//! Error responses that a real broker gives only when it is failing, from librdkafka's mock cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,9 @@ use crate::server::with_time;
 use crate::support::{PATIENCE, send};
 
 const TOPIC: &str = "orders";
-/// Where answers are waited for in vain. Long enough for a connection that has ended: the next one is opened after
-/// up to a second.
+/// The deadline where no response is expected. Covers a reconnect, which takes up to a second.
 const DEADLINE: Duration = Duration::from_secs(6);
-/// Where they come, on a busy machine later than that.
+/// The deadline where a response is expected, with room for a busy machine.
 const LONG_DEADLINE: Duration = Duration::from_secs(60);
 
 struct Imitation {
@@ -37,7 +36,7 @@ impl Imitation {
         new
     }
 
-    /// What becomes of a publish to which the broker answers this.
+    /// Returns the result of a publish to which the broker responds with this error.
     async fn answered(&self, answer: Answer, times: usize) -> Result<Receipt, PublishError> {
         self.cluster.request_errors(Api::Produce, &vec![answer; times]);
         let found = self.send().await;
@@ -49,7 +48,7 @@ impl Imitation {
         send(&*self.publisher, Destination::new(TOPIC), Message::new("x")).await
     }
 
-    /// Publishes until there is an answer: it may miss the shorter deadline.
+    /// Retries the publish until it gets a response, because it may miss the shorter deadline.
     async fn goes_on(&self) {
         let sending = async {
             while let Err(error) = self.send().await {
@@ -63,7 +62,7 @@ impl Imitation {
 #[tokio::test]
 async fn an_answer_that_takes_long_is_waited_for() {
     let cluster = MockCluster::new(1).unwrap();
-    // One answer comes after the other. Three are needed, and there may be some before them that the client asks for by itself.
+    // Responses are sequential. Three are needed, and the client's own requests may precede them.
     cluster.broker_round_trip_time(1, Duration::from_secs(7)).unwrap();
     let config = Config::new(&format!("kafka://{}", cluster.bootstrap_servers())).unwrap();
     connect(config.with_request_timeout(Duration::from_secs(300)).unwrap()).await.unwrap();
@@ -127,7 +126,7 @@ async fn a_broker_that_is_gone_leaves_it_open_by_the_deadline() {
     let since = std::time::Instant::now();
     let found = imitation.send().await;
     let Err(PublishError::Unknown { reason, .. }) = &found else { panic!("{found:?}") };
-    // Left to itself, the client tries for five minutes.
+    // By default the client retries for five minutes.
     assert!(since.elapsed() < DEADLINE * 10, "{:?}", since.elapsed());
     assert!(reason.contains('('), "it names the connection's trouble: {reason}");
     imitation.cluster.broker_up(1).unwrap();
@@ -141,7 +140,7 @@ async fn a_queue_that_stays_full_refuses_what_was_not_sent() {
     let body = bytes::Bytes::from(vec![0; 1_000_000]);
     let publish = |_| send(&*imitation.publisher, Destination::new(TOPIC), Message::new(body.clone()));
     let (mut open, mut refused) = (0, 0);
-    // The queue takes 67, and as many again when those expire just before the others give up.
+    // The queue holds 67, and as many again if those expire just before the others time out.
     for answer in futures_util::future::join_all((0..200).map(publish)).await {
         match answer {
             Err(PublishError::Unknown { .. }) => open += 1,

@@ -1,4 +1,4 @@
-//! Closing while the answer to the last commit is lost: the broker may have done what it was asked for.
+//! Closing when the response to the final commit is lost, although the broker may have applied it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::support::{PATIENCE, unique};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-/// What comes on top: asking the broker, and leaving the group, on a busy machine.
+/// The extra time for verifying the offsets and leaving the group on a busy machine.
 const MORE: Duration = Duration::from_secs(60);
 
-/// For so long the client itself would wait for an answer, and for a coordinator.
+/// How long the client itself would wait for a response or a coordinator.
 const CLIENT_WAITS: Duration = Duration::from_secs(90);
 
 type Answer = JoinHandle<Result<Settled, SettleError>>;
@@ -55,7 +55,7 @@ async fn a_commit_that_nobody_speaks_of_is_told_with_its_position() {
     assert!(matches!(settled.await.unwrap(), Err(SettleError::Lost { .. })));
 }
 
-/// A commit of ours: its number, version, correlation and name begin the request.
+/// Recognises our commit request by its API key, version, correlation id and client id.
 fn commit() -> Pattern {
     const NAME: &[u8] = b"\0\x0baftercommit";
     Pattern::predicate(8 + NAME.len(), |seen| {
@@ -77,7 +77,7 @@ async fn closed(source: Box<dyn Source>) -> Result<(), SourceError> {
     closed
 }
 
-/// A topic and a group of one's own, and a proxy before the node.
+/// A private topic and group, behind a proxy.
 struct Place {
     way: Way,
     server: Arc<Server>,
@@ -94,7 +94,7 @@ impl Place {
         Self { way: server.way().unwrap(), server, subscription }
     }
 
-    /// A member, and the only message in its hands.
+    /// A member, and its only in-flight message.
     async fn source_and_delivery(&self) -> (Box<dyn Source>, Delivery) {
         let config = with_time(Config::new(&format!("kafka://{}", self.way.bootstrap())).unwrap());
         let config = config.with_close_within(CLOSE_WITHIN).unwrap();

@@ -1,4 +1,4 @@
-//! What goes wrong between client and server.
+//! Faults between the client and the broker.
 
 mod access;
 mod acl;

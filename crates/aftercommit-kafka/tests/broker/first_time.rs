@@ -1,4 +1,4 @@
-//! Of which messages the source knows that nobody had them before.
+//! Which messages the source reports as first deliveries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use futures_util::future::try_join_all;
 use crate::server::{Server, Way, with_time};
 use crate::support::{ack, body, broker, config, forget, subscription, take, unique};
 
-/// Of the member that dies: the next one waits for its end. Before, it must have settled a message.
+/// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.
 const SHORT_SESSION: Duration = Duration::from_secs(5);
 
-/// A busy machine must not make the others silent for so long: all that they hold would be lost.
+/// Long enough that a busy machine does not expire the other members, which would lose their deliveries.
 const SESSION: Duration = Duration::from_secs(60);
 
 async fn publish(publisher: &dyn Publisher, topic: &str, numbers: std::ops::Range<u32>) {
@@ -43,7 +43,7 @@ async fn what_is_new_after_a_clean_end_comes_for_the_first_time() {
     forget(&subscription).await;
 }
 
-/// Also where others were settled behind it, and where some were laid ready that nobody took.
+/// Also when later messages were settled, and when buffered ones were never delivered.
 #[tokio::test]
 async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
     let broker = broker(config().with_partitions(1).unwrap()).await;
@@ -55,7 +55,7 @@ async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
     out.remove(0).give_back(Redelivery::Now).await.unwrap();
     let again = take(&mut source, 1).await.remove(0);
     assert_eq!((body(&again).as_str(), again.redelivered), ("0", Redelivered::Yes), "it was here");
-    // It came back to a process that went on.
+    // It was released by a process that survived.
     out.remove(2).give_back(Redelivery::Now).await.unwrap();
     source.close().await.unwrap();
     let mut source = broker.source(&subscription).await.unwrap();
@@ -68,7 +68,7 @@ async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
     forget(&subscription).await;
 }
 
-/// A member that lets a partition go and lives on died of none of its messages.
+/// A member that survives a revocation was not crashed by any of its messages.
 #[tokio::test]
 async fn what_moves_in_order_is_not_suspected() {
     let broker = broker(config().with_partitions(2).unwrap()).await;
@@ -132,7 +132,7 @@ async fn member(bootstrap: &str, session: Duration) -> Arc<dyn Broker> {
     connect(config.with_partitions(1).unwrap().with_session_timeout(session).unwrap()).await.unwrap()
 }
 
-/// What the client still wants to say reaches nobody.
+/// The client's remaining requests reach no broker.
 fn die(way: &Way) {
     way.proxy().refuse();
     way.proxy().cut();

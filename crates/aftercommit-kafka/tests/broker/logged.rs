@@ -1,4 +1,4 @@
-//! What the sources of this process warn of: their threads say some things to nobody else.
+//! Captures this process's warnings, which are the only trace of some events on a source's threads.
 
 use std::io::{Result, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ impl Write for Listener {
     }
 }
 
-/// To be called before anything is said that matters.
+/// Call before anything relevant is logged.
 pub(crate) fn listen() {
     let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::WARN);
     // Another test may have done it.

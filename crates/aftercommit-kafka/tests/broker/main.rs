@@ -1,4 +1,4 @@
-//! Against the shared Kafka server, and nodes of one's own where the server itself must be another.
+//! Tests against the shared Kafka server, and against private nodes where the configuration must differ.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod answers;

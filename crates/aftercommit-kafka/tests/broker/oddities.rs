@@ -1,4 +1,4 @@
-//! What no client would send, and every broker takes.
+//! Records that no client library would send, but every broker accepts.
 
 use aftercommit_core::HeaderValue;
 use tokio::time::timeout;

@@ -13,7 +13,7 @@ async fn publisher() -> Box<dyn Publisher> {
     broker(config()).await.publisher().await.unwrap()
 }
 
-/// Bytes that are as many in every form.
+/// Incompressible bytes.
 fn incompressible(bytes: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let next = || {
@@ -102,7 +102,7 @@ async fn a_missing_topic_is_refused_for_now_and_found_when_it_is_made() {
 #[tokio::test]
 async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
     let topic = Topic::new("again", 1, &[]).await;
-    // What is under way when the topic goes may take as long.
+    // A publish in flight when the topic is deleted may take that long.
     let config = config().with_publish_deadline(Duration::from_secs(10)).unwrap();
     let publisher = broker(config).await.publisher().await.unwrap();
     let until_kept = async || {

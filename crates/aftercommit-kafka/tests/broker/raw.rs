@@ -31,7 +31,7 @@ fn ask(request: &[u8]) -> Vec<u8> {
     answer
 }
 
-/// Produce, version 3, with acks of all.
+/// A Produce request, version 3, with `acks=all`.
 fn request(topic: &str, batch: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     out.extend(0_i16.to_be_bytes());
@@ -54,7 +54,7 @@ fn sized(bytes: &[u8]) -> Vec<u8> {
     [&i32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
 }
 
-/// A batch of one record, of no producer in particular.
+/// A batch of one record, without a producer id.
 fn batch(record: &[u8]) -> Vec<u8> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let now = i64::try_from(now).unwrap().to_be_bytes();

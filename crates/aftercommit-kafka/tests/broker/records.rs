@@ -1,4 +1,4 @@
-//! What stands in the topic, read with the client library alone.
+//! The stored records, read with rdkafka alone.
 
 use aftercommit_core::{HeaderValue, Message};
 use rdkafka::message::{Headers as _, Message as _, OwnedMessage};
@@ -65,8 +65,7 @@ async fn h24_null_and_empty_are_told_apart_on_the_wire() {
     }
 }
 
-/// Retention counts from the record's timestamp: with that of an old event, or of the message that this is a copy of, the
-/// broker deletes it before anybody has read it.
+/// Retention counts from the record's timestamp, so the broker could delete a record with an old one before it is read.
 #[tokio::test]
 async fn a_message_of_long_ago_has_the_time_of_its_sending() {
     let before = OffsetDateTime::now_utc().unix_timestamp() * 1000;

@@ -21,8 +21,7 @@ use crate::server::with_time;
 /// How long anything may take before a test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Longer than a busy machine makes a member silent, which would lose what it holds. In a quarter of it members
-/// hear of each other.
+/// Long enough that a busy machine does not expire a member. Members notice each other within a quarter of it.
 const SESSION: Duration = Duration::from_secs(20);
 
 const START: &str = "The tests need Kafka: start it with `cargo xtask services up kafka`";
@@ -41,7 +40,7 @@ pub(crate) fn unique(what: &str) -> String {
     format!("test.{what}.{}", uuid::Uuid::new_v4().simple())
 }
 
-/// Does something that blocks with the operator's hand.
+/// Runs a blocking operation with the operator.
 pub(crate) async fn operate<T: Send + 'static>(
     act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
 ) -> T {
@@ -55,7 +54,7 @@ pub(crate) async fn operate<T: Send + 'static>(
     .unwrap_or_else(|error| panic!("{error}\n{START}"))
 }
 
-/// A topic that the operator made, gone with this.
+/// A topic created by the operator, and deleted on drop.
 pub(crate) struct Topic(pub(crate) String);
 
 impl Topic {
@@ -88,7 +87,7 @@ pub(crate) fn dead(subscription: &Subscription) -> String {
     format!("{}.tester.dead", subscription.source)
 }
 
-/// The topics that lead back to the consumer of a subscription with the policy that there is by default.
+/// The retry topics of a subscription with the default policy.
 pub(crate) fn retries(subscription: &Subscription) -> Vec<String> {
     let words = ["", ".30s", ".5min", ".30min"];
     words.map(|words| format!("{}.tester.retry{words}", subscription.source)).to_vec()
@@ -109,7 +108,7 @@ pub(crate) async fn send(
     tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("no answer")
 }
 
-/// The records of a topic's partition from its beginning, as the client library has them.
+/// The records of a partition from its beginning, as rdkafka returns them.
 pub(crate) async fn records(topic: &str, partition: i32, count: usize) -> Vec<OwnedMessage> {
     let bootstrap = xtask::services::kafka::bootstrap().unwrap();
     let topic = topic.to_owned();
@@ -127,14 +126,14 @@ pub(crate) async fn records(topic: &str, partition: i32, count: usize) -> Vec<Ow
     .unwrap()
 }
 
-/// How many records there are, from outside.
+/// Counts the records with a separate client.
 pub(crate) async fn count(topic: &str) -> i64 {
     let topic = topic.to_owned();
     let ends = operate(move |operator| operator.ends(&topic)).await;
     ends.values().map(|ends| ends.end - ends.first).sum()
 }
 
-/// Takes exactly so many.
+/// Receives exactly this many deliveries.
 pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut taken = Vec::new();
     while taken.len() < count {

@@ -1,4 +1,4 @@
-//! Messages that wait before they come again.
+//! Retry tiers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::support::{ack, body, broker, config, operate, send, take, unique};
 const SHORT: Duration = Duration::from_millis(1500);
 const LONG: Duration = Duration::from_secs(8);
 
-/// After so long without a message none is expected any more.
+/// After this long without a message, no more are expected.
 const QUIET: Duration = Duration::from_secs(2);
 
 fn policy(delays: &[Duration]) -> RetryPolicy {
@@ -39,7 +39,7 @@ async fn forget(topics: &[&Subscription]) {
     operate(move |operator| all.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
 }
 
-/// Publishes what is to come again, and settles what it is a copy of. Answers when it was published.
+/// Publishes a retry and settles its original. Returns when it was published.
 async fn defer(
     broker: &dyn Broker,
     publisher: &dyn Publisher,
@@ -86,7 +86,7 @@ async fn a_message_comes_again_at_its_time_and_to_its_consumer_alone() {
     forget(&[&ours, &theirs]).await;
 }
 
-/// With one place in all, which a message that waits does not take, however long.
+/// The prefetch is 1, and a waiting retry never uses that slot.
 #[tokio::test]
 async fn others_go_on_meanwhile() {
     const HOUR: Duration = Duration::from_secs(3600);
@@ -105,7 +105,7 @@ async fn others_go_on_meanwhile() {
     let short = take(&mut source, 1).await.remove(0);
     let since = defer(&*broker, &*publisher, &ours, short, SHORT).await;
     send(&*publisher, to, Message::new("new")).await.unwrap();
-    // Which of them is first, is a matter of how busy the machine is.
+    // Their order depends on the machine's load.
     let mut came = BTreeSet::new();
     for _ in 0..2 {
         let delivery = take(&mut source, 1).await.remove(0);
@@ -121,9 +121,9 @@ async fn others_go_on_meanwhile() {
     operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
 }
 
-/// Of a member whose death is waited for, and of the one that takes over: it hears of it four times in a session.
+/// The session of the member that crashes and of its successor, which sends four heartbeats per session.
 const SHORT_SESSION: Duration = Duration::from_millis(1500);
-/// Longer than a busy machine makes a member silent, which would lose what it holds.
+/// Long enough that a busy machine does not expire a member, which would lose its deliveries.
 const SESSION: Duration = Duration::from_secs(30);
 
 async fn member(bootstrap: &str, assignor: Assignor, session: Duration) -> Arc<dyn Broker> {
@@ -158,7 +158,7 @@ async fn members_come_and_die(assignor: Assignor) {
         let message = Message::new(number.clone()).with_key(number.clone());
         publisher.publish(first.again(&ours, message, wait).unwrap()).await.unwrap();
     }
-    // Publishing may have taken as long as they wait. What came is not settled, and comes again.
+    // Publishing may have taken as long as the delay. Anything delivered is unsettled and will be redelivered.
     if let Ok(early) = timeout(SHORT, dying.recv(1)).await {
         assert!(since.elapsed() >= wait, "nothing is due after {:?}: {early:?}", since.elapsed());
     }
@@ -179,7 +179,7 @@ async fn members_come_and_die(assignor: Assignor) {
         let number = body(&delivery);
         match ack(delivery).await {
             Ok(_) => drop(came.insert(number)),
-            // A busy machine was silent for longer than a session: it comes again.
+            // A busy machine missed the session timeout, so the message is redelivered.
             Err(SettleError::Lost { .. }) => {}
             Err(error) => panic!("{number}: {error}"),
         }
@@ -206,7 +206,7 @@ async fn a_tier_that_is_made_again_is_read_from_its_beginning_by_range() {
     made_again(Assignor::Range).await;
 }
 
-/// The group's place in the old one means nothing in the new one, which gets as long at once.
+/// The old topic's offset must not apply to the new one, which immediately grows to the same length.
 async fn made_again(assignor: Assignor) {
     logged::listen();
     let server = Server::shared().await.unwrap();
@@ -228,8 +228,8 @@ async fn made_again(assignor: Assignor) {
     let tier = broker.again(&ours, Message::default(), SHORT).unwrap().destination.name;
     let gone = tier.clone();
     server.operate(move |operator| operator.delete_topic(&gone)).await.unwrap();
-    // Made again before anybody looks, it could not be told from the old one.
-    logged::until_said(&[&tier, "it is missing"]).await;
+    // If it were recreated before the next refresh, the client could not tell it from the old one.
+    logged::until_said(&[&tier, "retry topic does not exist"]).await;
     send(&*publisher, Destination::new(&ours.source), Message::new("other")).await.unwrap();
     let other = take(&mut source, 1).await.remove(0);
     assert_eq!(body(&other), "other", "the rest goes on");
@@ -256,7 +256,7 @@ async fn a_tier_that_the_policy_has_no_more_is_emptied() {
     forget(&[&before]).await;
 }
 
-/// Who begins at the end of a topic means the topic, and not what waits for him.
+/// `Start::Latest` applies to the source topic, not to waiting retries.
 #[tokio::test]
 async fn what_waits_is_not_left_out_by_who_begins_at_the_end() {
     let config = config().with_partitions(1).unwrap().with_start(Start::Latest);
@@ -270,7 +270,7 @@ async fn what_waits_is_not_left_out_by_who_begins_at_the_end() {
         let mut source: Box<dyn Source> = broker.source(&ours).await.unwrap();
         let delivery = take(&mut source, 1).await.remove(0);
         assert_eq!(body(&delivery), "waits");
-        // Unsettled, it comes again.
+        // It is unsettled, so it is redelivered.
         drop(delivery);
         source.close().await.unwrap();
     }

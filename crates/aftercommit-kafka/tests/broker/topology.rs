@@ -7,7 +7,7 @@ use rdkafka::client::DefaultClientContext;
 
 use crate::support::{Topic, broker, config, count, dead, forget, operate, retries, send, subscription};
 
-/// What the topic's settings are, asked by a client of the library.
+/// Reads a topic's settings with rdkafka.
 async fn setting(topic: &str, name: &str) -> String {
     let bootstrap = xtask::services::kafka::bootstrap().unwrap();
     let client: AdminClient<DefaultClientContext> =
@@ -181,7 +181,13 @@ async fn settings_that_lose_messages_are_found() {
             Severity::Refuse,
             "compacted",
         ),
-        (&dead, [("retention.ms", "86400000")], [("retention.ms", "-1")], Severity::Warn, "vanish after 1 d"),
+        (
+            &dead,
+            [("retention.ms", "86400000")],
+            [("retention.ms", "-1")],
+            Severity::Warn,
+            "deleted after 1 d",
+        ),
         (
             &tier,
             [("cleanup.policy", "compact")],
@@ -216,7 +222,7 @@ async fn settings_that_lose_messages_are_found() {
     forget(&subscription).await;
 }
 
-/// Who has a partition of the topic reads those of the same number that lead back: beyond them is nobody.
+/// A member reads only the tier partitions that match its source partitions, so extra ones have no reader.
 #[tokio::test]
 async fn more_partitions_than_are_read_are_refused() {
     let broker = broker(config()).await;
@@ -226,7 +232,7 @@ async fn more_partitions_than_are_read_are_refused() {
     broker.declare(&subscription).await.unwrap();
     operate(move |operator| operator.add_partitions(&retry, 3)).await;
     let finding = found(&*broker, &subscription).await;
-    assert!(finding.severity == Severity::Refuse && finding.what.contains("nobody reads"), "{finding}");
+    assert!(finding.severity == Severity::Refuse && finding.what.contains("never read"), "{finding}");
     assert!(matches!(broker.declare(&subscription).await, Err(BrokerError::Topology { .. })));
     forget(&subscription).await;
 }
@@ -240,7 +246,7 @@ async fn a_topic_that_outlives_the_inbox_and_the_offsets_is_found() {
     operate(move |operator| operator.configure_topic(&topic, &[("retention.ms", "-1")])).await;
     let findings = broker.check(&subscription).await.unwrap();
     let texts: Vec<_> = findings.iter().map(|finding| finding.what.as_str()).collect();
-    assert!(texts.iter().any(|text| text.contains("inbox knows them for 7 d")), "{texts:?}");
+    assert!(texts.iter().any(|text| text.contains("inbox deduplicates them for 7 d")), "{texts:?}");
     assert!(texts.iter().any(|text| text.contains("offsets.retention.minutes")), "{texts:?}");
     assert!(findings.iter().all(|finding| finding.severity == Severity::Warn));
     forget(&subscription).await;

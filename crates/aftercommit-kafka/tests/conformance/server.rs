@@ -1,4 +1,4 @@
-//! Kafka nodes: one that the trials of a binary share, and one for each that hurts its own.
+//! Kafka nodes: one shared by a binary's tests, and a private one for each test that disrupts its broker.
 #![allow(dead_code, reason = "included by binaries of which none needs all of it")]
 
 use std::collections::VecDeque;
@@ -12,10 +12,10 @@ use aftercommit_kafka::Config;
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions, Operator, Proxied};
 
-/// More than trials run at once, two members each; a trial gives its listeners back.
+/// Enough for all concurrent tests with two members each. A test returns its listeners when it ends.
 const LISTENERS: usize = 24;
 
-/// How long anything may take that is asked of a broker, where a test does not say.
+/// The default timeout for broker requests.
 const ANSWERED: Duration = Duration::from_secs(30);
 
 pub(crate) struct Server {
@@ -25,14 +25,14 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The node that is started by the first trial that asks. It ends with this process.
+    /// The shared node, started on first use. It stops with this process.
     pub(crate) async fn shared() -> Result<Arc<Self>, BoxError> {
         static SHARED: OnceLock<Result<Arc<Server>, String>> = OnceLock::new();
         let start = || Self::start(LISTENERS).map(Arc::new);
         spawn_blocking(move || SHARED.get_or_init(start).clone().map_err(Into::into)).await?
     }
 
-    /// One that may be stopped, killed and frozen.
+    /// A private node that may be stopped, killed or frozen.
     pub(crate) async fn own() -> Result<Arc<Self>, BoxError> {
         Ok(Arc::new(spawn_blocking(|| Self::start(2)).await??))
     }
@@ -50,7 +50,7 @@ impl Server {
         self.node.bootstrap()
     }
 
-    /// Looks or acts from outside.
+    /// Runs an operation with the operator.
     pub(crate) async fn operate<T: Send + 'static>(
         self: &Arc<Self>,
         act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
@@ -59,7 +59,7 @@ impl Server {
         Ok(spawn_blocking(move || act(&server.operator)).await??)
     }
 
-    /// Does something to the node itself.
+    /// Runs an operation on the node itself.
     pub(crate) async fn does(
         self: &Arc<Self>,
         act: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
@@ -68,13 +68,13 @@ impl Server {
         Ok(spawn_blocking(move || act(&server.node)).await??)
     }
 
-    /// A way to the node with a proxy of one's own.
+    /// A route to the node through a private proxy.
     pub(crate) fn way(self: &Arc<Self>) -> Result<Way, BoxError> {
         let door = self.door()?;
         Ok(Way { proxy: Proxy::start_on(door.listener.advertised, door.behind())?, door })
     }
 
-    /// A way to the node that somebody else stands in.
+    /// A route to the node through a proxy that the caller provides.
     pub(crate) fn door(self: &Arc<Self>) -> Result<Door, BoxError> {
         let listener = self.free().pop_front().ok_or("more trials at once than listeners")?;
         Ok(Door { server: Arc::clone(self), listener })
@@ -85,8 +85,7 @@ impl Server {
     }
 }
 
-/// On a busy machine answers come later than the defaults allow: nothing could be opened then, and a publish would
-/// be open. Not for clients whose broker goes away, which would wait as long.
+/// Raises the timeouts for a busy machine. Not for clients whose broker is stopped, which would wait as long.
 pub(crate) fn with_time(config: Config) -> Config {
     config
         .with_request_timeout(ANSWERED)
@@ -94,9 +93,9 @@ pub(crate) fn with_time(config: Config) -> Config {
         .expect("settings that are allowed")
 }
 
-/// A listener of the node with a proxy before it.
+/// A listener of the node, behind a proxy.
 pub(crate) struct Way {
-    // Its port is free before another trial gets the door.
+    // Its port is released before another test gets the listener.
     proxy: Proxy,
     door: Door,
 }
@@ -111,14 +110,14 @@ impl Way {
     }
 }
 
-/// A listener of the node that clients are to reach by another port.
+/// A listener of the node that advertises another port.
 pub(crate) struct Door {
     server: Arc<Server>,
     listener: Proxied,
 }
 
 impl Door {
-    /// Where clients connect to.
+    /// The address that clients connect to.
     pub(crate) fn before(&self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.listener.advertised))
     }

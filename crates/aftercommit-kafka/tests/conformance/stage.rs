@@ -14,14 +14,14 @@ use super::server::{Server, Way};
 
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(40);
-/// Where publishes get no answer, and take as long.
+/// The deadline for publishes that get no response.
 const SHORT_DEADLINE: Duration = Duration::from_secs(10);
-/// How long a question may take.
+/// The request timeout.
 const REQUEST: Duration = Duration::from_secs(20);
-/// Longer than a busy machine makes a member silent: what is counted must not come again by itself. And so long that a
-/// publish without an answer ends first, where a quarter of it has passed since the last sign of life.
+/// Long enough that a busy machine does not expire a member and cause redeliveries, and that an unacknowledged publish
+/// times out first, even if a quarter of it has passed since the last heartbeat.
 const SESSION: Duration = Duration::from_secs(16);
-/// How often the client looks whether its session is over.
+/// How often the client checks whether its session has expired.
 const LOOK: Duration = Duration::from_secs(1);
 const LARGEST: usize = 2 << 20;
 
@@ -97,7 +97,7 @@ impl Stage for KafkaStage {
 
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError> {
         let (topic, consumer) = (subscription.source.clone(), &subscription.consumer);
-        // Whoever reads a topic reads those that messages come back through, too.
+        // A topic's consumer also reads its retry topics.
         let source = topic.split(&format!(".{consumer}.retry")).next().unwrap_or(&topic);
         let group = format!("{source}.{consumer}");
         let lag = self.server.operate(move |operator| operator.lag(&group, &topic)).await?;
@@ -113,7 +113,7 @@ impl Stage for KafkaStage {
         Hint::FirstTime
     }
 
-    /// A member that joins is given its partitions, asks where to go on and fetches.
+    /// A joining member is assigned partitions, requests their offsets and fetches.
     fn quiet(&self) -> Duration {
         Duration::from_millis(1500)
     }
@@ -122,7 +122,7 @@ impl Stage for KafkaStage {
         self.deadline
     }
 
-    /// Headers are text, and the envelope's fields travel as headers.
+    /// Headers are text, and envelope fields are stored in headers.
     fn expected(&self, sent: &Message) -> Message {
         let mut expected = sent.clone();
         let headers = std::mem::take(&mut expected.headers);
@@ -150,7 +150,7 @@ impl Stage for KafkaStage {
     }
 
     fn native(&self) -> Headers {
-        // Not the timestamp, which is shown and never sent.
+        // Excludes the timestamp, which is reported but never sent.
         let json = HeaderValue::ShortText("application/json".into());
         [("content_type".to_owned(), json)].into_iter().collect()
     }
@@ -164,8 +164,8 @@ impl Stage for KafkaStage {
         Ok(())
     }
 
-    /// A cut takes no assignment: the group waits for its member. A silence longer than the session does; the
-    /// client looks once a second whether that is over.
+    /// A cut connection keeps the assignment. Only a stall longer than the session ends it, which the client checks
+    /// once a second.
     async fn lose(&self) -> Result<(), BoxError> {
         self.take_down().await?;
         tokio::time::sleep(self.session + LOOK * 2).await;

@@ -1,43 +1,42 @@
-//! The one place where the time comes from.
+//! The wall clock that leases and delays use.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// Milliseconds since 1970 by the system's clock: SQLite has no server whose clock could be asked, and every process on
-/// one file runs on the same machine.
+/// Milliseconds since the Unix epoch. SQLite has no server clock, but all processes that share a file run on one
+/// machine.
 ///
-/// The clock may jump. Forward, leases end early: their messages are handed out again and are duplicates. Back, leases and
-/// delays would last longer by the jump; whoever reads the queue finds them within a second, by their beginning in the
-/// future, and lets them last from then on as long as they were meant to last in all.
+/// If the clock jumps forward, leases expire early and their messages are redelivered. If it jumps back, any source on
+/// the queue detects the leases and delays that start in the future within a second, and restarts them with their full
+/// duration.
 pub(crate) fn now() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     millis(since)
 }
 
-/// A duration as the tables have it.
+/// Converts a duration to the tables' unit.
 pub(crate) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Notices that the clock jumped back, by one that cannot.
+/// Detects backward jumps of the wall clock by comparing it with the monotonic clock.
 pub(crate) struct JumpDetector {
     begun: Instant,
-    /// What the clock would show at `begun`, in milliseconds; `None`: not asked yet.
+    /// The wall-clock time at `begun` in milliseconds, as last observed.
     known: Option<i64>,
     last_check: Duration,
 }
 
 impl JumpDetector {
-    /// What a clock may lose by being set right little by little.
+    /// Milliseconds of drift allowed for gradual clock adjustment.
     const TOLERANCE: i64 = 500;
-    /// Asked anew after so long in any case.
     const AT_LEAST_EVERY: Duration = Duration::from_secs(60);
 
     pub(crate) fn new() -> Self {
         Self { begun: Instant::now(), known: None, last_check: Duration::ZERO }
     }
 
-    /// Whether it is worth looking for leases and delays that begin in the future: the first time, when the clock has
-    /// jumped back, and once a minute.
+    /// Whether to check for leases and delays that start in the future: on the first call, after a backward jump, and
+    /// once a minute.
     pub(crate) fn should_check(&mut self) -> bool {
         self.observe(now(), self.begun.elapsed())
     }
@@ -46,7 +45,7 @@ impl JumpDetector {
         let found = clock - millis(steady);
         let jumped = self.known.is_none_or(|known| found < known - Self::TOLERANCE);
         let due = steady.saturating_sub(self.last_check) >= Self::AT_LEAST_EVERY;
-        // Forward as well: it may jump back to where it was.
+        // Forward jumps are tracked too, because the clock may jump back from there.
         self.known = Some(if jumped { found } else { found.max(self.known.unwrap_or(found)) });
         if jumped || due {
             self.last_check = steady;

@@ -1,4 +1,4 @@
-//! Opening connections, and bringing the tables to this program's version.
+//! Opens connections and migrates the schema.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -12,7 +12,6 @@ use crate::error::{FileError, FileFault};
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Between two tries of what was locked.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 fn options(path: &Path, busy: Duration) -> SqliteConnectOptions {
@@ -20,15 +19,15 @@ fn options(path: &Path, busy: Duration) -> SqliteConnectOptions {
         .filename(path)
         .busy_timeout(busy)
         .journal_mode(SqliteJournalMode::Wal)
-        // With less, a power cut takes back what was answered positively.
+        // With a lower level, a power failure could undo acknowledged writes.
         .synchronous(SqliteSynchronous::Full)
         .pragma("fullfsync", "1")
         .foreign_keys(true)
         .disable_statement_logging()
 }
 
-/// Makes file and tables where they are missing. Any number of processes may do so at once. SQLite does not promise to wait
-/// for every lock on the way to a write-ahead log, so what is locked is tried again until the busy timeout is over.
+/// Creates the file and tables if necessary, safely across processes. SQLite does not wait for every lock while it
+/// switches to WAL mode, so lock errors are retried until the busy timeout.
 pub(super) async fn prepare(path: &Path, busy: Duration) -> Result<(), FileError> {
     let end = Instant::now() + busy;
     loop {
@@ -56,7 +55,7 @@ async fn prepare_once(path: &Path, busy: Duration) -> Result<(), FileError> {
     Err(FileError::new(path, FileFault::Newer))
 }
 
-/// Opens a file that must be there with its tables.
+/// Opens a file that must already exist with the current schema.
 pub(super) async fn existing(path: &Path, busy: Duration) -> Result<SqliteConnection, FileError> {
     let failed = |error| FileError::of(path, error);
     let mut conn = options(path, busy).connect().await.map_err(failed)?;
@@ -70,13 +69,13 @@ pub(super) async fn existing(path: &Path, busy: Duration) -> Result<SqliteConnec
     Err(fault.map_or_else(failed, |fault| FileError::new(path, fault)))
 }
 
-/// SQLite keeps another journal, and says so only when it is asked, where it cannot map memory.
+/// SQLite silently keeps another journal mode where it cannot map shared memory.
 async fn has_wal(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     let mode: String = sqlx::query_scalar("PRAGMA journal_mode").fetch_one(conn).await?;
     Ok(mode == "wal")
 }
 
-/// Waits until the connection is closed and its locks are free. What goes wrong then cannot be mended.
+/// Waits until the connection is closed and its locks are released. An error here is not actionable.
 pub(super) async fn close(conn: SqliteConnection) {
     let _ = conn.close().await;
 }

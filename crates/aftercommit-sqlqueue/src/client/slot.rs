@@ -1,4 +1,4 @@
-//! Where a connection waits between two uses.
+//! Holds a connection between uses.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use sqlx::sqlite::SqliteConnection;
 use super::{File, open};
 use crate::error::{FileError, FileFault};
 
-/// A connection, if there is one, and which file it is open on.
+/// An idle connection, if any, and the identity of the file that it has open.
 ///
-/// It is taken out while it is used: a future that is dropped in the middle, or a runtime that ends, takes the connection
-/// with it, and nobody finds one inside a foreign transaction.
+/// The connection is taken out while in use, so a cancelled future drops it and the next user never finds an open
+/// transaction.
 #[derive(Default)]
 pub(super) struct ConnectionSlot {
     conn: Option<SqliteConnection>,
@@ -18,8 +18,8 @@ pub(super) struct ConnectionSlot {
 }
 
 impl ConnectionSlot {
-    /// The connection, opened anew if there is none or if the path leads to another file by now. A file that was moved or
-    /// deleted under an open connection can still be written, and what is written there is lost.
+    /// Takes the connection, reopening it if there is none or the path now names a different file. Writes to a moved or
+    /// deleted file would succeed and be lost.
     pub(super) async fn take(&mut self, file: &File) -> Result<SqliteConnection, FileError> {
         let gone = || FileError::new(&file.path, FileFault::Gone);
         let current = identity(&file.path);
@@ -34,7 +34,8 @@ impl ConnectionSlot {
         Ok(conn)
     }
 
-    /// Puts it back, unless the file was exchanged meanwhile: what was done may have been done to the old one.
+    /// Returns the connection. Fails if the file was replaced meanwhile, because the operation may have used the old
+    /// one.
     pub(super) fn put_back(&mut self, file: &File, conn: SqliteConnection) -> Result<(), FileError> {
         self.conn = Some(conn);
         if identity(&file.path) == self.identity {
@@ -44,7 +45,7 @@ impl ConnectionSlot {
     }
 }
 
-/// What a path leads to.
+/// A file's device and inode.
 type Identity = (u64, u64);
 
 #[cfg(unix)]
@@ -53,7 +54,7 @@ fn identity(path: &Path) -> Option<Identity> {
     path.metadata().ok().map(|found| (found.dev(), found.ino()))
 }
 
-/// Elsewhere an open file can be neither moved nor deleted.
+/// On other platforms an open file cannot be moved or deleted.
 #[cfg(not(unix))]
 fn identity(path: &Path) -> Option<Identity> {
     path.metadata().ok().map(|_| (0, 0))

@@ -1,9 +1,8 @@
-//! All SQL of this crate.
+//! All of this crate's SQL.
 //!
-//! A message is ready when `visible_at` is 0; a lease or a delay sets it to their end, and the claim that finds the end
-//! passed sets it to 0 again before it takes the oldest that are ready. So the index on `(queue, visible_at)` answers every
-//! question in the order of publishing, and the time is compared nowhere else. The envelope and the body stand in a table of
-//! their own, which is written once.
+//! A message is ready when `visible_at` is 0. A lease or delay sets it to the expiry time, and each claim resets
+//! expired rows to 0 before it takes the oldest ready ones. The index on `(queue, visible_at)` therefore serves every
+//! query in publish order. The envelope and body are in a separate table that is written once.
 
 mod claim;
 mod declare;
@@ -21,10 +20,10 @@ pub(crate) use settle::{Ack, GiveBack, Release, WriteProbe};
 
 pub use inspect::Depth;
 
-/// Names one claim: whoever holds it holds its leases.
+/// Identifies one claim, and proves ownership of its leases.
 pub(crate) type Token = [u8; 16];
 
-/// The exchange key that matches every routing key.
+/// The binding key that matches every routing key.
 pub(crate) const EVERY_KEY: &str = "#";
 
 #[cfg(test)]

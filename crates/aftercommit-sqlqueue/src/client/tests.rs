@@ -8,7 +8,7 @@ use super::*;
 use crate::SqlQueue;
 use crate::error::{FileFault, publish_error};
 
-/// Finds no room on the disk, as far as SQLite can tell; the limit ends with the connection.
+/// Simulates a full disk with a page limit, which lasts until the connection closes.
 struct TooMuch;
 
 #[async_trait]
@@ -23,7 +23,7 @@ impl Write for TooMuch {
     }
 }
 
-/// Those that share a transaction with one that finds no room do not suffer.
+/// The other writes in the same transaction still succeed.
 #[tokio::test]
 async fn a_full_disk_is_said_and_costs_the_one_that_finds_no_room() {
     let folder = tempfile::tempdir().unwrap();
@@ -42,5 +42,5 @@ async fn a_full_disk_is_said_and_costs_the_one_that_finds_no_room() {
     let error = publish_error(to, full);
     assert!(matches!(error, PublishError::Unknown { .. }) && error.is_retryable(), "{error:?}");
     let text = error.to_string();
-    assert!(text.contains("queue.db") && text.contains("disk is full; make room"), "{text}");
+    assert!(text.contains("queue.db") && text.contains("disk is full; free some space"), "{text}");
 }

@@ -1,4 +1,4 @@
-//! Writing: what waits at the same time shares one transaction and one sync of the disk.
+//! Group commit: concurrent writes share one transaction and one disk sync.
 
 use std::sync::{Arc, PoisonError};
 
@@ -10,26 +10,26 @@ use super::slot::ConnectionSlot;
 use super::{File, open};
 use crate::error::{FileError, FileFault};
 
-/// The most that share a transaction: other processes wait meanwhile.
+/// The maximum number of writes per transaction. Other processes wait for the lock meanwhile.
 const MAX_JOBS: usize = 100;
 
-/// Something to be written. It may be run more than once, each time in another transaction.
+/// A write operation. It may run more than once, each time in a new transaction.
 #[async_trait]
 pub(crate) trait Write: Send + 'static {
     type Answer: Send;
 
-    /// Whether it need not be done any more when nobody waits for its answer.
+    /// Whether to skip the write if its caller is no longer waiting.
     const NEEDS_LISTENER: bool = false;
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<Self::Answer, sqlx::Error>;
 
-    /// Whether the answer means that a message may be visible that was not.
+    /// Whether this result means that a message may have become visible.
     fn makes_visible(_answer: &Self::Answer) -> bool {
         false
     }
 }
 
-/// A [`Write`] with its answer, without their types.
+/// A type-erased [`Write`] and its result.
 #[async_trait]
 pub(super) trait Job: Send {
     fn is_wanted(&self) -> bool;
@@ -64,27 +64,27 @@ impl<W: Write + Sync> Job for Waiting<W> {
         let answer = match (outcome, answer) {
             (Ok(()), Some(answer)) => Ok(answer),
             (Err(error), _) => Err(error),
-            // A job that was not run has no good outcome; its listener hears that it was dropped.
+            // The job never ran. Dropping the sender reports that to the caller.
             (Ok(()), None) => return,
         };
-        // Whoever asked may be gone.
+        // The caller may have been cancelled.
         let _ = listener.send(answer);
     }
 }
 
-/// A transaction that failed, and whether that was before anything could be committed.
+/// A failed transaction. `rolled_back` means that it failed before `COMMIT`.
 struct Failed {
     error: FileError,
     rolled_back: bool,
 }
 
 impl File {
-    /// Writes and waits until it is on the disk. Once asked for it is done, or not, whether or not this is waited for.
+    /// Writes and waits for the disk sync. Cancelling does not abort a write that has started.
     pub(crate) async fn write<W: Write + Sync>(self: &Arc<Self>, write: W) -> Result<W::Answer, FileError> {
         let (listener, answer) = oneshot::channel();
         let job = Box::new(Waiting { write, answer: None, listener });
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push_back(job);
-        // A task of its own: nobody who drops a future may leave a transaction open.
+        // A separate task, so that cancelling the caller cannot leave a transaction open.
         tokio::spawn(Arc::clone(self).drain());
         answer.await.unwrap_or_else(|_| Err(FileError::new(&self.path, FileFault::Interrupted)))
     }
@@ -98,7 +98,7 @@ impl File {
         };
         jobs.retain(|job| job.is_wanted());
         match self.transaction(&mut slot, &mut jobs).await {
-            // One of them may be too much for the disk, or for SQLite: the others shall not suffer.
+            // One job may be too large for the disk or for SQLite. Retry separately, so that the others succeed.
             Err(failed)
                 if failed.rolled_back && jobs.len() > 1 && failed.error.may_be_caused_by_one_job() =>
             {
@@ -137,13 +137,13 @@ impl File {
             },
             Err(error) => (error, true),
         };
-        // Rolls back what is open.
+        // Closing rolls back the transaction.
         open::close(conn).await;
         Err(Failed { error: FileError::of(&self.path, error), rolled_back })
     }
 }
 
-/// Write intent at once: a transaction that reads first and writes later is refused without waiting.
+/// Takes the write lock immediately: upgrading a read transaction would fail without waiting.
 async fn run_jobs(conn: &mut SqliteConnection, jobs: &mut [Box<dyn Job>]) -> Result<(), sqlx::Error> {
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut *conn).await?;
     for job in jobs {
@@ -153,7 +153,6 @@ async fn run_jobs(conn: &mut SqliteConnection, jobs: &mut [Box<dyn Job>]) -> Res
 }
 
 impl FileError {
-    /// Whether one of several that share a transaction may be to blame.
     const fn may_be_caused_by_one_job(&self) -> bool {
         matches!(self.fault, FileFault::Full | FileFault::Other)
     }

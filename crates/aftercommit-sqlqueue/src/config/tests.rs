@@ -40,7 +40,7 @@ fn what_cannot_work_is_named() {
     assert!(refused("sqlqueue:q.db?poll=soon").contains("whole number"));
     for key in ["visibility", "poll", "busy_timeout", "publish_deadline", "max_message_size"] {
         assert!(refused(&format!("sqlqueue:q.db?{key}=0")).contains("must not be 0"), "{key}");
-        assert!(refused(&format!("sqlqueue:q.db?{key}={}", u64::MAX)).contains("the most is"), "{key}");
+        assert!(refused(&format!("sqlqueue:q.db?{key}={}", u64::MAX)).contains("the maximum is"), "{key}");
     }
     let short = Config::at("q.db").unwrap().with_visibility(Duration::from_millis(99));
     assert!(matches!(short, Err(ConfigError::TooSmall { .. })));

@@ -1,4 +1,4 @@
-//! URLs as configuration.
+//! Parses queue URLs.
 
 use std::time::Duration;
 
@@ -7,16 +7,18 @@ use percent_encoding::percent_decode_str;
 
 use super::Config;
 
-const WHAT: &str = "the queue's URL";
+const WHAT: &str = "the queue URL";
 
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     let rest = text.strip_prefix("sqlqueue:").or_else(|| text.strip_prefix("sqlite:"));
     let rest = rest.ok_or_else(|| invalid("it must start with sqlqueue: or sqlite:"))?;
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
     let path = match path.strip_prefix("//") {
-        // What would stand between the second and the third slash is a host.
+        // Anything between the second and third slash would be a host.
         Some(absolute) if absolute.starts_with('/') => absolute,
-        Some(_) => return Err(invalid("write sqlqueue:path or sqlqueue:///absolute/path")),
+        Some(_) => {
+            return Err(invalid("a host is not allowed; use sqlqueue:path or sqlqueue:///absolute/path"));
+        }
         None => path,
     };
     let mut config = Config::at(decoded(path)?)?;
@@ -44,7 +46,7 @@ fn set(config: Config, key: &str, value: &str) -> Result<Config, ConfigError> {
 }
 
 fn number(what: &'static str, value: &str) -> Result<u64, ConfigError> {
-    value.parse().map_err(|_| ConfigError::Invalid { what, reason: "it is not a whole number".to_owned() })
+    value.parse().map_err(|_| ConfigError::Invalid { what, reason: "expected a whole number".to_owned() })
 }
 
 fn decoded(text: &str) -> Result<String, ConfigError> {

@@ -1,13 +1,13 @@
-//! How long a source waits before it looks again.
+//! The backoff between polls of an idle queue.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The pause after something came; it doubles while nothing does.
+/// The interval after a message was found. It doubles with each empty poll.
 const FIRST: Duration = Duration::from_millis(20);
 
-/// Ends early at a change of this process. Those of other processes are found by looking.
+/// A write by this process ends the wait early. Writes by other processes are found only by polling.
 pub(super) struct PollBackoff {
     changes: watch::Receiver<u64>,
     next: Duration,
@@ -18,21 +18,21 @@ impl PollBackoff {
         Self { changes, next: FIRST }
     }
 
-    /// To be called before each look, so that no change falls between the look and the wait.
+    /// Call before each poll, so that a change between the poll and the wait is not missed.
     pub(super) fn begin_poll(&mut self) {
         self.changes.mark_unchanged();
     }
 
-    /// Something came, so more may.
+    /// Resets the backoff.
     pub(super) const fn found(&mut self) {
         self.next = FIRST;
     }
 
-    /// Waits for a change since the last look, or for as long as the pause has grown.
+    /// Waits for a change since the last poll, or for the current interval.
     pub(super) async fn wait(&mut self, longest: Duration) {
         let backoff = self.next.min(longest);
         self.next = (self.next * 2).min(longest);
-        // Whether time passed or something changed, it is looked again; the sender lives as long as the file.
+        // A timeout and a change both lead to another poll. The sender lives as long as the file.
         drop(tokio::time::timeout(backoff, self.changes.changed()).await);
     }
 }

@@ -1,4 +1,4 @@
-//! Looking, and claiming if there is something.
+//! Polls a queue and claims its ready messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use crate::client::clock::millis;
 use crate::client::table::{self, Claim, Claimed, Lease, QueueStatus};
 use crate::error::FileError;
 
-/// What a fetch came back with.
 pub(super) enum Fetched {
     Some(Vec<(Lease, Claimed)>),
     Nothing,
@@ -20,7 +19,7 @@ pub(super) enum Fetched {
     NotClaimed(FileError),
 }
 
-/// One queue as a source looks at it.
+/// Fetches from one queue.
 pub(super) struct Fetch {
     pub(super) file: Arc<File>,
     queue: String,
@@ -41,7 +40,7 @@ impl Fetch {
         self.file.read(move |conn| Box::pin(async move { table::status(conn, &queue).await })).await
     }
 
-    /// Reads first: a look takes no lock, and an idle queue costs nobody anything.
+    /// Reads before claiming, so that polling an idle queue takes no write lock.
     pub(super) async fn run(self: Arc<Self>, limit: usize) -> Fetched {
         let status = match self.status().await {
             Ok(Some(status)) if status.has_ready => status,
@@ -53,7 +52,7 @@ impl Fetch {
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let claim = Claim { queue: status.queue, token, limit, visibility: millis(self.visibility) };
         match self.file.write(claim).await {
-            // Another process was quicker.
+            // Another process claimed them first.
             Ok(claimed) if claimed.is_empty() => Fetched::Nothing,
             Ok(claimed) => {
                 let lease = |claimed: &Claimed| Lease { position: claimed.position, token };

@@ -1,5 +1,4 @@
-//! Whether a source works, from what its reads and its writes say apart: a file that can be read and not written is down,
-//! and a read that works again says nothing of writing.
+//! A source's health. Reads and writes are tracked separately: a readable file may still be unwritable.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -22,7 +21,7 @@ struct State {
 }
 
 impl SourceHealth {
-    /// Up: a source is opened on what was just read.
+    /// Starts as up, because the queue was read just before the source was opened.
     pub(super) fn new(queue: &str) -> Self {
         let signal = Signal::new("source", "opening");
         signal.set_up();
@@ -33,7 +32,7 @@ impl SourceHealth {
         self.signal.clone()
     }
 
-    /// What a fetch says: one that found nothing to claim has not written.
+    /// Records the result of a fetch. An empty fetch does not show whether writes work.
     pub(super) fn observe(&self, fetched: &Fetched) {
         match fetched {
             Fetched::Some(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
@@ -44,7 +43,7 @@ impl SourceHealth {
         }
     }
 
-    /// Whether the queue is there.
+    /// Records the result of a read: whether the queue exists, or the error.
     pub(super) fn read(&self, found: &Result<bool, FileError>) {
         let reading = match found {
             Ok(true) => None,
@@ -78,12 +77,12 @@ impl SourceHealth {
         match (self.signal.is_up(), reason) {
             (was_up, Some(reason)) => {
                 if was_up && !state.ended {
-                    tracing::warn!(queue = self.queue, reason, "the source is down");
+                    tracing::warn!(queue = self.queue, reason, "the source is unavailable");
                 }
                 self.signal.set_down(reason);
             }
             (false, None) => {
-                tracing::info!(queue = self.queue, "the source is up again");
+                tracing::info!(queue = self.queue, "the source is available again");
                 self.signal.set_up();
             }
             (true, None) => {}

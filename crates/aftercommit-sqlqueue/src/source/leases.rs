@@ -1,4 +1,4 @@
-//! What a source has out.
+//! Tracks the leases that a source holds.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::client::table::{Claimed, Lease, Token};
 
-/// A lease in somebody's hands.
+/// The lease of one delivery.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
     lease: Lease,
@@ -30,7 +30,7 @@ impl Held {
 struct InFlight {
     token: Token,
     lost: Arc<AtomicBool>,
-    /// Set when the acker was dropped: the lease is not renewed and its place is free when it ends.
+    /// Set when the acker was dropped: the lease is no longer renewed, and its slot is freed when it expires.
     ends: Option<Instant>,
 }
 
@@ -53,7 +53,7 @@ impl Leases {
         self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many may be claimed now.
+    /// How many more messages may be claimed.
     pub(super) fn free_slots(&self) -> usize {
         self.prefetch.saturating_sub(self.lock().len())
     }
@@ -62,7 +62,7 @@ impl Leases {
         self.free_slots.notified().await;
     }
 
-    /// Takes what was claimed. A message that is still out under another claim is known to be lost there.
+    /// Adds claimed messages. An earlier lease on the same message is marked as lost.
     pub(super) fn put(&self, claims: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
         let mut in_flight = self.lock();
         let put = claims.into_iter().map(|(lease, claimed)| {
@@ -76,19 +76,18 @@ impl Leases {
         put.collect()
     }
 
-    /// What is to be renewed.
     pub(super) fn to_renew(&self) -> Vec<Lease> {
         let in_flight = self.lock();
         let active = in_flight.iter().filter(|(_, in_flight)| in_flight.ends.is_none());
         active.map(|(&position, in_flight)| Lease { position, token: in_flight.token }).collect()
     }
 
-    /// Everything that is unsettled, dropped or not.
+    /// All unsettled leases, including abandoned ones.
     pub(super) fn all(&self) -> Vec<Lease> {
         self.lock().iter().map(|(&position, in_flight)| Lease { position, token: in_flight.token }).collect()
     }
 
-    /// Takes out what is no longer ours.
+    /// Removes these leases and marks them as lost.
     pub(super) fn lose(&self, lost: &[Lease]) {
         for lease in lost {
             self.remove_with(*lease, |in_flight| in_flight.lost.store(true, Ordering::Relaxed));
@@ -109,7 +108,7 @@ impl Leases {
         }
     }
 
-    /// Nobody can settle it any more.
+    /// Stops renewing a lease whose acker was dropped.
     pub(crate) fn abandon(&self, lease: Lease) {
         let mut in_flight = self.lock();
         if let Some(in_flight) =
@@ -119,7 +118,7 @@ impl Leases {
         }
     }
 
-    /// Frees the places of abandoned leases that have ended.
+    /// Frees the slots of abandoned leases that have expired.
     pub(super) fn expire_abandoned(&self) {
         let now = Instant::now();
         let mut in_flight = self.lock();

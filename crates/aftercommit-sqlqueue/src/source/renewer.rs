@@ -1,4 +1,4 @@
-//! What a source does whether or not anybody waits for a message: renewing leases, and looking whether the file works.
+//! A source's background task: renews leases and checks the file's health, whether or not `recv` is being called.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::client::clock::{JumpDetector, millis};
 use crate::client::table::{Renew, ResetClock, WriteProbe, starts_in_future};
 use crate::error::FileError;
 
-/// The longest pause between two looks.
+/// The maximum interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct LeaseRenewer {
@@ -22,7 +22,7 @@ pub(super) struct LeaseRenewer {
 }
 
 impl LeaseRenewer {
-    /// Until it is aborted.
+    /// Runs until it is aborted.
     pub(super) async fn run(self) {
         let third = self.fetch.visibility() / 3;
         let mut renewed = Instant::now();
@@ -32,14 +32,14 @@ impl LeaseRenewer {
             tokio::time::sleep(CHECK_INTERVAL.min(third / 2)).await;
             self.leases.expire_abandoned();
             let due = renewed.elapsed() >= third;
-            // What failed is tried again at the next look, not a third later.
+            // A failed renewal is retried at the next check, not a whole renewal interval later.
             if due && self.renew().await {
                 renewed = Instant::now();
             } else if self.health.cannot_write() {
                 let tried = self.fetch.file.write(WriteProbe).await;
                 self.health.wrote(&tried);
             }
-            // Until it could be looked into.
+            // Stays set until a check succeeds.
             check_clock |= detector.should_check();
             let found = self.check(check_clock).await;
             check_clock &= found.is_err();
@@ -64,8 +64,8 @@ impl LeaseRenewer {
         }
     }
 
-    /// Whether the queue is there. If the clock may have jumped back, which takes a look at everything that is leased or
-    /// delayed, that is put right on the way.
+    /// Returns whether the queue exists. With `check_clock`, also scans its leases and delays for a backward clock
+    /// jump.
     async fn check(&self, check_clock: bool) -> Result<bool, FileError> {
         let Some(status) = self.fetch.status().await? else { return Ok(false) };
         if !check_clock {
@@ -77,7 +77,7 @@ impl LeaseRenewer {
             .await?;
         if jumped {
             let mended = file.write(ResetClock { queue: status.queue }).await?;
-            tracing::warn!(mended, "the clock has jumped back: leases and delays begin anew");
+            tracing::warn!(mended, "the system clock jumped back; restarted the affected leases and delays");
         }
         Ok(true)
     }

@@ -34,7 +34,7 @@ async fn nothing_of_an_envelope_is_lost() {
     ack(delivery).await.unwrap();
 }
 
-/// A row that another program wrote is handed out, whatever it says.
+/// A row written by another program is delivered, whatever it contains.
 #[tokio::test]
 async fn rows_of_others_break_nothing() {
     let world = World::new().await;

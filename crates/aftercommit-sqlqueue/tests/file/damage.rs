@@ -1,5 +1,5 @@
-//! Files that are damaged, cut off, or somebody else's: said with the path and what to do, and what a restored one holds
-//! comes.
+//! Damaged, truncated and foreign files: the error names the path and the fix, and a restored file's messages are
+//! delivered.
 
 use std::fs;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::support::{World, ack, body, take, until, until_up};
 
 const MESSAGES: usize = 50;
 
-/// With so many messages in the file itself, and its log empty.
+/// With this many messages in the main file and an empty WAL.
 async fn filled() -> World {
     let world = World::new().await;
     for number in 0..MESSAGES {
@@ -23,7 +23,7 @@ async fn filled() -> World {
     world
 }
 
-/// Puts these bytes in the file's place, as a restored copy is.
+/// Replaces the file with these bytes, as restoring a backup does.
 fn replace(world: &World, bytes: &[u8]) {
     let copy = world.folder.path().join("copy");
     fs::write(&copy, bytes).unwrap();

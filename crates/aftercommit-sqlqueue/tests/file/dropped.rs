@@ -1,4 +1,4 @@
-//! Futures that are dropped in the middle.
+//! Cancellation of futures.
 
 use std::collections::HashSet;
 use std::future::poll_fn;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::support::{PATIENCE, World, ack, body};
 
-/// Drops a future that has been polled so often and is not done. Answers whether it was.
+/// Polls a future this many times and drops it. Returns whether it completed.
 async fn polled<T>(times: usize, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let mut count = 0;
@@ -24,7 +24,7 @@ async fn polled<T>(times: usize, future: impl Future<Output = T>) -> Option<T> {
         }
     });
     let done = done.await;
-    // What goes on behind it goes on.
+    // Lets its background task make progress.
     tokio::task::yield_now().await;
     done
 }
@@ -83,7 +83,7 @@ async fn publishes_are_there_once_or_not_at_all_and_harm_no_other() {
     assert!(answered.iter().all(|number| there.contains(number)), "an answered publish is not there");
 }
 
-/// A settlement that was asked for is made, or the message comes again; its neighbours are not touched.
+/// A cancelled settlement either takes effect or leads to a redelivery. Other messages are unaffected.
 #[tokio::test]
 async fn settlements_take_effect_or_not_and_touch_no_neighbour() {
     let world = World::new().await;

@@ -50,7 +50,7 @@ async fn a_lock_that_is_held_too_long_is_said_and_nothing_is_lost() {
     assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
     let text = error.to_string();
     assert!(text.contains("queue.db") && text.contains("write lock"), "{text}");
-    // Reading goes on, and looking is not refused.
+    // Reads still succeed.
     assert_eq!(world.total().await, 1);
     tokio::select! {
         batch = source.recv(1) => panic!("nothing should have come, and {batch:?} did"),
@@ -64,7 +64,7 @@ async fn a_lock_that_is_held_too_long_is_said_and_nothing_is_lost() {
     assert_eq!(world.total().await, 1, "the second was told to be unknown, and is not there");
 }
 
-/// Without a message to claim: found by trying.
+/// With no message to claim, a write probe detects it.
 #[tokio::test]
 async fn a_source_that_could_not_write_finds_out_when_it_can() {
     let world = World::with(|config| config.with_busy_timeout(Duration::from_millis(100)).unwrap()).await;
@@ -95,8 +95,7 @@ async fn what_is_no_database_is_refused_by_name() {
     assert!(error.to_string().contains("nowhere/queue.db"), "{error}");
 }
 
-/// The folder is exchanged for one with a damaged file, and back, as by another mount. With its log: the file alone would
-/// be without what is only in there.
+/// Swaps the directory for one with a damaged file and back, as a remount would. The WAL must move with the file.
 #[tokio::test]
 async fn a_damaged_file_is_said_and_a_restored_one_is_read_on() {
     let world = World::new().await;
@@ -124,7 +123,7 @@ async fn a_damaged_file_is_said_and_a_restored_one_is_read_on() {
     world.send(&["next"]).await;
 }
 
-/// A file that is deleted under its users can still be written, and nobody may be told that it is kept.
+/// A deleted file can still be written, but no such write may be acknowledged.
 #[tokio::test]
 async fn a_deleted_file_takes_no_message() {
     let world = World::new().await;
@@ -136,7 +135,7 @@ async fn a_deleted_file_takes_no_message() {
     until("the source is down", || source.health().reason().is_some_and(|reason| reason.contains("gone")))
         .await;
     assert!(!world.path().exists(), "only connecting makes a file");
-    // Who connects begins anew, and everybody goes on with that.
+    // A new connection creates an empty file, which all users then share.
     let anew = SqlQueue::connect(Config::at(world.path()).unwrap()).await.unwrap();
     anew.declare(&world.subscription).await.unwrap();
     world.send(&["3"]).await;
@@ -144,8 +143,8 @@ async fn a_deleted_file_takes_no_message() {
     until_up(&source.health()).await;
 }
 
-/// SQLite deletes the log by its name when the last connection to a file is closed, unless the file was moved: we stand on
-/// that, since the log there may be that of a new file, with what is only in it.
+/// SQLite deletes the WAL by name when a file's last connection closes, unless the file was moved. We rely on that
+/// exception, because the WAL at that path may belong to a new file.
 #[tokio::test]
 async fn the_log_of_a_file_that_took_its_place_is_left_alone() {
     let world = World::new().await;
@@ -161,7 +160,7 @@ async fn the_log_of_a_file_that_took_its_place_is_left_alone() {
         .await
         .unwrap();
     until("the source is down", || {
-        source.health().reason().is_some_and(|reason| reason.contains("no tables"))
+        source.health().reason().is_some_and(|reason| reason.contains("no queue tables"))
     })
     .await;
     world.publish(Message::new("2")).await.unwrap_err();

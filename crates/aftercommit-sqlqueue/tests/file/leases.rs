@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use crate::support::{VISIBILITY, World, ack, body, take, until, until_depth};
 
-/// Until its lease was renewed more than once. The timeout is much longer than a busy machine lets a renewal wait.
+/// Holds a lease across several renewals. The timeout far exceeds any renewal delay on a busy machine.
 #[tokio::test]
 async fn a_long_handler_keeps_its_message() {
     let visibility = Duration::from_secs(15);
@@ -28,7 +28,7 @@ async fn a_long_handler_keeps_its_message() {
     assert_eq!(world.total().await, 0);
 }
 
-/// As after a freeze: somebody else has it by now.
+/// As after a freeze: another source has claimed the message.
 #[tokio::test]
 async fn a_lease_that_was_taken_over_is_lost_and_settles_nothing() {
     let world = World::new().await;
@@ -36,7 +36,7 @@ async fn a_lease_that_was_taken_over_is_lost_and_settles_nothing() {
     let mut source = world.source().await;
     let (one, two) = (take(&mut source).await, take(&mut source).await);
     world.tamper("UPDATE aftercommit_queue_messages SET token = zeroblob(16)").await;
-    // Before the source knows, the table decides.
+    // The table decides even before the source notices.
     assert!(matches!(ack(one).await, Err(SettleError::Lost { .. })));
     until("the source has found out at its next renewal", || two.is_lost()).await;
     assert!(matches!(two.give_back(Redelivery::Now).await, Err(SettleError::Lost { .. })));
@@ -56,7 +56,7 @@ async fn a_delivery_that_is_dropped_comes_again_while_its_source_lives() {
     ack(again).await.unwrap();
 }
 
-/// What is dropped takes its place of the prefetch until its lease ends, and not longer.
+/// A dropped delivery occupies its prefetch slot exactly until its lease expires.
 #[tokio::test]
 async fn dropped_deliveries_do_not_use_up_the_prefetch() {
     let world = World::new().await;
@@ -85,7 +85,7 @@ async fn closing_gives_back_at_once_and_what_waits_keeps_waiting() {
     assert_eq!(body(&take(&mut source).await), b"out");
 }
 
-/// A dead process's lease and a delay, both of them begun an hour in the future.
+/// A crashed process's lease and a delay, both starting an hour in the future.
 #[tokio::test]
 async fn a_clock_that_jumped_back_blocks_nothing_for_longer() {
     let world = World::new().await;
@@ -106,7 +106,7 @@ async fn a_clock_that_jumped_back_blocks_nothing_for_longer() {
     }
 }
 
-/// Due ones go back to their old places.
+/// Due messages return to their original order.
 #[tokio::test]
 async fn what_is_due_comes_in_the_order_of_publishing() {
     let world = World::new().await;

@@ -1,4 +1,4 @@
-//! What a queue in a file has of its own: leases, the clock, and what can be wrong with the file.
+//! Behaviour specific to the file queue: leases, the clock and file faults.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod contents;

@@ -43,7 +43,7 @@ impl World {
         self.folder.path().join("queue.db")
     }
 
-    /// A connection that is not the queue's, as another process has it.
+    /// A separate connection, like another process's.
     pub(crate) async fn foreign(&self) -> SqliteConnection {
         SqliteConnectOptions::new().filename(self.path()).connect().await.unwrap()
     }
@@ -68,7 +68,7 @@ impl World {
         self.queue.source(&self.subscription).await.unwrap()
     }
 
-    /// Until when the lease of the only message lasts, in milliseconds.
+    /// The lease expiry of the only message, in milliseconds.
     pub(crate) async fn lease(&self) -> i64 {
         let lease = sqlx::query_scalar("SELECT visible_at FROM aftercommit_queue_messages");
         lease.fetch_one(&mut self.foreign().await).await.unwrap()
@@ -93,7 +93,7 @@ pub(crate) fn body(delivery: &Delivery) -> &[u8] {
     delivery.message.body.as_deref().unwrap_or_default()
 }
 
-/// Waits until a source is up; its last reason is the failure's text.
+/// Waits until a source is up, or fails with its last health reason.
 pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
     let end = Instant::now() + PATIENCE;
     while let Some(reason) = health.reason() {
@@ -110,7 +110,7 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// Waits until what is in the queue is so.
+/// Waits until the queue has this depth.
 pub(crate) async fn until_depth(world: &World, holds: impl Fn(Depth) -> bool) {
     let end = Instant::now() + PATIENCE;
     loop {

@@ -1,5 +1,5 @@
-//! A consumer from a queue file into an inbox file that gets into trouble while it runs: it pauses and says why, no attempt
-//! is spent, nothing is given up on, and everything is applied once when the trouble is over.
+//! The inbox file fails under a running consumer: it pauses and reports why, spends no attempt, dead-letters nothing,
+//! and applies every message once after recovery.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_secs(120);
 const MESSAGES: usize = 20;
 
-/// No unique key of effects: it would hide an inbox that does not work. An attempt is forgotten when its message is applied
-/// after all, so the triggers keep it. A start that is counted is none.
+/// Effects have no unique key, which would hide a broken inbox. Triggers preserve attempts, which are deleted on
+/// success. A counted start is not an attempt.
 const TABLES: &str =
     "CREATE TABLE effects (id TEXT NOT NULL, body BLOB); CREATE TABLE spent (id TEXT NOT NULL); \
     CREATE TABLE filler AS SELECT zeroblob(4000000) AS filler; \
@@ -124,7 +124,7 @@ impl World {
         self.queue.depth("orders").await.unwrap().total()
     }
 
-    /// Waits until all is applied, and looks at what that cost.
+    /// Waits until everything is applied, and checks the cost.
     async fn ends_well(&self, running: Running) {
         until("an empty queue", async || self.left().await == 0).await;
         running.shut_down();
@@ -144,7 +144,7 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     }
 }
 
-/// Waits until consumption has paused and says these words.
+/// Waits until consumption has paused with these words in the reason.
 async fn says(running: &Running, words: &[&str]) {
     let health = running.health();
     until(&format!("it says {words:?}"), async || {
@@ -166,7 +166,7 @@ async fn a_full_disk() {
     let running = world.start_with(store, business.clone()).await;
     world.publish().await;
     says(&running, &["disk is full"]).await;
-    // More often than a handler is believed that ends its connection each time.
+    // More often than the limit for a handler that breaks its connection every time.
     until("it is tried often", async || business.calls.load(Ordering::SeqCst) >= 9).await;
     says(&running, &["disk is full"]).await;
     assert_eq!(world.number("SELECT count(*) FROM effects").await, 0);
@@ -197,7 +197,7 @@ async fn a_file_that_is_moved_away() {
     world.ends_well(running).await;
 }
 
-/// Longer than the busy timeout: what waits is run again, in the end given back for a second.
+/// Longer than the busy timeout: waiting messages are retried, and finally released for a second.
 #[tokio::test]
 async fn a_lock_that_is_held_for_long() {
     let world = World::new().await;
@@ -210,7 +210,7 @@ async fn a_lock_that_is_held_for_long() {
     world.ends_well(running).await;
 }
 
-/// Pages of the inbox's table; the schema can be read, so that a start does not find it out.
+/// Damages the inbox table's pages only. The schema stays readable, so startup does not detect it.
 #[tokio::test]
 async fn a_damaged_file_and_a_restored_one() {
     let world = World::new().await;

@@ -59,7 +59,7 @@ pub(crate) async fn on_a_full_disk(folder: &Path) {
     assert!(matches!(error, PublishError::Unknown { .. }) && error.is_retryable(), "{error:?}");
     let text = error.to_string();
     assert!(
-        text.contains("queue.db") && text.contains("disk is full") && text.contains("make room"),
+        text.contains("queue.db") && text.contains("disk is full") && text.contains("free some space"),
         "{text}"
     );
     assert_eq!(queue.depth("orders").await.unwrap().total(), kept, "what was answered, and no more");
@@ -80,6 +80,6 @@ pub(crate) async fn on_a_read_only_disk(folder: &Path) {
     for name in ["new.db", "there.db"] {
         let error = SqlQueue::connect(config(&folder.join(name))).await.unwrap_err();
         let text = error.to_string();
-        assert!(text.contains(name) && text.contains("right"), "{text}");
+        assert!(text.contains(name) && text.contains("permission"), "{text}");
     }
 }

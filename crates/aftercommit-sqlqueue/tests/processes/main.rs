@@ -1,5 +1,5 @@
-//! Several real processes on one file: killed, frozen, in each other's way; and disks that are full or read-only. The
-//! processes are this program again, in the roles of [`roles`].
+//! Real processes that share one file and are killed, frozen or contending; and full or read-only disks. The processes
+//! are this binary, in the roles of [`roles`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod disks;

@@ -66,14 +66,14 @@ impl Handler<SqliteInbox> for Business {
     async fn handle(&self, db: &mut SqliteConnection, message: &Message) -> Result<Handled, Failure> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
-        // Reads before it writes: without write intent at BEGIN that is refused at once when somebody wrote meanwhile.
+        // Reads before it writes, which fails at once after a concurrent write unless `BEGIN` took the write lock.
         let _: i64 = sqlx::query_scalar("SELECT count(*) FROM effects").fetch_one(&mut *db).await?;
         sqlx::query("INSERT INTO effects (id) VALUES (?1)").bind(id).execute(&mut *db).await?;
         Ok(Handled::Applied)
     }
 }
 
-/// A real consumer. Ends by being killed; a delay of its script ends when it is told.
+/// A real consumer. Runs until it is killed; a scripted delay ends on request.
 async fn worker(file: PathBuf, inbox: PathBuf, script: Script, business: Business) {
     let queue = Arc::new(SqlQueue::connect(config(&file)).await.unwrap());
     let store = SqliteInbox::open(inbox, SqliteInboxOptions::default()).await.unwrap();
@@ -85,7 +85,7 @@ async fn worker(file: PathBuf, inbox: PathBuf, script: Script, business: Busines
         println!("committed");
         told().await;
         script.release();
-        // The point behind the call: it was answered.
+        // The point after the call has returned.
         while !script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Ack, Side::After)) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -98,7 +98,7 @@ async fn worker(file: PathBuf, inbox: PathBuf, script: Script, business: Busines
     }
 }
 
-/// Says a number whenever it is told to.
+/// Prints a number on request.
 async fn tells(what: &str, number: &AtomicUsize) {
     loop {
         told().await;
@@ -106,7 +106,7 @@ async fn tells(what: &str, number: &AtomicUsize) {
     }
 }
 
-/// What an operator's tools do to the inbox all the time: delete what is old, forget attempts, look.
+/// Continuously prunes, clears attempts and inspects the inbox, as an operator's tools would.
 async fn pruner(inbox: &Path) {
     const OLD: &str = "DELETE FROM inbox_messages WHERE processed_at < '2000-01-01'";
     let options = SqliteInboxOptions::default().busy_timeout(BUSY);
@@ -142,7 +142,7 @@ async fn locker(inbox: &Path) {
     println!("free");
 }
 
-/// Publishes without end, ten at a time, and says each id whose publish was answered.
+/// Publishes indefinitely, ten at a time, and prints each acknowledged id.
 async fn producer(file: PathBuf) {
     let queue = SqlQueue::connect(config(&file)).await.unwrap();
     let publisher = queue.publisher().await.unwrap();
@@ -160,7 +160,7 @@ async fn producer(file: PathBuf) {
     }
 }
 
-/// Takes one message, is frozen, and finds out what became of it.
+/// Takes one message, is frozen, and reports what happened to it.
 async fn holder(file: PathBuf) {
     let queue = SqlQueue::connect(config(&file)).await.unwrap();
     let mut source = queue.source(&subscription()).await.unwrap();

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::Done;
 use crate::world::{BUSY, PATIENCE, Process, World, config, subscription, until};
 
-/// Three times a worker is killed with deliveries out; what it had not settled comes again to the next one.
+/// A worker is killed three times with deliveries in flight; the next one receives what was unsettled.
 pub(crate) async fn killed() -> Done {
     let world = World::new().await;
     world.publish(0..3000).await;
@@ -30,8 +30,8 @@ pub(crate) async fn killed() -> Done {
     Ok(())
 }
 
-/// Producers and consumers are killed in the middle of whatever they do, twelve times in all: every publish that was
-/// answered is there, and has one effect.
+/// Producers and consumers are killed twelve times at arbitrary points. Every acknowledged publish has exactly one
+/// effect.
 pub(crate) async fn killed_anywhere() -> Done {
     let world = World::new().await;
     let mut answered = Vec::new();
@@ -52,7 +52,7 @@ pub(crate) async fn killed_anywhere() -> Done {
     for producer in producers {
         answered.extend(producer.kill_and_hear().await);
     }
-    // A line that was cut off by the kill is no answer that anybody heard.
+    // A line truncated by the kill does not count as an acknowledgement.
     answered.retain(|id| id.split('-').count() == 3 && id.split('-').all(|part| !part.is_empty()));
     world.until_empty().await;
     let effects = world.ids().await;
@@ -64,7 +64,7 @@ pub(crate) async fn killed_anywhere() -> Done {
     Ok(())
 }
 
-/// Frozen after its commit and before its ack, until somebody else had the message and knew it.
+/// Frozen between its commit and its ack, until another consumer has discarded the message as a duplicate.
 pub(crate) async fn frozen() -> Done {
     let world = World::new().await;
     let mut hesitant = world.start("hesitant");
@@ -100,8 +100,8 @@ pub(crate) async fn lost() -> Done {
     Ok(())
 }
 
-/// Two consumers on one inbox, whose handlers read before they write; somebody prunes all the time, and a fifth process
-/// holds the write lock of the inbox for three seconds, later that of the queue.
+/// Two consumers share an inbox, with handlers that read before they write. Another process prunes continuously, and a
+/// fifth holds the inbox's write lock for three seconds, then the queue's.
 pub(crate) async fn h09() -> Done {
     let world = World::new().await;
     let mut workers = [world.start("counted"), world.start("counted")];
@@ -111,7 +111,7 @@ pub(crate) async fn h09() -> Done {
     let mut locker = world.start("locker");
     locker.says("locked").await;
     let before = world.effects().await;
-    // However far they have come, there is enough to do while it is locked and after it.
+    // Leaves enough work for during and after the lock, whatever the progress so far.
     world.publish(1500..3000).await;
     let pruned = pruner.number("rounds").await;
     locker.says("free").await;

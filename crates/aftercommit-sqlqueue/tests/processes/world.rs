@@ -1,4 +1,4 @@
-//! One queue file and one inbox, seen from the process that tests.
+//! One queue file and one inbox, as the test process sees them.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -39,8 +39,8 @@ pub(crate) struct World {
     looking: tokio::sync::Mutex<SqliteConnection>,
 }
 
-/// No unique key of effects: it would hide an inbox that does not work. An attempt is forgotten when its message is applied
-/// after all, so the triggers keep it. A start that is counted is none.
+/// Effects have no unique key, which would hide a broken inbox. Triggers preserve attempts, which are deleted on
+/// success. A counted start is not an attempt.
 const TABLES: &str = "CREATE TABLE effects (id TEXT NOT NULL); CREATE TABLE spent (id TEXT NOT NULL); \
     CREATE TRIGGER attempt AFTER INSERT ON inbox_attempts WHEN new.failures > 0
         BEGIN INSERT INTO spent VALUES (new.message_id); END; \
@@ -97,7 +97,7 @@ impl World {
         until("an empty queue", async || self.queue.depth("orders").await.unwrap().total() == 0).await;
     }
 
-    /// One effect for each of the ids `0`, `1`, …, no attempt spent, nothing given up on.
+    /// One effect for each of the ids `0`, `1`, …, with no attempt spent and no dead letter.
     pub(crate) async fn each_once(&self, count: i64) {
         assert_eq!(self.effects().await, count, "effects");
         assert_eq!(self.number("SELECT count(DISTINCT id) FROM effects").await, count, "different effects");
@@ -154,7 +154,7 @@ impl Process {
         Self { child, said, ears }
     }
 
-    /// Waits until it says this.
+    /// Waits until it prints this line.
     pub(crate) async fn says(&mut self, wanted: &str) {
         let heard = async {
             while let Some(line) = self.said.next_line().await.unwrap() {
@@ -167,7 +167,7 @@ impl Process {
         timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("it did not say {wanted:?}"));
     }
 
-    /// Asks for a number and waits until it says this with one.
+    /// Requests a number and waits for the line that carries it.
     pub(crate) async fn number(&mut self, what: &str) -> usize {
         self.tell().await;
         let heard = async {
@@ -181,7 +181,7 @@ impl Process {
         timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("it did not say how many {what}"))
     }
 
-    /// Lets it go on where it waits for a line.
+    /// Resumes it where it waits for input.
     pub(crate) async fn tell(&mut self) {
         self.ears.write_all(b"\n").await.unwrap();
     }
@@ -207,7 +207,7 @@ impl Process {
         line.unwrap().expect("it ended")
     }
 
-    /// Kills it, and answers the whole lines that it said before.
+    /// Kills it, and returns the complete lines that it printed.
     pub(crate) async fn kill_and_hear(mut self) -> Vec<String> {
         self.child.kill().await.unwrap();
         let mut lines = Vec::new();

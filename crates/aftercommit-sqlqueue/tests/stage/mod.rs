@@ -1,10 +1,9 @@
-//! A queue in an SQLite file as the suites see it: a file of its own for each trial.
+//! The conformance stage: a separate queue file for each test.
 //!
-//! What the suites do to connections is done to what this product has in their place:
-//! - **cut**: every lease is ended from outside, as its timeout does to a process that was frozen. Whoever holds a delivery
-//!   has lost it and is not told.
-//! - **take down**: the file's folder is moved away, as a disk that is unmounted.
-//! - **stall**: another process holds the write lock and does not let go.
+//! Connection faults map to their equivalents for a file:
+//! - **cut**: all leases are ended externally, as for a frozen process. Holders are not notified.
+//! - **take down**: the file's directory is moved away, like an unmounted disk.
+//! - **stall**: another process holds the write lock.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ const KEY: &str = "key";
 const LARGEST: usize = 4 << 20;
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Where publishes get no answer, and take as long.
+/// The deadline for publishes that get no response.
 const SHORT_DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Fixture;
@@ -54,7 +53,7 @@ impl BrokerFixture for Fixture {
 struct QueueStage {
     folder: TempDir,
     deadline: Duration,
-    /// Holds the write lock while publishers shall get no answer.
+    /// Holds the write lock while publishers are stalled.
     stalled: Mutex<Option<SqliteConnection>>,
 }
 
@@ -70,7 +69,7 @@ impl QueueStage {
         self.folder.path().join("away")
     }
 
-    /// A connection of the operator, who finds the file while it is away, too.
+    /// An operator's connection, which also finds the file while it is moved away.
     async fn operator(&self) -> Result<SqliteConnection, BoxError> {
         let folder = if self.away().exists() { self.away() } else { self.disk() };
         let file = SqliteConnectOptions::new().filename(folder.join("queue.db"));
@@ -134,7 +133,7 @@ impl Stage for QueueStage {
     }
 
     async fn cut(&self) -> Result<(), BoxError> {
-        // While the write lock is held nobody else could.
+        // Nothing else can write while the lock is held.
         if let Some(holder) = self.stalled.lock().await.as_mut() {
             sqlx::raw_sql(END_LEASES).execute(holder).await?;
             return Ok(());

@@ -20,7 +20,7 @@ pub(super) fn apply(mut config: Config, query: &str) -> Result<Config, ConfigErr
     match (certificate, key) {
         (Some(certificate), Some(key)) => Ok(config.with_client_certificate(certificate, key)),
         (None, None) => Ok(config),
-        _ => Err(invalid("certfile and keyfile go together")),
+        _ => Err(invalid("certfile and keyfile must be set together")),
     }
 }
 
@@ -48,7 +48,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         "partitions" => config.with_partitions(number("partitions", value)?)?,
         "replication" => config.with_replication(number("replication", value)?)?,
-        // The key alone: a password may have slipped into a value.
+        // Only the key is shown: a value might contain a password.
         other => return Err(invalid(format!("unknown query key {other:?}"))),
     })
 }
@@ -62,7 +62,7 @@ fn sasl(value: &str) -> Result<Sasl, ConfigError> {
         "plain" => Ok(Sasl::Plain),
         "scram-sha-256" => Ok(Sasl::ScramSha256),
         "scram-sha-512" => Ok(Sasl::ScramSha512),
-        _ => Err(invalid_value("sasl", "it is neither plain nor scram-sha-256 nor scram-sha-512")),
+        _ => Err(invalid_value("sasl", "expected plain, scram-sha-256 or scram-sha-512")),
     }
 }
 
@@ -70,7 +70,7 @@ fn assignor(value: &str) -> Result<Assignor, ConfigError> {
     match value {
         "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
         "range" => Ok(Assignor::Range),
-        _ => Err(invalid_value("assignor", "it is neither cooperative-sticky nor range")),
+        _ => Err(invalid_value("assignor", "expected cooperative-sticky or range")),
     }
 }
 
@@ -78,7 +78,7 @@ fn start(value: &str) -> Result<Start, ConfigError> {
     match value {
         "earliest" => Ok(Start::Earliest),
         "latest" => Ok(Start::Latest),
-        _ => Err(invalid_value("start", "it is neither earliest nor latest")),
+        _ => Err(invalid_value("start", "expected earliest or latest")),
     }
 }
 
@@ -89,6 +89,6 @@ fn compression(value: &str) -> Result<Compression, ConfigError> {
         "snappy" => Ok(Compression::Snappy),
         "lz4" => Ok(Compression::Lz4),
         "zstd" => Ok(Compression::Zstd),
-        _ => Err(invalid_value("compression", "it is none of none, gzip, snappy, lz4 and zstd")),
+        _ => Err(invalid_value("compression", "expected none, gzip, snappy, lz4 or zstd")),
     }
 }

@@ -1,4 +1,4 @@
-//! Whatever happens in whatever order: the shelf against a simple account of every message.
+//! Checks the buffer against a simple per-message model, under arbitrary sequences of events.
 
 mod partition;
 
@@ -24,7 +24,7 @@ enum Step {
         number: i32,
         gap: i64,
     },
-    /// Read anew from before.
+    /// Reads again from an earlier offset.
     Rewind {
         number: i32,
         back: i64,
@@ -36,7 +36,7 @@ enum Step {
     Take(usize),
     Ack(Index),
     GiveBack(Index, u64),
-    /// Dropped unsettled, as a handler's task that ends.
+    /// Dropped unsettled, as when a handler's task is cancelled.
     Forget(Index),
     Wait(u64),
     Leave(i32),
@@ -75,9 +75,9 @@ struct World {
     in_flight: Vec<InFlight>,
     revoked: Vec<(i32, u64, Arc<Assignment>)>,
     serials: u64,
-    /// What the broker remembers as reserved, over all assignments.
+    /// The reservations stored at the broker, across assignments.
     reservations: BTreeMap<i32, i64>,
-    /// Everything that was handed out and did not come back.
+    /// Everything that was delivered and not released.
     delivered: BTreeSet<(i32, i64)>,
 }
 
@@ -114,7 +114,7 @@ impl World {
     }
 
     fn put(&mut self, number: i32, offset: i64) {
-        // The poller asks first.
+        // The poller makes the same checks.
         let partition = Partition::source(number);
         if self.buffer.free_slots() == 0 || !self.buffer.may_read(partition) {
             return;
@@ -182,7 +182,7 @@ impl World {
         Ok(())
     }
 
-    /// The account that a delivery belongs to, as long as that assignment lasts.
+    /// The partition of a delivery, if its assignment is still current.
     fn current(&mut self, number: i32, serial: u64) -> Option<&mut ModelPartition> {
         self.partitions.get_mut(&number).filter(|tracked| tracked.serial == serial)
     }
@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    /// The process goes on, and nobody in it has anything of the partition.
+    /// The process survives the revocation, with no delivery of the partition in flight.
     fn clear(&mut self, number: i32, serial: u64, assignment: &Arc<Assignment>) -> Result<(), TestCaseError> {
         self.buffer.clear(std::slice::from_ref(assignment));
         if assignment.in_flight() == 0
@@ -368,7 +368,7 @@ impl World {
                 .iter()
                 .filter(|in_flight| (in_flight.number, in_flight.serial) == (*number, *serial))
                 .count();
-            prop_assert_eq!(assignment.in_flight(), in_flight, "in somebody's hands");
+            prop_assert_eq!(assignment.in_flight(), in_flight, "deliveries in flight");
         }
         Ok(())
     }
@@ -383,7 +383,7 @@ proptest! {
             for step in steps {
                 world.step(step).await?;
             }
-            // What is open and neither out nor gone comes in the end.
+            // Everything unsettled that is neither in flight nor dropped is eventually delivered.
             tokio::time::advance(LONGEST).await;
             world.commit()?;
             world.take(PREFETCH)

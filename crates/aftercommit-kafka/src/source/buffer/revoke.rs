@@ -1,4 +1,4 @@
-//! Partitions on their way to somebody else.
+//! The buffer's part in handing partitions over to another member.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ impl DeliveryBuffer {
         known.map(|tracked| Arc::clone(&tracked.assignment)).collect()
     }
 
-    /// Partitions are being taken from us: nothing of them is handed out any more, and what lies here
-    /// is dropped. What is out may still be settled. Answers the partitions that are known.
+    /// Stops deliveries from these partitions and drops their buffered records. In-flight deliveries can still be
+    /// settled. Returns the affected assignments.
     pub(crate) fn revoke(&self, partitions: &[Partition]) -> Vec<Arc<Assignment>> {
         let mut state = self.lock();
         let State { partitions: known, ready, held, .. } = &mut *state;
@@ -32,12 +32,12 @@ impl DeliveryBuffer {
         }
         state.discard(Assignment::is_revoked);
         drop(state);
-        // What was reserved in advance is given back.
+        // The commit thread releases the unused reservation.
         self.committer.unpark();
         revoked
     }
 
-    /// Clears messages of suspicion that came back to this process, which goes on.
+    /// Removes unsettled records from the reservation where none is in flight, because this process survived them.
     pub(crate) fn clear(&self, revoked: &[Arc<Assignment>]) {
         let mut state = self.lock();
         let known =
@@ -47,18 +47,18 @@ impl DeliveryBuffer {
         self.committer.unpark();
     }
 
-    /// Whether nothing of these assignments is out.
+    /// Whether these assignments have no delivery in flight.
     pub(crate) fn is_idle(revoked: &[Arc<Assignment>]) -> bool {
         revoked.iter().all(|assignment| assignment.in_flight() == 0)
     }
 
-    /// Whether all that is settled of these assignments is committed.
+    /// Whether every settled position of these assignments is committed.
     pub(crate) fn is_flushed(&self, revoked: &[Arc<Assignment>]) -> bool {
         let uncommitted = self.uncommitted();
         !revoked.iter().any(|assignment| uncommitted.iter().any(|(other, _)| Arc::ptr_eq(assignment, other)))
     }
 
-    /// Whether the next owner of these assignments would suspect no more than was handed out.
+    /// Whether the stored reservations of these assignments cover no more than was delivered.
     pub(crate) fn is_released(&self, revoked: &[Arc<Assignment>]) -> bool {
         let state = self.lock();
         let mut unreleased = state.partitions.values().filter(|tracked| tracked.needs_release());
@@ -66,7 +66,7 @@ impl DeliveryBuffer {
             .any(|tracked| revoked.iter().any(|assignment| Arc::ptr_eq(assignment, &tracked.assignment)))
     }
 
-    /// These assignments are over: what is still out is lost.
+    /// Ends these assignments. Their in-flight deliveries are lost.
     pub(crate) fn end(&self, ended: &[Arc<Assignment>]) {
         let mut state = self.lock();
         for assignment in ended {

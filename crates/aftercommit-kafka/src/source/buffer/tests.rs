@@ -12,7 +12,7 @@ fn buffer(prefetch: usize, run_ahead: usize) -> Arc<DeliveryBuffer> {
 const ZERO: Partition = Partition::source(0);
 const ONE: Partition = Partition::source(1);
 
-/// A partition of which the broker remembers nothing.
+/// Assigns a partition without a committed offset.
 fn assign(buffer: &DeliveryBuffer, partition: Partition) {
     buffer.assign(partition);
     for assignment in buffer.unloaded() {
@@ -20,7 +20,7 @@ fn assign(buffer: &DeliveryBuffer, partition: Partition) {
     }
 }
 
-/// Lays messages down, and has the broker confirm that they may be handed out.
+/// Buffers records and confirms their reservation.
 fn put(buffer: &DeliveryBuffer, partition: Partition, offsets: impl IntoIterator<Item = i64>) {
     push(buffer, partition, offsets);
     reserve(buffer);
@@ -41,7 +41,7 @@ async fn ack(acker: Box<dyn Acker>) -> Result<Settled, SettleError> {
     acker.ack().await
 }
 
-/// Answers every commit that is due, as the broker would. Those that tell of something settled.
+/// Confirms every due commit, as the broker would. Returns those that advance an offset.
 fn commit(buffer: &DeliveryBuffer) -> Vec<(i32, i64)> {
     let due = buffer.due(|all| all);
     let uncommitted = due.iter().filter(|due| due.advances_offset());
@@ -236,7 +236,7 @@ async fn a_failed_source_hands_out_what_it_has_and_says_why_it_ends() {
     assert!(matches!(buffer.take(10).await, Err(End::Closed)));
 }
 
-/// Two messages are out: one is settled and waits for its commit, the other is open.
+/// Two deliveries: one is settled and waits for its commit, the other is in flight.
 async fn settled() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Settled, SettleError>>) {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
@@ -249,7 +249,7 @@ async fn settled() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Se
     (buffer, in_flight.remove(0), waiting)
 }
 
-/// Also where nobody calls `recv` any more, as in a shutdown.
+/// Also when `recv` is no longer called, as during a shutdown.
 #[tokio::test(start_paused = true)]
 async fn nobody_waits_for_the_answers_of_a_mute_client() {
     let (buffer, open, waiting) = settled().await;
@@ -269,7 +269,7 @@ async fn a_client_that_falls_mute_while_it_is_closed_keeps_what_the_broker_is_as
     assert_eq!(waiting.await.unwrap().unwrap(), Settled::Confirmed);
 }
 
-/// The group is not subscribed to what leads back, so the broker would forget its place there.
+/// The group is not subscribed to retry tiers, so the broker would expire their offsets.
 #[tokio::test(start_paused = true)]
 async fn a_place_that_the_broker_would_forget_is_told_again() {
     let (buffer, retry) = (buffer(10, 10), Partition { topic: 1, number: 0 });
@@ -288,7 +288,7 @@ async fn a_place_that_the_broker_would_forget_is_told_again() {
     assert_eq!(refreshed, [(retry, 5, 8)], "of others there is nothing to tell");
     buffer.committed(&due[0]);
     assert!(buffer.due(|all| all).is_empty());
-    // It is read from there on.
+    // Reading resumes at that offset.
     push(&buffer, retry, [5, 8]);
     assert!(buffer.uncommitted().is_empty());
     assert_eq!(take(&buffer, 10).await.len(), 1, "an earlier owner may have had the first");

@@ -15,37 +15,34 @@ use crate::source::buffer::DeliveryBuffer;
 use crate::source::topics::{Partition, Topics};
 use crate::source::unparker::Unparker;
 
-/// How often queues are looked into that have not said that there is something.
+/// How often queues are polled even without a notification.
 const RESCAN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// One queue of the client per partition. Reading stops where there is no room by leaving messages in
-/// it, which neither stops the polls nor throws away what was fetched, as pausing does.
+/// One client queue per partition. Backpressure leaves records in the queue, which keeps the client polling and, unlike
+/// pausing, keeps what was fetched.
 pub(crate) struct Queues<C: ConsumerContext>(Mutex<Open<C>>);
 
 struct Open<C: ConsumerContext> {
     queues: BTreeMap<Partition, Reader<C>>,
-    /// The partition that was read last. Where there is room for one message at a time, the next partition
-    /// has it.
+    /// The partition read last, for round-robin fairness when only one slot is free at a time.
     last: Option<Partition>,
     last_scan: Option<Instant>,
 }
 
-/// What filling the shelf came upon.
 #[derive(Debug, Default)]
 pub(crate) struct FillResult {
-    /// What came instead of messages.
     pub(crate) errors: Vec<(Partition, KafkaError)>,
-    /// When the next message is due that has to wait.
+    /// When the next delayed record is due.
     pub(crate) due: Option<Instant>,
 }
 
 struct Reader<C: ConsumerContext> {
-    /// `None`: its messages come by the client's common queue.
+    /// `None` if the partition's records arrive on the client's main queue.
     queue: Option<PartitionQueue<C>>,
-    /// There may be something in the queue. Most partitions of most consumers are those of tiers, where nothing waits.
+    /// The queue may be non-empty. Avoids polling retry tier partitions, which are the majority and usually empty.
     notified: Arc<AtomicBool>,
-    /// Read before they were due. All of a topic wait equally long, so nothing behind them is due sooner: it is left where it
-    /// is, and this is one message, which takes no place of the prefetch.
+    /// Records read before they were due. A tier has one delay, so no later record is due sooner: reading stops at the
+    /// first, which uses no prefetch slot.
     early: VecDeque<Early>,
     observed: Observed,
 }
@@ -53,11 +50,11 @@ struct Reader<C: ConsumerContext> {
 struct Early {
     offset: i64,
     message: Arc<Message>,
-    /// `None`: at once.
+    /// `None` if due immediately.
     due: Option<Instant>,
 }
 
-/// What a partition has at the moment.
+/// The result of reading from a partition.
 enum Next {
     Message(i64, Arc<Message>),
     Early(Instant),
@@ -67,7 +64,7 @@ enum Next {
 
 impl<C: ConsumerContext> Reader<C> {
     fn next(&mut self, partition: Partition, topics: &Topics) -> Next {
-        // Taken back before the look: what comes after it says so again.
+        // Cleared before the poll, so that a record that arrives after it sets the flag again.
         if self.early.is_empty() && !self.observed.is_stopped() && self.notified.swap(false, Ordering::AcqRel)
         {
             let found = self.queue.as_ref().and_then(|queue| queue.poll(Duration::ZERO));
@@ -105,8 +102,7 @@ impl<C: ConsumerContext> Queues<C> {
         Self(Mutex::new(Open { queues: BTreeMap::new(), last: None, last_scan: None }))
     }
 
-    /// Takes a partition's messages out of the client's common queue. To be called before the client
-    /// begins to fetch.
+    /// Splits a partition off the client's main queue. Must run before the client starts fetching.
     pub(crate) fn open(
         &self,
         client: &Arc<BaseConsumer<C>>,
@@ -115,7 +111,7 @@ impl<C: ConsumerContext> Queues<C> {
         unparker: &Unparker,
     ) {
         let queues = &mut self.lock().queues;
-        // Dropping the old one takes away the callback of the partition, so it must be gone before.
+        // Dropping the old queue removes the partition's callback, so it must be dropped first.
         queues.remove(&partition);
         let mut queue = client.split_partition_queue(topics.name(partition), partition.number);
         let notified = Arc::new(AtomicBool::new(true));
@@ -136,12 +132,12 @@ impl<C: ConsumerContext> Queues<C> {
         self.lock().queues.retain(|partition, _| !partitions.contains(partition));
     }
 
-    /// The queues hold the client alive, and the client its context with the queues.
+    /// Breaks the reference cycle between the queues, the client and its context.
     pub(crate) fn clear(&self) {
         self.lock().queues.clear();
     }
 
-    /// Takes a message that came by the common queue.
+    /// Adds a record that arrived on the main queue.
     pub(crate) fn push(&self, topics: &Topics, message: &BorrowedMessage<'_>) {
         let Some(partition) = topics.find(message.topic(), message.partition()) else { return };
         if let Some(reader) = self.lock().queues.get_mut(&partition) {
@@ -178,7 +174,7 @@ impl<C: ConsumerContext> Queues<C> {
         }
     }
 
-    /// Fills the shelf, one message of each partition in turn.
+    /// Fills the buffer round-robin, one record per partition at a time.
     pub(crate) fn fill(&self, buffer: &DeliveryBuffer, topics: &Topics) -> FillResult {
         let mut open = self.lock();
         let Open { queues, last, last_scan } = &mut *open;
@@ -211,7 +207,7 @@ impl<C: ConsumerContext> Queues<C> {
                 false
             });
             if free_slots == 0 {
-                // Settlements may have made some; and if not, the next one rings.
+                // Settlements may have freed slots. If not, the next one wakes this thread.
                 free_slots = buffer.free_slots();
             }
         }

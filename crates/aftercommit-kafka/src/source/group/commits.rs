@@ -16,25 +16,25 @@ use crate::source::topics::Topics;
 
 pub(crate) type Uncommitted = Vec<(Arc<Assignment>, i64)>;
 
-/// Commits, one at a time: a second one on its way could be overtaken by an older one that the client
-/// sends again. What is settled meanwhile goes with the next.
+/// Commits offsets one request at a time: the client could resend an older commit after a newer one. Whatever is
+/// settled meanwhile goes into the next.
 #[derive(Debug, Default)]
 pub(crate) struct Commits(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the one that waits for its answer was begun.
+    /// When the in-flight commit started.
     since: Option<Instant>,
-    /// Whether it may tell of something settled. If not, nobody needs to wait for its answer.
+    /// Whether the in-flight commit may advance an offset. If not, no flush has to wait for it.
     advances_offset: bool,
-    /// Why the last one failed, if it did.
+    /// Why the last commit failed.
     failed: Option<String>,
-    /// The topic whose turn it was.
+    /// The topic of the last commit.
     topic: usize,
 }
 
 impl Commits {
-    /// Commits what there is and waits for the broker's answer. `Ok(false)` if there was nothing.
+    /// Commits what is due and waits for the response. Returns `Ok(false)` if nothing was due.
     pub(crate) fn commit_next(
         &self,
         client: &BaseConsumer<impl ConsumerContext>,
@@ -43,7 +43,7 @@ impl Commits {
         buffer: &DeliveryBuffer,
         health: &SourceHealth,
     ) -> Result<bool, KafkaError> {
-        // Before it is looked what there is: whoever finds nothing left to commit shall find this one under way.
+        // Marked in flight first, so that a flush that finds nothing uncommitted still waits for this commit.
         let last = {
             let mut state = self.state();
             (state.since, state.advances_offset) = (Some(Instant::now()), true);
@@ -64,7 +64,7 @@ impl Commits {
         }
         drop(state);
         match result {
-            // What could not be committed before is not ours any more.
+            // Any partition whose commit failed earlier is no longer assigned.
             None => {
                 health.set_up(Aspect::Commit);
                 Ok(false)
@@ -84,7 +84,7 @@ impl Commits {
         self.waiting_since().is_some()
     }
 
-    /// Whether one is under way that may tell of something settled.
+    /// Whether a commit that may advance an offset is in flight.
     pub(crate) fn is_advancing(&self) -> bool {
         let state = self.state();
         state.since.is_some() && state.advances_offset
@@ -94,7 +94,6 @@ impl Commits {
         self.state().since
     }
 
-    /// Why the last one failed, unless it succeeded.
     pub(crate) fn failed(&self) -> Option<String> {
         self.state().failed.clone()
     }
@@ -104,10 +103,11 @@ impl Commits {
     }
 }
 
-/// What goes into the next commit. The client reports success as soon as the broker took *one* of the
-/// partitions, and a partition that was just added may be unknown to the group's coordinator: so the first
-/// commit of each goes alone. Later errors concern the group or a topic: so those of one topic go together, and the topics
-/// take turns, that none holds up another.
+/// Selects the partitions of the next commit.
+///
+/// The client reports success if the broker accepted *any* partition, and the coordinator may not know a newly added
+/// one, so each partition's first commit goes alone. Later errors concern the group or a whole topic, so a commit
+/// covers one topic, and the topics take turns so that none blocks another.
 fn choose(due: Vec<Arc<Assignment>>, last: usize) -> Vec<Arc<Assignment>> {
     let topics = due.iter().map(|assignment| assignment.partition().topic);
     let Some(topic) = topics.min_by_key(|topic| (*topic <= last, *topic)) else { return Vec::new() };
@@ -144,16 +144,16 @@ fn commit(
     Ok(())
 }
 
-/// Nothing is lost: what is settled stays settled here and goes with the next commit.
+/// Reports a failed commit. Its positions stay settled and go into the next one.
 fn failed(error: &KafkaError, health: &SourceHealth) {
     let reason = reason(error);
-    // The group is changing hands; its outcome decides whether these partitions are still ours.
+    // The outcome of the rebalance decides whether these partitions are still ours.
     let changing = [Code::RebalanceInProgress, Code::IllegalGeneration, Code::UnknownMemberId];
     if error.rdkafka_error_code().is_some_and(|code| changing.contains(&code)) {
-        return tracing::debug!(error = %reason, "offsets not committed while the group rebalances");
+        return tracing::debug!(error = %reason, "offset commit rejected during a rebalance");
     }
-    tracing::warn!(error = %reason, "offsets not committed; trying again");
-    health.set_down(Aspect::Commit, format!("offsets cannot be committed: {reason}"));
+    tracing::warn!(error = %reason, "failed to commit offsets; retrying");
+    health.set_down(Aspect::Commit, format!("failed to commit offsets: {reason}"));
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the broker remembers of a group, asked over a connection of its own: that of a member may be of no use any more.
+//! Reads the group's committed offsets from the broker.
 
 use std::sync::mpsc;
 use std::thread;
@@ -17,8 +17,8 @@ use crate::source::partition::reservation::reserved;
 use crate::source::settings::SourceSettings;
 use crate::source::topics::{Partition, Topics};
 
-/// Asks the broker where the group is in partitions that are new here, and what an earlier owner may have handed out.
-/// Blocks, for a round trip. The group has given them to us, so nobody else's commits change that any more.
+/// Loads the committed offsets and reservations of newly assigned partitions, which no other member can change any
+/// more. Blocks for one round trip.
 pub(crate) fn load(
     client: &BaseConsumer<impl ConsumerContext>,
     topics: &Topics,
@@ -36,9 +36,9 @@ pub(crate) fn load(
         let partition = assignment.partition();
         let Some(entry) = offsets.find_partition(topics.name(partition), partition.number) else { continue };
         match (entry.error(), entry.offset()) {
-            // One that a transaction is about to commit, for example. It is asked for again.
+            // For example, a transaction is about to commit this offset. The next call retries.
             (Err(error), _) => loaded = Err(error),
-            // Brokers keep texts as UTF-8, whatever was sent: reading it does not fail.
+            // Brokers store metadata as UTF-8 whatever was sent, so `metadata()` cannot panic.
             (_, Offset::Offset(offset)) => {
                 buffer.load(assignment, Some(offset), reserved(offset, entry.metadata()));
             }
@@ -48,11 +48,8 @@ pub(crate) fn load(
     loaded
 }
 
-/// Asks for the group's places, and takes those positions for committed that they have reached. Answers whether that are
-/// all. Blocks, so long at most.
-///
-/// # Errors
-/// Why there was no answer.
+/// Marks the positions that the group's offsets have reached as committed, and returns whether all have. Uses a
+/// separate client, because the member's may be unusable. Blocks for up to `timeout`.
 pub(super) fn verify(
     settings: &SourceSettings,
     uncommitted: &Uncommitted,
@@ -62,14 +59,14 @@ pub(super) fn verify(
     let partitions: Vec<_> = uncommitted.iter().map(|(assignment, _)| assignment.partition()).collect();
     let owned = settings.clone();
     let fetch = move || {
-        // Whoever asked may have given up.
+        // The caller may have timed out.
         let on_result = |offsets| drop(reply.send(offsets));
         if let Err(error) = fetch(&owned, &partitions, timeout, on_result) {
-            tracing::debug!(error = %reason(&error), "no client to ask for the group's place");
+            tracing::debug!(error = %reason(&error), "failed to create a client to verify the committed offsets");
         }
     };
-    // A client that reaches nobody may take longer to end than there is time.
-    let builder = thread::Builder::new().name(format!("kafka {} ask", settings.topics.source()));
+    // Dropping a client that reaches no broker can take longer than the timeout.
+    let builder = thread::Builder::new().name(format!("kafka {} verify", settings.topics.source()));
     builder.spawn(fetch).map_err(|error| error.to_string())?;
     let offsets = answer.recv_timeout(timeout).map_err(|error| error.to_string())?;
     let offsets = offsets.map_err(|error| reason(&error))?;
@@ -92,7 +89,7 @@ fn fetch(
 
 fn apply(topics: &Topics, uncommitted: &Uncommitted, offsets: &TopicPartitionList) -> bool {
     let mut all = true;
-    // An answer that came after all may have said more.
+    // A late commit response may have confirmed some positions meanwhile.
     for (assignment, position) in
         uncommitted.iter().filter(|(assignment, position)| assignment.committed() < *position)
     {

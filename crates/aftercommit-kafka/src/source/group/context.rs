@@ -1,4 +1,4 @@
-//! What happens on the threads of a source, and what the client says while it is polled.
+//! The state that a source's two threads share, and the client's callbacks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -28,15 +28,15 @@ use crate::source::settings::SourceSettings;
 use crate::source::topics::Partition;
 use crate::source::unparker::Unparker;
 
-/// How much longer a partition is kept for a commit that spares the next owner suspicions, and tells of nothing settled.
+/// How long a handover waits for a commit that only shrinks the reservation.
 pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether a source is to end, and by when.
+/// The deadline by which a source must stop, once it is told to.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StopSignal(Arc<OnceLock<Instant>>);
 
 impl StopSignal {
-    /// To be done with everything within this time from now on. Said twice, the first counts.
+    /// Sets the deadline to `time` from now. Only the first call has an effect.
     pub(crate) fn within(&self, time: Duration) {
         let _ = self.0.set(Instant::now() + time);
     }
@@ -46,7 +46,6 @@ impl StopSignal {
     }
 }
 
-/// Everything that happens on the threads of a source.
 pub(crate) struct Context {
     pub(crate) settings: SourceSettings,
     pub(crate) buffer: Arc<DeliveryBuffer>,
@@ -60,9 +59,9 @@ pub(crate) struct Context {
     monitor: Monitor,
     known_brokers: KnownBrokers,
     deleted_tiers: DeletedTiers,
-    /// The client had something to say that is no message and no error.
+    /// Set by callbacks: the last poll served an event that was neither a message nor an error.
     pub(crate) served: AtomicBool,
-    /// The group's topic is not there any more.
+    /// The source topic no longer exists.
     pub(crate) is_topic_missing: AtomicBool,
 }
 
@@ -92,27 +91,24 @@ impl Context {
         }
     }
 
-    /// The client that this context belongs to. To be called before it is polled.
+    /// Must be called once, before the client is polled.
     pub(crate) fn set_client(&self, client: &Arc<BaseConsumer<Self>>) {
-        // Set once, where the client is made.
         let _ = self.client.set(Arc::downgrade(client));
     }
 
-    /// For the log.
     pub(crate) fn topic(&self) -> &str {
         self.settings.topics.source()
     }
 
-    /// One turn of the polling thread: serves the client, fills the shelf. Does not wait. Answers when the next message is due
-    /// that has to wait, if one has.
+    /// Serves the client's events and fills the buffer, without blocking. Returns when the next delayed message is due.
     pub(crate) fn poll_once(&self, client: &BaseConsumer<Self>) -> Option<Instant> {
         loop {
             self.served.store(false, Ordering::Relaxed);
             match client.poll(Duration::ZERO) {
-                // Fetched before its partition had a queue of its own.
+                // Fetched before its partition had its own queue.
                 Some(Ok(message)) => self.queues.push(&self.settings.topics, &message),
                 Some(Err(error)) => self.on_error(&error),
-                // As well after a line of its log or a rebalance, behind which more may wait.
+                // `poll` also returns `None` after a log line or a rebalance, and more events may follow.
                 None if self.served.load(Ordering::Relaxed) => {}
                 None => break,
             }
@@ -131,16 +127,19 @@ impl Context {
         found.due
     }
 
-    /// Partitions are not there any more. Of the subscription's own topic the group says so itself: it takes them away, and gives
-    /// them anew when they are there again. Nobody does that with those that go along with them.
+    /// Handles partitions that no longer exist. The group revokes and reassigns those of the source topic, but does not
+    /// know about retry tiers.
     fn on_missing(&self, mut missing: Vec<Partition>) {
         missing.retain(|partition| !partition.is_source());
         let Some(first) = missing.first() else { return };
         let topic = self.settings.topics.name(*first);
-        tracing::warn!(topic, "it is missing: messages that fail have no place to wait in");
+        tracing::warn!(
+            topic,
+            "retry topic does not exist, so failed messages cannot be retried; declare the subscription"
+        );
         missing.retain(|partition| self.buffer.has_position(*partition));
         if !missing.is_empty() {
-            // The new one may be there already: nothing may be committed to it for the old one.
+            // The topic may already have been recreated, and must not receive the old topic's offsets.
             self.buffer.end(&self.buffer.assignments(&missing));
             self.deleted_tiers.add(missing);
         }
@@ -153,8 +152,8 @@ impl Context {
         }
     }
 
-    /// One turn of the committing thread: waits for the broker's answer. Answers whether there was anything
-    /// to commit.
+    /// One step of the commit thread. Blocks for the broker's response, and returns whether there was anything to
+    /// commit.
     pub(crate) fn commit(&self, client: &BaseConsumer<Self>) -> Result<bool, KafkaError> {
         let SourceSettings { config, topics, .. } = &self.settings;
         let timeout = config.request_timeout;
@@ -164,29 +163,32 @@ impl Context {
             Ok(()) => self.health.set_up(Aspect::Position),
             Err(error) => {
                 let reason = reason(error);
-                self.health.set_down(Aspect::Position, format!("the group's place is not known: {reason}"));
+                self.health.set_down(
+                    Aspect::Position,
+                    format!("failed to fetch the group's committed offsets: {reason}"),
+                );
             }
         }
         let result = self.commits.commit_next(client, topics, &self.starts, &self.buffer, &self.health);
         if !matches!(result, Ok(false)) {
-            // Who lets partitions go waits for this.
+            // A revocation on the polling thread may be waiting for this commit.
             self.unparker.unpark();
         }
         if result? { Ok(true) } else { loaded.map(|()| false) }
     }
 
-    /// Hands out nothing more of any partition.
+    /// Stops deliveries from all partitions.
     pub(crate) fn revoke_all(&self) -> Vec<Arc<Assignment>> {
         self.buffer.close();
         self.buffer.revoke(&self.buffer.partitions())
     }
 
-    /// Whether the broker has confirmed all that is settled.
+    /// Whether the broker has confirmed every settled offset.
     pub(crate) fn is_flushed(&self, revoked: &[Arc<Assignment>]) -> bool {
         self.buffer.is_flushed(revoked) && !self.commits.is_advancing()
     }
 
-    /// What is settled of these assignments and not known to be committed.
+    /// The settled positions of these assignments that are not known to be committed.
     pub(crate) fn unflushed(&self, revoked: &[Arc<Assignment>]) -> Uncommitted {
         let mut uncommitted = self.buffer.uncommitted();
         uncommitted.retain(|(other, _)| revoked.iter().any(|assignment| Arc::ptr_eq(assignment, other)));
@@ -194,7 +196,7 @@ impl Context {
         uncommitted
     }
 
-    /// What is known of why this is not committed.
+    /// Explains why these positions are not committed.
     pub(crate) fn diagnose(&self, pending: &Uncommitted) -> Unflushed {
         let describe = |assignment: &Assignment| self.settings.topics.describe(assignment.partition());
         Unflushed {
@@ -208,14 +210,14 @@ impl Context {
         }
     }
 
-    /// Whether the client speaks to nobody any more, so that nothing of it will be answered.
+    /// If so, none of the client's requests will get a response.
     pub(crate) fn has_lost_brokers(&self) -> bool {
         self.known_brokers.is_lost()
     }
 
-    /// Markers of transactions lie behind the last message and are never handed out. The client's position
-    /// passes them when they come out of its queues, which this thread empties into the shelf: nothing that
-    /// lies below it is still to come, but for what was read before it was due.
+    /// Advances past trailing transaction markers, which are never delivered. The client's position passes them as this
+    /// thread drains its queues, so nothing below it is still to come, except a record that was read early and is not
+    /// yet due.
     fn pass(&self, client: &BaseConsumer<Self>) {
         let Ok(positions) = client.position() else { return };
         for element in positions.elements() {
@@ -228,7 +230,7 @@ impl Context {
 
     pub(crate) fn fail(&self, end: End) {
         if let End::Fenced(text) | End::Failed(text) | End::Stuck(text) | End::BrokersLost(text) = &end {
-            tracing::error!(topic = self.topic(), error = %text, "the client has ended");
+            tracing::error!(topic = self.topic(), error = %text, "the Kafka consumer client stopped");
             self.health.set_down(Aspect::End, text);
         }
         self.buffer.fail(end);
@@ -249,37 +251,38 @@ impl Context {
     fn on_error(&self, error: &KafkaError) {
         let text = reason(error);
         let Some(code) = error.rdkafka_error_code() else {
-            return tracing::debug!(error = %text, "the client says");
+            return tracing::debug!(error = %text, "Kafka client error");
         };
         match code {
             _ if matches!(error, KafkaError::MessageConsumptionFatal(_)) => {
                 self.fail(fatal(code, text));
             }
             _ if leaves_unread(error, code) => {
-                self.fail(End::Stuck(format!("the group's place in its partitions is not known: {text}")));
+                self.fail(End::Stuck(format!("failed to fetch the group's committed offsets: {text}")));
             }
             Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownTopicId => {
                 self.is_topic_missing.store(true, Ordering::Relaxed);
                 self.health.set_down(Aspect::Topic, format!("the topic {} does not exist", self.topic()));
             }
             Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed => {
-                tracing::error!(topic = self.topic(), error = %text, "reading is not allowed");
+                tracing::error!(topic = self.topic(), error = %text, "not authorised to read the topic or join the group; check the ACLs");
                 self.health.set_down(Aspect::Access, text);
             }
             Code::AllBrokersDown | Code::Authentication | Code::SaslAuthenticationFailed => {
                 self.health.set_down(Aspect::Link, text);
             }
-            _ => tracing::debug!(error = %text, "the client says"),
+            _ => tracing::debug!(error = %text, "Kafka client error"),
         }
     }
 }
 
-/// Whether partitions stay unread: the coordinator moved or restarts just when it is asked for the place in new ones, or the
-/// connection ends then and the assignment changes, too. The client does not ask again (librdkafka's issue 5586).
+/// Whether the error leaves partitions unread. The client does not retry its committed-offset request if the
+/// coordinator moves or restarts during it, or if the connection drops while the assignment changes (librdkafka issue
+/// 5586).
 const fn leaves_unread(error: &KafkaError, code: Code) -> bool {
     match code {
         Code::NotCoordinator | Code::CoordinatorNotAvailable => true,
-        // Of a connection alone, they are mended by the client itself.
+        // The client recovers from these by itself when they concern only a connection.
         Code::BrokerTransportFailure
         | Code::OperationTimedOut
         | Code::TimedOutQueue
@@ -291,13 +294,11 @@ const fn leaves_unread(error: &KafkaError, code: Code) -> bool {
     }
 }
 
-/// What an operator can do about an error that ends the client.
+/// Maps a fatal client error, with advice where the operator can act.
 fn fatal(code: Code, text: String) -> End {
     match code {
         Code::FencedInstanceId | Code::Fenced => End::Fenced(
-            "fenced: the group knows this group.instance.id under another membership; if another process \
-             has the same, give each its own"
-                .to_owned(),
+            "fenced: another group member has this group.instance.id; give each process its own".to_owned(),
         ),
         _ => End::Failed(text),
     }
@@ -316,7 +317,7 @@ impl ClientContext for Context {
     fn stats(&self, statistics: Statistics) {
         self.served.store(true, Ordering::Relaxed);
         if self.known_brokers.note(&statistics) {
-            return self.fail(End::BrokersLost("the client has forgotten all brokers".to_owned()));
+            return self.fail(End::BrokersLost("the client lost its broker list".to_owned()));
         }
         if statistics.brokers.values().any(|broker| broker.state == "UP") {
             self.health.set_up(Aspect::Link);

@@ -1,7 +1,8 @@
-//! Partitions that went along with those of the group, and whose topic was deleted.
+//! Recovers from the deletion of a retry tier's topic.
 //!
-//! A topic that is made again begins anew, and the client would go on at its old place in it. The group forgets that place with
-//! the topic, a little later, and is asked for it when it gives partitions. So the member joins anew, as soon as it is forgotten.
+//! A recreated topic restarts at offset 0, but the client would continue at its old position. The group drops its
+//! offsets shortly after the deletion, and the client reloads them on assignment, so the member rejoins once they are
+//! gone.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use rdkafka::error::KafkaResult;
 
 use crate::source::topics::{Partition, Topics};
 
-/// A topic whose place is kept for longer was not deleted: a broker did not know it for a moment.
+/// If the offsets outlive this, the topic was not deleted: a broker was briefly unaware of it.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -26,14 +27,14 @@ struct State {
 }
 
 impl DeletedTiers {
-    /// Partitions with a place of the group's are not there any more.
+    /// Records missing partitions in which the group has a position.
     pub(crate) fn add(&self, partitions: Vec<Partition>) {
         let mut state = self.state();
         state.partitions.extend(partitions);
         state.since = Some(Instant::now());
     }
 
-    /// Asks the broker whether their places are forgotten. Blocks, for a round trip.
+    /// Checks whether the broker has dropped their offsets. Blocks for one round trip.
     pub(crate) fn check_offsets(
         &self,
         client: &BaseConsumer<impl ConsumerContext>,
@@ -54,7 +55,7 @@ impl DeletedTiers {
         Ok(())
     }
 
-    /// Whether it is time to join anew. Said once.
+    /// Returns `true` once when it is time to rejoin.
     pub(crate) fn take_rejoin(&self) -> bool {
         std::mem::take(&mut self.state().must_rejoin)
     }

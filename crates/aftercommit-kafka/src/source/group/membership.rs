@@ -13,13 +13,13 @@ use crate::source::health::SourceHealth;
 use crate::source::settings::{SourceSettings, client_config};
 use crate::source::unparker::{Unparker, Unparkers};
 
-/// What the source's threads may take beyond the bounds that they keep themselves.
+/// How far the source's threads may overrun their own timeouts.
 const CLOSE_MARGIN: Duration = Duration::from_secs(2);
 
 /// How long leaving the group may take after everything is committed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One client's time in the group. What it hands out is settled over it alone.
+/// One client's membership of the group. Its deliveries can be settled only through it.
 pub(crate) struct Membership {
     buffer: Arc<DeliveryBuffer>,
     stop: Stop,
@@ -27,7 +27,7 @@ pub(crate) struct Membership {
     close_within: Duration,
 }
 
-/// Stops the polling thread, at the latest when the membership is dropped.
+/// Stops the polling thread on drop.
 struct Stop {
     stop_signal: StopSignal,
     within: Duration,
@@ -42,7 +42,7 @@ impl Drop for Stop {
 }
 
 impl Membership {
-    /// Joins the group, and answers with an error if that cannot be begun now.
+    /// Creates the client, subscribes and starts the threads.
     pub(crate) fn open(settings: &SourceSettings, signal: Signal) -> Result<Self, BrokerError> {
         let SourceSettings { config, topics, group, prefetch } = settings;
         let topic = topics.source();
@@ -90,31 +90,33 @@ impl Membership {
     pub(crate) async fn close(self) -> Result<(), SourceError> {
         let Self { stop, closing, close_within, .. } = self;
         drop(stop);
-        let late =
-            || SourceError::Backend { what: format!("it did not end within {close_within:?}"), source: None };
+        let late = || SourceError::Backend {
+            what: format!("the consumer did not close within {close_within:?}"),
+            source: None,
+        };
         let flushed =
             tokio::time::timeout(close_within + VERIFY_TIMEOUT + CLOSE_MARGIN, closing.flushed).await;
         let flushed = flushed.map_err(|_| late())?.unwrap_or_else(|_| Err(late()));
         if tokio::time::timeout(LEAVE_TIMEOUT, closing.gone).await.is_err() {
-            // Nothing is owed any more: the group notices by its session timeout.
-            tracing::warn!("the consumer has not left its group yet; its partitions move later");
+            // No commit is pending, and the session timeout removes the member.
+            tracing::warn!("timed out leaving the group; its partitions move after the session timeout");
         }
         flushed
     }
 
-    /// Ends what can reach nobody, at once: what is out is lost. The group notices by its session timeout.
+    /// Stops a client that can reach no broker, without waiting. Its in-flight deliveries are lost, and the session
+    /// timeout removes the member.
     pub(crate) fn forget(self) {
         self.stop.stop_signal.within(Duration::ZERO);
     }
 
-    /// Ends what the group does not know any more, and waits until nothing of it speaks to the group or says
-    /// how it is.
+    /// Stops a fenced client, and waits until it can neither contact the group nor change the health signal.
     pub(crate) async fn abandon(self) {
         let Self { stop, closing: Closing { flushed, gone }, .. } = self;
-        // The group does not take its commits any more, and what it remembers is somebody else's.
+        // The group rejects its commits, and the stored offsets are another member's, so they are not verified.
         drop(flushed);
         drop(stop);
-        // A thread that panicked is gone, too.
+        // An error means that the thread panicked, which also ends it.
         let _ = gone.await;
     }
 }

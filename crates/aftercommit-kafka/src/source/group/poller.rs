@@ -1,5 +1,5 @@
-//! The two threads of a source: one that polls and never waits for a handler or an answer, and one that
-//! commits and waits for answers.
+//! A source's two threads. The polling thread never waits for a handler; the commit thread blocks on the broker's
+//! responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +18,13 @@ use crate::source::health::Aspect;
 use crate::source::settings::SourceSettings;
 use crate::source::unparker::{Unparker, Unparkers};
 
-/// How long a thread sleeps that nobody wakes.
+/// How long an idle thread parks.
 const IDLE: Duration = Duration::from_millis(250);
 
-/// The pause after a commit that failed.
+/// The backoff after a failed request.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long the broker is asked for what it remembers, by a client that has yet to find the group's coordinator.
+/// The timeout for verifying committed offsets with a new client, which must first find the coordinator.
 pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const STEP: Duration = Duration::from_millis(5);
@@ -43,11 +43,11 @@ pub(crate) struct Poller {
     pub(crate) settings: SourceSettings,
 }
 
-/// What a closing source hears from its threads.
+/// The threads' notifications to a closing source.
 pub(crate) struct Closing {
     /// Whether everything settled was committed.
     pub(crate) flushed: oneshot::Receiver<Result<(), SourceError>>,
-    /// The client has left the group and is gone.
+    /// The client has left the group and was dropped.
     pub(crate) gone: oneshot::Receiver<()>,
 }
 
@@ -59,14 +59,14 @@ impl Poller {
         let committer = self.committer(name, Arc::clone(&done))?;
         thread::Builder::new().name(format!("kafka {name}")).spawn(move || {
             let flushed = self.run(|| !flushed_tx.is_closed());
-            // Nobody may wait for it: the source was dropped.
+            // Fails if the source was dropped without being closed.
             let _ = flushed_tx.send(flushed);
             done.store(true, Ordering::Release);
             self.unparkers.committer.unpark();
             if committer.join().is_err() {
-                tracing::error!("the committing thread panicked");
+                tracing::error!("the offset commit thread panicked");
             }
-            // The last handle: leaves the group, which takes as long as the coordinator lets it.
+            // Dropping the last handle leaves the group, which blocks on the coordinator.
             drop(self.client);
             let _ = gone_tx.send(());
         })?;
@@ -107,7 +107,7 @@ impl Poller {
         flushed
     }
 
-    /// Waits until what is settled is committed; what is not goes back to the broker.
+    /// Waits until everything settled is committed. Unsettled records are redelivered to the next owner.
     fn flush(&self, deadline: Instant, is_awaited: impl Fn() -> bool) -> Result<(), SourceError> {
         let context = self.client.context();
         let revoked = context.revoke_all();
@@ -116,11 +116,11 @@ impl Poller {
         let is_released = || context.buffer.is_released(&revoked) || Instant::now() >= release_by;
         let is_done = || context.is_flushed(&revoked) && is_released();
         let mut pending = context.unflushed(&revoked);
-        // A client that has forgotten all brokers gets no answer any more.
+        // A client that lost its broker list gets no more responses.
         while !is_done() && !is_late() && !context.has_lost_brokers() {
             context.poll_once(&self.client);
             Unparker::park(Duration::from_millis(20));
-            // The session may end before an answer comes. What was settled by then may be committed nevertheless.
+            // Kept in case the session ends before the response: the commit may have been applied anyway.
             pending = Some(context.unflushed(&revoked))
                 .filter(|uncommitted| !uncommitted.is_empty())
                 .unwrap_or(pending);
@@ -132,12 +132,12 @@ impl Poller {
             return Ok(());
         }
         let within = self.settings.config.close_within;
-        let what = format!("what is settled could not be committed within {within:?}: {why}");
+        let what = format!("settled offsets could not be committed within {within:?}: {why}");
         Err(SourceError::Backend { what, source: None })
     }
 
-    /// Whether all of this is committed, as far as the client knows or the broker says: an answer can be lost after the
-    /// broker did what it was asked for.
+    /// Whether all these positions are committed. Asks the broker if necessary, because a response can be lost after
+    /// the commit was applied.
     fn is_stored(
         &self,
         pending: &Uncommitted,
@@ -154,7 +154,7 @@ impl Poller {
                     tracing::debug!(
                         topic = self.settings.topics.source(),
                         error,
-                        "asked in vain for the group's place"
+                        "failed to verify the committed offsets; retrying"
                     );
                 }
             }

@@ -1,4 +1,4 @@
-//! What the group gives and takes.
+//! Handles partition assignment and revocation.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ use crate::source::topics::Partition;
 use crate::source::unparker::Unparker;
 
 impl Context {
-    /// To be called before the client begins to fetch: what it fetches shall come by the partitions' queues.
+    /// Must run before the client starts fetching, so that records arrive on the per-partition queues.
     fn open_partitions(&self, partitions: &[Partition]) {
         let Some(client) = self.client.get().and_then(Weak::upgrade) else { return };
         for partition in partitions {
@@ -46,21 +46,20 @@ impl Context {
         Ok(())
     }
 
-    /// Lets what runs finish, within a bound, and commits it, so that the next owner begins behind it.
+    /// Waits a bounded time for in-flight deliveries and commits them, so that the next owner starts after them.
     fn on_revoke(&self, client: &BaseConsumer<Self>, partitions: &[Partition]) {
         if self.is_topic_missing.load(Ordering::Relaxed) {
-            // The topic may have been made again already. Who commits to the new one what is settled of the old one leaves out
-            // messages.
+            // The topic may already have been recreated. Committing the old topic's offsets to it would skip records.
             self.buffer.end(&self.buffer.assignments(partitions));
         }
         let revoked = self.buffer.revoke(partitions);
-        // Taken already, by time: somebody else reads them, and a commit would be refused.
+        // After a session timeout another member owns the partitions, and a commit would be rejected.
         if !client.assignment_lost() {
             let deadline = Instant::now() + self.settings.config.drain;
             // The source may be closed meanwhile.
             let closing = || self.stop_signal.deadline();
             let is_late = || Instant::now() >= closing().map_or(deadline, |closing| closing.min(deadline));
-            // Who closes the source waits for nothing that is out.
+            // A closing source does not wait for in-flight deliveries.
             self.poll_until(client, || closing().is_some() || DeliveryBuffer::is_idle(&revoked) || is_late());
             if closing().is_none() {
                 self.buffer.clear(&revoked);
@@ -73,7 +72,11 @@ impl Context {
         let unfinished = revoked.iter().filter(|assignment| assignment.in_flight() > 0).count();
         if unfinished > 0 {
             let topic = self.topic();
-            tracing::debug!(topic, unfinished, "partitions left with messages in work: they come again");
+            tracing::debug!(
+                topic,
+                unfinished,
+                "partitions revoked with deliveries in flight; they will be redelivered"
+            );
         }
         self.buffer.end(&revoked);
         // The client would keep them paused when they are assigned again.
@@ -89,13 +92,12 @@ impl Context {
         }
     }
 
-    /// A commit that was on its way when the session ended is held back by the client until there is a
-    /// coordinator. Sent after the client has joined anew, it would speak for a membership that it does not
-    /// know: it could move the next owner's position back, and fences a static member. The client joins
-    /// only when this returns.
+    /// Waits for a commit that was in flight when the session ended. The client holds it until it finds a coordinator,
+    /// and if it were sent after rejoining, it could move the next owner's offset back or fence a static member. The
+    /// client rejoins only after this returns.
     fn await_stale_commit(&self, client: &BaseConsumer<Self>) {
         let config = &self.settings.config;
-        // For so long the client may hold a commit back for want of a coordinator.
+        // The longest that the client holds a commit while it has no coordinator.
         let deadline = Instant::now() + config.session_timeout + config.request_timeout;
         let is_over = || Instant::now() >= deadline || self.stop_signal.deadline().is_some();
         self.poll_until(client, || !self.commits.is_waiting() || is_over());
@@ -134,11 +136,11 @@ impl Context {
 }
 
 impl ConsumerContext for Context {
-    /// As the library does it, with the partitions that go along with those of the group.
+    /// Like rdkafka's default handler, but also assigns and revokes the matching retry tier partitions.
     fn rebalance(&self, client: &BaseConsumer<Self>, event: RDKafkaRespErr, given: &mut TopicPartitionList) {
         let is_assigned = Code::from(event) == Code::AssignPartitions;
         if let Err(error) = self.change(client, is_assigned, given) {
-            tracing::warn!(topic = self.topic(), error = %reason(&error), "the group failed to rebalance");
+            tracing::warn!(topic = self.topic(), error = %reason(&error), "failed to apply the rebalance");
         }
         self.served.store(true, Ordering::Relaxed);
         let numbers: Vec<_> = given.elements().iter().map(|element| element.partition()).collect();
@@ -150,9 +152,9 @@ impl ConsumerContext for Context {
                 self.health.set_up(Aspect::Topic);
             }
         } else {
-            tracing::info!(topic = self.topic(), taken = ?numbers, "partitions taken");
+            tracing::info!(topic = self.topic(), taken = ?numbers, "partitions revoked");
             if self.buffer.partitions().is_empty() {
-                self.health.set_down(Aspect::Group, "the group rebalances");
+                self.health.set_down(Aspect::Group, "the group is rebalancing");
             }
         }
     }

@@ -1,13 +1,13 @@
-//! A new client in the place of one that is of no use any more, and first of all what a static member does that was fenced.
+//! Replaces an unusable client, in particular that of a fenced static member.
 //!
-//! The group knows a static member's name under one membership at a time, and fences who speaks under another. That is
-//! right when a second process has the name, and the first has to end. But the group's newest membership may be one that
-//! nobody knows: a request to join of our own, sent before a connection broke, that was carried out late or whose answer
-//! was lost; or an older one that a killed broker goes back to. To the client all are one, and it is done for good.
+//! The group maps a `group.instance.id` to one member at a time and fences any other. If a second process has the id,
+//! the first must stop. But the group's member may also be an orphan: our own join request that was applied late or
+//! whose response was lost, or an older member that a killed broker reverted to. The client treats all of these as
+//! fatal.
 //!
-//! So it is looked at who answers to the name. A membership that nobody keeps up ends with its session: then the name is
-//! free, and the source joins as a new member. One that outlives a session is kept up by somebody, who then stays. The one
-//! that was fenced never takes the name from who has it, so two processes do not fence each other in turn.
+//! So the group is inspected. An orphan expires with its session, and the source then joins as a new member. A member
+//! that outlives a session is alive and keeps the id. A fenced source never takes the id back from its holder, so two
+//! processes cannot fence each other in turn.
 
 use std::time::{Duration, Instant};
 
@@ -24,19 +24,15 @@ use crate::error::broker_error;
 use crate::source::settings::SourceSettings;
 use crate::topology;
 
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a broker that is at work may add to a session.
+/// How much later than its timeout a busy broker may expire a session.
 const SESSION_MARGIN: Duration = Duration::from_secs(2);
 
-/// A `-` and a UUID: what the group's coordinator writes behind a static member's name.
+/// The coordinator forms a static member's id by appending `-` and a UUID to the instance id.
 const SUFFIX_LEN: usize = 37;
 
-/// Joins anew as soon as nobody has the name, or says why that is not to be.
-///
-/// # Cancel safety
-/// A dropped future leaves the group alone.
+/// Rejoins as soon as the instance id is free, or fails if another process holds it. Cancel safe.
 pub(crate) async fn after_fencing(
     previous: Membership,
     settings: SourceSettings,
@@ -45,7 +41,7 @@ pub(crate) async fn after_fencing(
     reason: String,
 ) -> Result<Membership, String> {
     previous.abandon().await;
-    signal.set_down(format!("{reason}; joining again if nobody else has it"));
+    signal.set_down(format!("{reason}; rejoining if the id is not in use"));
     let timeout = settings.config.session_timeout + SESSION_MARGIN;
     let mut held_since = None;
     loop {
@@ -55,7 +51,7 @@ pub(crate) async fn after_fencing(
                 tracing::warn!(
                     topic = settings.topics.source(),
                     instance,
-                    "fenced by nobody; joining the group again"
+                    "the fenced group.instance.id is not in use; rejoining the group"
                 );
                 return Ok(join(&settings, &signal).await);
             }
@@ -65,58 +61,52 @@ pub(crate) async fn after_fencing(
                     tracing::error!(
                         topic = settings.topics.source(),
                         instance,
-                        "another process has the name: the source ends"
+                        "another process uses this group.instance.id; stopping the source"
                     );
                     signal.set_down(reason.clone());
                     return Err(reason);
                 }
             }
-            // The sessions begin anew when this is over.
+            // Sessions restart after a rebalance or an outage.
             InstanceId::Unknown => held_since = None,
         }
     }
 }
 
-/// Joins with a new client in the place of one that is stuck.
-///
-/// # Cancel safety
-/// As [`after_fencing`].
+/// Closes a stuck client and joins with a new one. Cancel safe.
 pub(crate) async fn replace_client(
     previous: Membership,
     settings: SourceSettings,
     signal: Signal,
 ) -> Membership {
     if let Err(error) = previous.close().await {
-        tracing::debug!(%error, "the client that is replaced did not end well");
+        tracing::debug!(%error, "failed to close the replaced client");
     }
     join(&settings, &signal).await
 }
 
-/// Joins with a new client. Tries until it can be begun: it could once.
-///
-/// # Cancel safety
-/// As [`after_fencing`].
+/// Joins with a new client, retrying indefinitely because the same settings worked before. Cancel safe.
 pub(crate) async fn join(settings: &SourceSettings, signal: &Signal) -> Membership {
     loop {
-        // Of the others the check tells. Messages that did not fail need not wait for them.
+        // A missing retry tier must not block consumption; the topology check reports it.
         let exists = topology::exists(&settings.config, settings.topics.source()).await;
         match exists.and_then(|()| Membership::open(settings, signal.clone())) {
             Ok(membership) => return membership,
             Err(error) => {
-                tracing::debug!(%error, "the group is not joined again yet");
-                signal.set_down(format!("the group cannot be joined again: {error}"));
+                tracing::debug!(%error, "failed to rejoin the group; retrying");
+                signal.set_down(format!("failed to rejoin the group: {error}"));
             }
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Who has a static member's name.
+/// Whether a group member holds the instance id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InstanceId {
     Free,
     Taken,
-    /// The group is changing hands, or does not answer.
+    /// The group is rebalancing or did not respond.
     Unknown,
 }
 
@@ -129,13 +119,13 @@ async fn instance_id_state(settings: &SourceSettings, instance: &str) -> Instanc
             Ok(found) => {
                 Ok(found.groups().first().map_or(InstanceId::Free, |group| inspect(group, &instance)))
             }
-            // A broker of several is away, so its groups are not known. Nobody is fenced on a guess.
+            // One broker is unavailable, so its groups are unknown. Rejoining on a guess could fence a live member.
             Err(KafkaError::GroupListFetch(Code::Partial)) => Ok(InstanceId::Taken),
-            Err(error) => Err(broker_error(&link.address(), &group, "look at the group", error)),
+            Err(error) => Err(broker_error(&link.address(), &group, "describe the group", error)),
         }
     });
     result.await.unwrap_or_else(|error| {
-        tracing::debug!(%error, "it cannot be seen who has the name");
+        tracing::debug!(%error, "failed to check whether the group.instance.id is in use");
         InstanceId::Unknown
     })
 }
@@ -148,7 +138,7 @@ fn inspect(group: &GroupInfo, instance: &str) -> InstanceId {
     }
 }
 
-/// The answer about a group does not have the members' names, but the coordinator makes their ids of them.
+/// The group description omits instance ids, but member ids are derived from them.
 fn has_instance_id(member: &str, instance: &str) -> bool {
     member.strip_prefix(instance).is_some_and(|rest| rest.len() == SUFFIX_LEN && rest.starts_with('-'))
 }

@@ -80,7 +80,7 @@ impl Starts {
         Ok(starts)
     }
 
-    /// Has the committing thread store the positions. The source is not ready until it has.
+    /// Has the commit thread store the positions. The source is not ready until it has.
     pub(crate) fn commit(&self, starts: &[(Partition, i64)], buffer: &DeliveryBuffer, health: &SourceHealth) {
         for (partition, offset) in starts {
             buffer.skip_to(*partition, *offset);

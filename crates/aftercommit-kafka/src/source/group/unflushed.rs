@@ -1,15 +1,14 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Why what is settled is not committed, in words: an operator shall see whether the broker, the group or the client
-/// held it up.
+/// Explains a failed final commit, so that an operator can tell whether the broker, the group or the client caused it.
 #[derive(Debug)]
 pub(crate) struct Unflushed {
-    /// Partitions, as an operator knows them.
+    /// Partition names and their settled positions.
     pub(crate) positions: Vec<(String, i64)>,
-    /// For how long a commit has been under way.
+    /// How long the current commit has been in flight.
     pub(crate) waiting: Option<Duration>,
-    /// Why the last commit failed that was answered.
+    /// Why the last completed commit failed.
     pub(crate) failed: Option<String>,
     pub(crate) has_lost_brokers: bool,
 }
@@ -17,21 +16,21 @@ pub(crate) struct Unflushed {
 impl fmt::Display for Unflushed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.positions.is_empty() {
-            f.write_str("no partition is left")?;
+            f.write_str("no partition is still assigned")?;
         }
         for (at, (partition, position)) in self.positions.iter().enumerate() {
             let comma = if at == 0 { "" } else { ", " };
             write!(f, "{comma}{partition} up to {position}")?;
         }
         match self.waiting {
-            Some(waiting) => write!(f, "; a commit has had no answer for {:.1} s", waiting.as_secs_f64())?,
-            None => f.write_str("; no commit is under way")?,
+            Some(waiting) => write!(f, "; a commit has had no response for {:.1} s", waiting.as_secs_f64())?,
+            None => f.write_str("; no commit is in flight")?,
         }
         if let Some(failed) = &self.failed {
             write!(f, "; the last one failed: {failed}")?;
         }
         if self.has_lost_brokers {
-            f.write_str("; the client has forgotten all brokers")?;
+            f.write_str("; the client lost its broker list")?;
         }
         Ok(())
     }
@@ -50,7 +49,7 @@ mod tests {
     fn it_says_what_is_left_and_for_how_long_nobody_answered() {
         let waiting = Some(Duration::from_millis(9_870));
         let text = Unflushed { waiting, ..unflushed(&[(0, 5), (2, 17)]) }.to_string();
-        assert_eq!(text, "partition 0 up to 5, partition 2 up to 17; a commit has had no answer for 9.9 s");
+        assert_eq!(text, "partition 0 up to 5, partition 2 up to 17; a commit has had no response for 9.9 s");
     }
 
     #[test]
@@ -59,13 +58,13 @@ mod tests {
         let text = Unflushed { failed, has_lost_brokers: true, ..unflushed(&[(1, 3)]) }.to_string();
         assert_eq!(
             text,
-            "partition 1 up to 3; no commit is under way; the last one failed: Broker: Not coordinator; \
-             the client has forgotten all brokers"
+            "partition 1 up to 3; no commit is in flight; the last one failed: Broker: Not coordinator; \
+             the client lost its broker list"
         );
     }
 
     #[test]
     fn partitions_that_left_meanwhile_are_not_invented() {
-        assert_eq!(unflushed(&[]).to_string(), "no partition is left; no commit is under way");
+        assert_eq!(unflushed(&[]).to_string(), "no partition is still assigned; no commit is in flight");
     }
 }

@@ -4,25 +4,24 @@ use tokio::sync::watch;
 
 use crate::source::topics::Partition;
 
-/// One assignment of one partition to this member. It ends once and for all; the next assignment of the
-/// same partition is another one, so that a late settlement of this one reaches nothing.
+/// One assignment of a partition to this member. A reassignment gets a new value, so late settlements of the old one
+/// have no effect.
 #[derive(Debug)]
 pub(crate) struct Assignment {
     partition: Partition,
-    /// The partition is being taken from us: what runs may finish, nothing else shall begin.
+    /// Running handlers may finish, but no new ones may start.
     revoked: AtomicBool,
     ended: AtomicBool,
-    /// Deliveries in somebody's hands.
     in_flight: AtomicUsize,
     progress: watch::Sender<Progress>,
 }
 
-/// How far the broker has confirmed, and whether it will confirm more.
+/// What the broker has confirmed, and whether more can follow.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
-    /// The committed offset: every message below it is remembered as settled.
+    /// Every offset below this is committed.
     committed: i64,
-    /// How many commits the broker has answered.
+    /// The number of confirmed commits.
     commits: u64,
     ended: bool,
 }
@@ -69,12 +68,12 @@ impl Assignment {
         self.progress.borrow().commits
     }
 
-    /// Reading begins here: committing this would say nothing.
+    /// Sets the offset at which reading starts, which needs no commit.
     pub(crate) fn begin(&self, position: i64) {
         self.progress.send_modify(|progress| progress.committed = position);
     }
 
-    /// The broker has answered that everything below this offset is settled.
+    /// Records a confirmed commit.
     pub(crate) fn set_committed(&self, position: i64) {
         self.progress.send_modify(|progress| {
             progress.committed = position;
@@ -82,7 +81,7 @@ impl Assignment {
         });
     }
 
-    /// Waits until a commit covers the offset: `true`, or until none ever will: `false`.
+    /// Waits until a commit covers the offset (`true`) or the assignment ends without one (`false`).
     pub(crate) async fn covered(&self, offset: i64) -> bool {
         let mut progress = self.progress.subscribe();
         let reached = progress.wait_for(|progress| progress.committed > offset || progress.ended).await;

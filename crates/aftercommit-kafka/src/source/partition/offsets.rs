@@ -1,22 +1,19 @@
-//! Which offset of a partition may be committed: a pure account of what was delivered and what is
-//! settled.
+//! Tracks delivered and settled offsets to find the one that may be committed.
 //!
-//! Kafka remembers one number per group and partition, the next offset to read. It may only be moved
-//! past messages that are settled, whatever the order in which they were. Offsets have gaps
-//! (compaction, transaction markers), so nothing is inferred from numbers that follow each other: only
-//! offsets that were *delivered* count.
+//! Kafka stores one offset per group and partition: the next to read. It may only move past settled messages, which
+//! settle in any order. Compaction and transaction markers leave gaps, so only *delivered* offsets count and adjacency
+//! means nothing.
 
 use std::collections::VecDeque;
 
-/// One assignment of one partition. A new assignment, and a partition that begins to be read anew from
-/// an earlier offset, has a new one.
+/// The offsets of one partition assignment. A new assignment or a rewind starts afresh.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
-    /// Delivered, ascending, from the lowest unsettled one on.
+    /// Delivered offsets in ascending order, starting at the lowest unsettled one.
     window: VecDeque<Entry>,
-    /// How many in the window are not settled.
+    /// The number of unsettled entries in the window.
     open: usize,
-    /// One past the last offset that was delivered, or passed behind one.
+    /// One past the last offset that was delivered or passed.
     next: Option<i64>,
 }
 
@@ -26,26 +23,23 @@ struct Entry {
     settled: bool,
 }
 
-/// What settling one offset did.
+/// The result of settling an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settling {
-    /// All up to this one are settled: a commit of [`Offsets::position`] covers it.
+    /// Everything up to this offset is settled, so a commit of [`Offsets::position`] covers it.
     Covered,
-    /// An earlier one is open; a commit covers this one when that is settled.
+    /// An earlier offset is unsettled.
     Behind,
-    /// It was not delivered, or is settled already.
+    /// Not delivered, or already settled.
     Unknown,
 }
 
-/// The partition is read anew from an earlier offset than was delivered already.
+/// The partition is being read again from an offset that was already delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rewound;
 
 impl Offsets {
-    /// Notes that an offset was delivered.
-    ///
-    /// # Errors
-    /// [`Rewound`] if it is not above all that were delivered before; nothing is noted then.
+    /// Records a delivery. Fails without a change unless the offset is above all earlier ones.
     pub(crate) fn deliver(&mut self, offset: i64) -> Result<(), Rewound> {
         if self.next.is_some_and(|next| offset < next) {
             return Err(Rewound);
@@ -56,15 +50,13 @@ impl Offsets {
         Ok(())
     }
 
-    /// Notes that whatever is delivered from now on lies at this offset or behind it: what was between is
-    /// never handed out. Nothing is known of a partition before its first delivery.
+    /// Records that nothing below `position` will be delivered any more. Has no effect before the first delivery.
     pub(crate) fn pass(&mut self, position: i64) {
         if let Some(next) = &mut self.next {
             *next = position.max(*next);
         }
     }
 
-    /// Notes that a delivered offset is settled.
     pub(crate) fn settle(&mut self, offset: i64) -> Settling {
         let Some(entry) = self.index_of(offset).and_then(|at| self.window.get_mut(at)) else {
             return Settling::Unknown;
@@ -100,20 +92,19 @@ impl Offsets {
         self.next
     }
 
-    /// One past the last offset from the lowest unsettled one on that is settled or for which this holds; without one, the
+    /// One past the last offset in the window that is settled or matches the predicate, or else the
     /// [`position`](Self::position).
     pub(crate) fn last(&self, predicate: impl Fn(i64) -> bool) -> Option<i64> {
         let last = self.window.iter().rev().find(|entry| entry.settled || predicate(entry.offset));
         last.map(|entry| entry.offset + 1).or(self.position())
     }
 
-    /// How many are delivered and not settled.
+    /// The number of delivered, unsettled offsets.
     pub(crate) const fn open(&self) -> usize {
         self.open
     }
 
-    /// How many are settled above an open one: what a crash now would bring again although it is
-    /// settled.
+    /// The number of settled offsets above an unsettled one. A crash would redeliver them.
     pub(crate) fn ahead(&self) -> usize {
         self.window.len() - self.open
     }
@@ -161,7 +152,7 @@ mod tests {
         assert_eq!(offsets.last(|_| false), Some(7), "all up to there are settled");
     }
 
-    /// Offset 4 was compacted away and 6 and 7 are markers of a transaction: nobody ever delivers them.
+    /// Offset 4 was compacted away, and 6 and 7 are transaction markers: none of them is delivered.
     #[test]
     fn gaps_are_passed() {
         let mut offsets = Offsets::default();
@@ -202,7 +193,6 @@ mod tests {
         assert_eq!((offsets.position(), offsets.open()), (Some(10), 1));
     }
 
-    /// Step: deliver the next offset after a gap, or settle one of those known, or something foreign.
     #[derive(Clone, Debug)]
     enum Step {
         Deliver { gap: i64 },
@@ -222,7 +212,7 @@ mod tests {
         ]
     }
 
-    /// The model keeps everything and looks at all of it each time.
+    /// Keeps every offset and recomputes each answer from scratch.
     #[derive(Debug, Default)]
     struct Model {
         delivered: BTreeMap<i64, bool>,

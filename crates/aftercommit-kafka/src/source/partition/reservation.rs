@@ -1,44 +1,44 @@
-//! Which messages of a partition nobody can have died of: a pure account of a promise that the broker keeps.
+//! Tracks which records of a partition are certain to be first deliveries.
 //!
-//! Kafka remembers where a group goes on in a partition, and a text beside it. The text is our reservation: how many offsets from
-//! there on may have been handed out. A message is handed out only below a reservation that the broker has confirmed, so whoever
-//! gets the partition after a crash knows of all others that they come for the first time.
+//! Consumer groups store a metadata string with each committed offset. Ours holds a reservation: how many offsets from
+//! there on may have been delivered. A record is delivered only below a reservation that the broker has confirmed, so
+//! after a crash the next owner knows that all records beyond it are new.
 //!
-//! The commits of positions carry it along, a distance ahead of what is handed out, so that nothing waits for it after the first
-//! message of an assignment. An owner that ends in order takes it back to what he leaves in somebody's hands: a message that came
-//! back to a process that went on was nobody's end.
+//! Offset commits keep the reservation ahead of the deliveries, so only the first record of an assignment waits for it.
+//! A graceful handover shrinks it to the deliveries still in flight: a message that a surviving process released cannot
+//! have caused a crash.
 
 use aftercommit_core::Redelivered;
 
-/// What begins the text beside a committed offset.
+/// The start of the offset metadata. The format is released and must not change.
 const PREFIX: &str = "aftercommit out=";
 
 /// Follows the distance in groups that started at the end of their topic.
 const PARTITIONS: &str = " partitions=";
 
-/// The least distance, for a prefetch of a few messages: each of them would need a commit of its own.
+/// Without a minimum, a small prefetch would need one commit per message.
 const MIN_DISTANCE: i64 = 16;
 
-/// One assignment of one partition.
+/// The reservation of one partition assignment.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    /// Below it an earlier owner may have handed messages out. `None` until the broker has said.
+    /// An earlier owner may have delivered offsets below this. `None` until it is loaded from the broker.
     previous: Option<i64>,
-    /// Below it messages may be handed out now.
+    /// Offsets below this may be delivered now.
     granted: i64,
-    /// How far ahead it is asked for, and at least.
+    /// How far ahead to reserve.
     distance: i64,
     min_distance: i64,
-    /// The next offset when it was asked for last.
+    /// The next offset at the time of the last request.
     requested: Option<i64>,
-    /// Since then messages had to wait for it.
+    /// Whether a record has had to wait since the last request.
     waited: bool,
-    /// Nothing is handed out any more: it ends here.
+    /// The final reservation, once deliveries have stopped.
     end: Option<i64>,
 }
 
 impl Reservation {
-    /// `prefetch`: as many messages as may come at once after a quiet time, without one of them waiting.
+    /// A burst of `prefetch` records after an idle period is delivered without waiting.
     pub(crate) fn new(prefetch: usize) -> Self {
         let min_distance = i64::try_from(prefetch).unwrap_or(i64::MAX / 4).clamp(MIN_DISTANCE, i64::MAX / 4);
         Self {
@@ -52,13 +52,13 @@ impl Reservation {
         }
     }
 
-    /// The partition is read anew from an earlier offset: what was reserved may have been handed out.
+    /// The state after a rewind: everything reserved so far may have been delivered.
     pub(crate) fn rewound(&self) -> Self {
         let previous = self.previous.map(|previous| previous.max(self.granted));
         Self { previous, granted: previous.unwrap_or(i64::MIN), requested: None, end: None, ..*self }
     }
 
-    /// The broker has said what is reserved already: nothing, where no commit of ours is remembered.
+    /// Sets the reservation stored at the broker; `None` if the committed offset has none.
     pub(crate) fn load(&mut self, reserved: Option<i64>) {
         let reserved = reserved.unwrap_or(i64::MIN);
         (self.previous, self.granted) = (Some(reserved), reserved);
@@ -68,23 +68,24 @@ impl Reservation {
         self.previous.is_some()
     }
 
-    /// What is said of a message when it is handed out. `None`: it must wait for the broker.
+    /// The redelivery hint for an offset, or `None` if it must wait for the broker to confirm a reservation.
     pub(crate) fn redelivered(&self, offset: i64) -> Option<Redelivered> {
         let previous = self.previous.filter(|_| offset < self.granted)?;
         Some(if offset < previous { Redelivered::Unknown } else { Redelivered::No })
     }
 
-    /// A message could not be handed out at once.
+    /// Records that a delivery had to wait.
     pub(crate) const fn wait(&mut self) {
         self.waited = true;
     }
 
-    /// Nothing is handed out any more, and from `clear` on nothing is with anybody.
+    /// Stops deliveries. No offset from `clear` on is in flight.
     pub(crate) fn end(&mut self, clear: i64) {
         self.end = self.previous.map(|previous| previous.max(clear));
     }
 
-    /// Whether it is worth a commit of its own: messages wait for it or soon will, or the next owner would suspect too many.
+    /// Whether the reservation justifies a commit: it is nearly used up, or would make the next owner suspect too many
+    /// records.
     pub(crate) const fn is_due(&self, next: i64) -> bool {
         match (self.previous, self.end) {
             (None, _) => false,
@@ -93,12 +94,12 @@ impl Reservation {
         }
     }
 
-    /// What to reserve with the next commit, where `next` is read next.
+    /// Returns what to reserve with the next commit, given the next offset to read.
     pub(crate) fn request(&mut self, next: i64) -> i64 {
         if let Some(end) = self.end {
             return end;
         }
-        // A round trip takes as long as it takes, and offsets have gaps: what sufficed is kept.
+        // Round trips vary and offsets have gaps, so the distance adapts to recent use.
         let waited = std::mem::take(&mut self.waited);
         if let Some(requested) = self.requested.replace(next) {
             let used = next.saturating_sub(requested);
@@ -112,24 +113,24 @@ impl Reservation {
         self.granted.max(next.saturating_add(self.distance))
     }
 
-    /// What the broker remembers.
+    /// The reservation that the broker has confirmed.
     pub(crate) const fn granted(&self) -> i64 {
         self.granted
     }
 
-    /// The broker has confirmed a commit with this reservation.
+    /// Records a confirmed commit.
     pub(crate) const fn grant(&mut self, reserved: i64) {
         self.granted = reserved;
     }
 }
 
-/// The text beside a committed position. It has a distance and no offset, so that a tool that copies it to another cluster or
-/// another position does little harm.
+/// Formats the offset metadata. It holds a distance, not an offset, so that mirroring or resetting offsets does little
+/// harm.
 pub(crate) fn metadata(position: i64, reserved: i64) -> String {
     format!("{PREFIX}{}", reserved.saturating_sub(position).max(0))
 }
 
-/// What such a text reserves. `None`: it is not ours.
+/// Parses the offset metadata into the end of the reservation. `None` for another client's metadata.
 pub(crate) fn reserved(position: i64, metadata: &str) -> Option<i64> {
     let metadata = metadata.strip_prefix(PREFIX)?;
     let distance: u64 =

@@ -6,7 +6,7 @@ use aftercommit_kafka::{Config, connect};
 
 use crate::server::with_time;
 
-/// Longer than a busy machine takes to find out, and shorter than the longest time for a request.
+/// Longer than a busy machine needs to detect the failure, and shorter than the maximum request timeout.
 const SOON: Duration = Duration::from_secs(45);
 
 async fn refused(config: Config) -> BrokerError {
@@ -22,7 +22,7 @@ async fn refused(config: Config) -> BrokerError {
 async fn an_unreachable_host_is_named_quickly() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
-    // Not only when the time for a request is over.
+    // Fails before the request timeout.
     let config = Config::new(&format!("kafka://u:hunter2@127.0.0.1:{port}")).unwrap();
     match refused(config.with_request_timeout(SOON * 2).unwrap()).await {
         BrokerError::Unreachable { address, reason, .. } => {
@@ -35,7 +35,7 @@ async fn an_unreachable_host_is_named_quickly() {
 
 #[tokio::test]
 async fn a_host_that_never_answers_is_given_up() {
-    // Accepts by its backlog and says nothing.
+    // Accepts connections through its backlog and never responds.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("kafka://{}?request_timeout=300", mute.local_addr().unwrap());
     let error = refused(Config::new(&url).unwrap()).await;

@@ -87,7 +87,7 @@ async fn partitions_assigned_while_access_is_denied_are_read_once_it_is_restored
     cluster.request_errors(Api::OffsetFetch, &[Answer::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000]);
     let mut source = broker.source(&subscription).await.unwrap();
     until_not_ready(&source.health(), "Group authorization failed").await;
-    logged::until_said(&["reading is not allowed", TOPIC]).await;
+    logged::until_said(&["not authorised to read", TOPIC]).await;
     cluster.clear_request_errors(Api::OffsetFetch);
     assert_eq!(body(&take(&mut source, 1).await[0]), "waiting");
     until_ready(&source.health()).await;

@@ -1,5 +1,5 @@
-//! TLS and logins, on a node of its own with an authority of its own. The node makes topics for who asks for them, which
-//! nothing of ours does.
+//! TLS and SASL, on a private node with its own CA. The node auto-creates topics on request, which our clients never
+//! ask for.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::support::{send, unique};
 
 const PASSWORD: &str = "hunter2";
 
-/// A node that has just started takes its time for the first handshakes.
+/// The first handshakes with a new node are slow.
 const REFUSED_WITHIN: Duration = Duration::from_secs(20);
 
 async fn node() -> Node {
@@ -36,7 +36,7 @@ async fn round_trip(config: Config) {
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let publisher = broker.publisher().await.unwrap();
-    // More than a record of TLS holds.
+    // Larger than one TLS record.
     let body = "encrypted ".repeat(50_000);
     send(&*publisher, Destination::new(&subscription.source), Message::new(body)).await.unwrap();
     let source = broker.source(&subscription).await.unwrap();
@@ -99,7 +99,7 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     drop(spawn_blocking(move || drop(node)).await);
 }
 
-/// The node would make any topic that a client asks for in the way of the library's default.
+/// The node would create any topic that a client with librdkafka's defaults requests.
 async fn makes_nothing(node: &Node) {
     let config = with_time(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
     let broker = connect(config).await.unwrap();
@@ -108,7 +108,7 @@ async fn makes_nothing(node: &Node) {
     for _ in 0..2 {
         let answer = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
         assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{answer:?}");
-        // The topic, its dead letters, and four that lead back.
+        // The source topic, the dead-letter topic and four retry topics.
         assert_eq!(broker.check(&subscription).await.unwrap().len(), 6);
         assert!(broker.source(&subscription).await.is_err());
     }

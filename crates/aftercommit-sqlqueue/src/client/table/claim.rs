@@ -1,4 +1,4 @@
-//! Taking, keeping and mending leases.
+//! Claims, renews and repairs leases.
 
 use aftercommit_core::Message;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ pub(crate) struct Claim {
     pub(crate) visibility: i64,
 }
 
-/// A message of a claim, as the table has it.
+/// A claimed row.
 pub(crate) struct Claimed {
     pub(crate) position: i64,
     pub(crate) is_redelivery: bool,
@@ -34,14 +34,13 @@ impl Claimed {
     }
 }
 
-/// A lease as its holder knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
     pub(crate) position: i64,
     pub(crate) token: Token,
 }
 
-/// What is over becomes ready, in its old place; not more at once than others can wait for.
+/// Makes expired leases and delays ready in their original order. The limit bounds how long the write lock is held.
 pub(super) const DUE: &str = "UPDATE aftercommit_queue_messages SET visible_at = 0, token = NULL \
     WHERE position IN (SELECT position FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at > 0 AND visible_at <= ?2 ORDER BY visible_at LIMIT 10000)";
@@ -59,7 +58,7 @@ impl Write for Claim {
     type Answer = Vec<Claimed>;
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<Vec<Claimed>, sqlx::Error> {
-        // Asked for under the write lock: a claim never reads an older time than the one before it.
+        // Read under the write lock, so that a claim never uses an earlier time than its predecessor.
         let now = clock::now();
         sqlx::query(DUE).bind(self.queue).bind(now).execute(&mut *conn).await?;
         let claimed = sqlx::query_as(CLAIM)
@@ -85,7 +84,7 @@ impl Write for Claim {
     }
 }
 
-/// Makes leases last on.
+/// Extends leases.
 pub(crate) struct Renew {
     pub(crate) leases: Vec<Lease>,
     /// Milliseconds.
@@ -97,7 +96,7 @@ pub(super) const RENEW: &str = "UPDATE aftercommit_queue_messages SET visible_at
 
 #[async_trait]
 impl Write for Renew {
-    /// Those that are no longer ours.
+    /// The leases that were lost.
     type Answer = Vec<Lease>;
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<Vec<Lease>, sqlx::Error> {
@@ -119,7 +118,7 @@ impl Write for Renew {
     }
 }
 
-/// Lets leases and delays that begin in the future begin now: the clock has jumped back.
+/// Restarts the leases and delays that start in the future after a backward clock jump.
 pub(crate) struct ResetClock {
     pub(crate) queue: i64,
 }

@@ -4,7 +4,7 @@ use sqlx::sqlite::SqliteConnection;
 
 use crate::client::Write;
 
-/// Makes queues and routes, and leaves alone what is there.
+/// Creates the missing queues, exchanges and routes.
 pub(crate) struct Declare {
     pub(crate) source: String,
     pub(crate) dead_letters: String,
@@ -25,7 +25,7 @@ impl Write for Declare {
         for queue in [&self.source, &self.dead_letters] {
             sqlx::query(QUEUE).bind(queue).execute(&mut *conn).await?;
         }
-        // The default exchange leads everywhere by itself.
+        // The default exchange needs no routes.
         for Binding { from, key } in self.bindings.iter().filter(|binding| !binding.from.is_empty()) {
             sqlx::query(EXCHANGE).bind(from).execute(&mut *conn).await?;
             sqlx::query(ROUTE).bind(from).bind(key).bind(&self.source).execute(&mut *conn).await?;

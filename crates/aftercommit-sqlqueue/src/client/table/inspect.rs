@@ -1,4 +1,4 @@
-//! Reading.
+//! Read-only queries.
 
 use aftercommit_core::{Binding, Subscription};
 use sqlx::Row as _;
@@ -8,38 +8,37 @@ use super::EVERY_KEY;
 use crate::client::clock;
 use crate::topology::dead_letter_queue;
 
-/// What is in a queue.
+/// The message counts of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Depth {
-    /// Waiting to be handed out.
+    /// Ready for delivery.
     pub ready: u64,
-    /// Given back for later, and not due yet.
+    /// Released with a delay that has not elapsed.
     pub waiting: u64,
-    /// Handed out and not settled.
+    /// Delivered and not yet settled.
     pub unsettled: u64,
 }
 
 impl Depth {
-    /// All messages that are not settled.
+    /// Returns the sum of all three counts.
     #[must_use]
     pub const fn total(self) -> u64 {
         self.ready + self.waiting + self.unsettled
     }
 }
 
-/// What a source sees of its queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueueStatus {
     pub(crate) queue: i64,
-    /// Whether a claim would find something.
+    /// Whether a claim would find a message.
     pub(crate) has_ready: bool,
 }
 
 pub(super) const STATUS: &str = "SELECT id, EXISTS (SELECT 1 FROM aftercommit_queue_messages \
     WHERE queue = q.id AND visible_at <= ?2) FROM aftercommit_queue_queues AS q WHERE name = ?1";
 
-/// `None`: there is no such queue.
+/// Returns `None` if the queue does not exist.
 pub(crate) async fn status(
     conn: &mut SqliteConnection,
     queue: &str,
@@ -51,8 +50,8 @@ pub(crate) async fn status(
 pub(super) const STARTS_IN_FUTURE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at > ?2 AND visible_at - hidden_for > ?2)";
 
-/// Whether a lease or delay begins in the future. Another process may have begun one since the time was asked for, hence
-/// the tolerance.
+/// Whether a lease or delay starts in the future. The tolerance covers one that another process started since the clock
+/// was read.
 pub(crate) async fn starts_in_future(conn: &mut SqliteConnection, queue: i64) -> Result<bool, sqlx::Error> {
     const TOLERANCE: i64 = 1000;
     sqlx::query_scalar(STARTS_IN_FUTURE).bind(queue).bind(clock::now() + TOLERANCE).fetch_one(conn).await
@@ -64,7 +63,7 @@ const DEPTH: &str = "SELECT count(m.position) FILTER (WHERE visible_at <= ?2), \
     FROM aftercommit_queue_queues AS q LEFT JOIN aftercommit_queue_messages AS m ON m.queue = q.id \
     WHERE q.name = ?1 GROUP BY q.id";
 
-/// `None`: there is no such queue.
+/// Returns `None` if the queue does not exist.
 pub(crate) async fn depth(conn: &mut SqliteConnection, queue: &str) -> Result<Option<Depth>, sqlx::Error> {
     let row = sqlx::query(DEPTH).bind(queue).bind(clock::now()).fetch_optional(conn).await?;
     let Some(row) = row else { return Ok(None) };
@@ -72,12 +71,12 @@ pub(crate) async fn depth(conn: &mut SqliteConnection, queue: &str) -> Result<Op
     Ok(Some(Depth { ready: count(0)?, waiting: count(1)?, unsettled: count(2)? }))
 }
 
-/// What of a subscription's topology is there.
+/// Which parts of a subscription's topology exist.
 #[derive(Clone, Debug)]
 pub(crate) struct Inspection {
     pub(crate) source: bool,
     pub(crate) dead_letters: bool,
-    /// Bindings that lead nowhere or not here.
+    /// Bindings without a route to this queue.
     pub(crate) unbound: Vec<Binding>,
     /// Whether the file has tables that are not ours.
     pub(crate) shared: bool,

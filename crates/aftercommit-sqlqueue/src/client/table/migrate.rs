@@ -1,9 +1,9 @@
-//! Our own bookkeeping of versions, for a file that may have other tables too.
+//! Schema migrations, with their own version table because the file may hold other tables.
 
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
 
-/// Steps are never changed once released, only followed by others.
+/// Released steps are never changed; add new ones instead.
 const STEPS: &[(&str, &str)] = &[("queue", include_str!("../../../migrations/sqlite/0001_queue.sql"))];
 
 /// The version that this program needs.
@@ -12,7 +12,7 @@ pub(crate) const VERSION: i64 = 1;
 const VERSIONS: &str = "CREATE TABLE aftercommit_queue_versions (version INTEGER PRIMARY KEY, name TEXT NOT NULL, \
     applied_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))) STRICT";
 
-/// The version of the tables, `None` where there are none.
+/// The schema version, or `None` if the tables do not exist.
 pub(crate) async fn version(conn: &mut SqliteConnection) -> Result<Option<i64>, sqlx::Error> {
     const THERE: &str =
         "SELECT count(*) > 0 FROM sqlite_schema WHERE type = 'table' AND name = 'aftercommit_queue_versions'";
@@ -26,8 +26,8 @@ pub(crate) async fn version(conn: &mut SqliteConnection) -> Result<Option<i64>, 
     row.try_get(0).map(Some)
 }
 
-/// Makes what is missing, in one transaction whose write lock keeps other processes out. `false`: the tables are newer than
-/// this program.
+/// Applies the missing steps in one transaction, whose write lock excludes other processes. Returns `false` if the
+/// schema is newer than this program.
 pub(crate) async fn migrate(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     if version(conn).await? == Some(VERSION) {
         return Ok(true);

@@ -6,17 +6,16 @@ use crate::client::Write;
 use crate::client::clock;
 use crate::message::Envelope;
 
-/// Puts a message into every queue that its destination leads to.
+/// Inserts a message into every queue that its destination routes to.
 pub(crate) struct Publish {
     pub(crate) exchange: String,
     pub(crate) routing_key: String,
     pub(crate) envelope: Envelope,
 }
 
-/// Where a message went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Routed {
-    /// Kept, here first.
+    /// Holds the position of the first copy.
     Stored(i64),
     NoRoute,
     NoExchange,

@@ -1,4 +1,4 @@
-//! Ending leases, only ever with their token.
+//! Ends leases. Every statement checks the claim's token.
 
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
@@ -7,7 +7,7 @@ use super::Lease;
 use crate::client::Write;
 use crate::client::clock;
 
-/// Removes a message. Answers whether it was ours.
+/// Deletes a message. Returns whether the lease was still ours.
 pub(crate) struct Ack(pub(crate) Lease);
 
 pub(super) const ACK: &str = "DELETE FROM aftercommit_queue_messages WHERE position = ?1 AND token = ?2";
@@ -19,12 +19,12 @@ impl Write for Ack {
     async fn run(&self, conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
         let Lease { position, token } = &self.0;
         let done = sqlx::query(ACK).bind(position).bind(&token[..]).execute(conn).await?;
-        // Its contents go with it.
+        // The contents row is deleted with it.
         Ok(done.rows_affected() == 1)
     }
 }
 
-/// Makes a message ready, after a delay if there is one. Answers whether it was ours.
+/// Releases a message for redelivery, optionally after a delay. Returns whether the lease was still ours.
 pub(crate) struct GiveBack {
     pub(crate) lease: Lease,
     /// Milliseconds.
@@ -64,7 +64,7 @@ async fn give_back(
     Ok(done.rows_affected() == 1)
 }
 
-/// Makes everything ready that a source has not settled.
+/// Releases all unsettled messages of a source.
 pub(crate) struct Release(pub(crate) Vec<Lease>);
 
 #[async_trait]
@@ -73,7 +73,7 @@ impl Write for Release {
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         for lease in &self.0 {
-            // What is no longer ours is ready or with somebody else.
+            // A lost lease needs no release: its message is ready or claimed by another source.
             give_back(conn, lease, 0, 0).await?;
         }
         Ok(())
@@ -84,7 +84,7 @@ impl Write for Release {
     }
 }
 
-/// Changes nothing, and fails where a change would.
+/// Tests whether the file is writable, without changing it.
 pub(crate) struct WriteProbe;
 
 #[async_trait]

@@ -9,7 +9,7 @@ async fn tables() -> sqlx::sqlite::SqliteConnection {
     conn
 }
 
-/// Whatever waits in a queue: nothing that a consumer does all the time reads it through or sorts it.
+/// No frequent statement scans or sorts the backlog.
 #[tokio::test]
 async fn every_statement_that_repeats_uses_an_index() {
     let mut conn = tables().await;

@@ -12,7 +12,7 @@ fn backoff() -> (watch::Sender<u64>, PollBackoff) {
     (changes, backoff)
 }
 
-/// Waits and answers how long that took, in virtual time.
+/// Returns how long one wait takes, in virtual time.
 async fn waited(backoff: &mut PollBackoff, longest: Duration) -> Duration {
     let start = Instant::now();
     backoff.begin_poll();
@@ -62,7 +62,7 @@ async fn take(source: &mut Box<dyn Source>) -> aftercommit_core::Delivery {
     source.recv(1).await.unwrap().into_iter().next().unwrap()
 }
 
-/// Whatever this process does that may make a message visible.
+/// Covers each operation that can make a message visible.
 #[tokio::test]
 async fn every_deed_that_shows_a_message_is_a_change() {
     let folder = tempfile::tempdir().unwrap();

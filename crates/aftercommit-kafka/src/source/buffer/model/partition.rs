@@ -2,15 +2,15 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-/// What a message is to the shelf.
+/// A message's status in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Status {
-    /// Until the broker has confirmed that somebody may have it.
+    /// Waiting for its reservation to be confirmed.
     Waiting,
     Ready,
     Held(Instant),
     InFlight,
-    /// Nobody has it, and nobody gets it: until its partition ends it counts as open.
+    /// Dropped unsettled. Occupies a slot until its assignment ends.
     Gone,
     Settled,
 }
@@ -23,9 +23,9 @@ pub(super) struct ModelPartition {
     pub(super) messages: BTreeMap<i64, Status>,
     pub(super) next: i64,
     pub(super) committed: i64,
-    /// Below it messages were handed out before this assignment, for all that is known.
+    /// Offsets below this may have been delivered before this assignment.
     pub(super) before: i64,
-    /// Below it they may be handed out now.
+    /// Offsets below this may be delivered now.
     pub(super) granted: i64,
 }
 

@@ -7,7 +7,7 @@ use super::*;
 
 const PREFETCH: usize = 20;
 
-/// One that the broker has said nothing of.
+/// A reservation for a partition without stored metadata.
 fn fresh() -> Reservation {
     let mut reservation = Reservation::new(PREFETCH);
     reservation.load(None);
@@ -71,7 +71,7 @@ fn at_the_end_it_shrinks_to_what_was_handed_out() {
 #[test]
 fn it_grows_while_messages_wait_and_shrinks_when_little_is_used() {
     let (mut reservation, mut next) = (fresh(), 0);
-    // How many wait when as many come in each round trip.
+    // Counts the records that wait when `many` arrive per round trip.
     let mut waiting = |reservation: &mut Reservation, many: i64| {
         let reserved = reservation.request(next);
         let range = next..next + many;
@@ -112,17 +112,17 @@ fn foreign_texts_reserve_nothing() {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// The next message is there, after a gap.
+    /// The next record arrives, after a gap.
     Read { gap: i64 },
-    /// Hands out what may be.
+    /// Delivers everything that is reserved.
     HandOut,
     /// A commit is sent.
     Send,
-    /// It is answered.
+    /// The commit is confirmed.
     Answer,
-    /// The member dies; `landed`: the commit that was on its way is carried out.
+    /// The member crashes; `landed`: its in-flight commit is applied.
     Die { landed: bool },
-    /// The member ends in peace.
+    /// The member shuts down gracefully.
     Leave,
 }
 
@@ -137,10 +137,10 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The broker's memory, and every message that was ever handed out.
+/// The broker's state, and every record that was ever delivered.
 #[derive(Debug, Default)]
 struct World {
-    /// Everything is read anew from here by each member: nothing is settled.
+    /// Nothing is settled, so each member reads it from the start.
     log: Vec<i64>,
     stored: Option<i64>,
     delivered: BTreeSet<i64>,
@@ -218,7 +218,7 @@ proptest! {
                     world.stored = member.sent.filter(|_| landed).or(world.stored);
                     member = world.member();
                 }
-                // Nobody leaves with a commit on its way.
+                // A member never leaves with a commit in flight.
                 Step::Leave if member.sent.is_none() => {
                     world.revoke(&mut member);
                     member = world.member();
