@@ -1,16 +1,16 @@
 use std::fmt;
 
-/// What went wrong, as a sentence for the person at the terminal.
+/// An error message for the terminal.
 ///
-/// Nobody decides by kinds of failure here, so there is text only; it may span lines (the tail of a server's log).
+/// No caller distinguishes kinds of failure, so it is only text. It may span lines, such as the end of a server's log.
 #[derive(Debug)]
 pub struct Error(String);
 
-/// The result of everything that can fail in this crate.
+/// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// An error that says `text`.
+    /// Creates an error with this message.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
@@ -24,7 +24,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Adds what was being done to an error from below.
+/// Prefixes an error with the operation that failed.
 pub(crate) trait Doing<T> {
     fn doing(self, what: impl FnOnce() -> String) -> Result<T>;
 }

@@ -1,10 +1,9 @@
-//! The chores of this workspace, and real servers for its tests.
+//! Development tasks for this workspace, and real servers for its tests.
 //!
-//! As a program (`cargo xtask`) it installs, starts, tests and checks. As a library it starts private server nodes
-//! that a test may restart, kill and configure as it likes: [`services::postgres::Node`],
-//! [`services::rabbitmq::Node`], [`services::kafka::Node`] and [`services::pulsar::Node`]. The servers shared by all
-//! tests are found with [`services::postgres::url`], [`services::rabbitmq::url`], [`services::kafka::url`] and
-//! [`services::pulsar::url`].
+//! The program (`cargo xtask`) installs tools, starts servers, and runs tests and checks. The library starts private
+//! nodes that a test can restart, kill and configure: [`services::postgres::Node`], [`services::rabbitmq::Node`],
+//! [`services::kafka::Node`] and [`services::pulsar::Node`]. The servers that all tests share are at
+//! [`services::postgres::url`], [`services::rabbitmq::url`], [`services::kafka::url`] and [`services::pulsar::url`].
 //!
 //! ```no_run
 //! use xtask::services::rabbitmq::{Node, NodeOptions};
@@ -16,7 +15,7 @@
 //! # Ok::<(), xtask::Error>(())
 //! ```
 //!
-//! Everything here is blocking: call it from `spawn_blocking` where that matters.
+//! All functions block. In async code, call them through `spawn_blocking`.
 
 pub mod conda;
 mod error;

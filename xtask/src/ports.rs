@@ -1,4 +1,4 @@
-//! Ports: who holds one, and free ones for private nodes.
+//! Reserves ports for private nodes, and finds the process that holds a port.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Doing, Error, Result};
 
-/// Below the range from which the kernel takes the ports of outgoing connections. A port inside it is lost while its
-/// server is down for a restart, and a client that retries the connection can even connect to itself.
+/// Below the kernel's ephemeral range. An outgoing connection could take an ephemeral port while its server restarts,
+/// and a reconnecting client could even connect to itself.
 const PRIVATE: std::ops::Range<u16> = 26_000..32_000;
 
-/// A port of 127.0.0.1 that stays ours, against other test processes too, until this is dropped.
+/// A port on 127.0.0.1 that is reserved, across test processes, until this is dropped.
 #[derive(Debug)]
 pub struct Reserved {
     port: u16,
@@ -31,11 +31,11 @@ impl Reserved {
 ///
 /// # Errors
 ///
-/// When none is free, or the folder of the reservations cannot be written.
+/// If no port is free, or the reservation folder is not writable.
 pub fn reserve() -> Result<Reserved> {
     let folder = reservations()?;
     let size = PRIVATE.end - PRIVATE.start;
-    // Processes start at different places, only to find a free one sooner.
+    // Each process starts at a different port, to find a free one sooner.
     let first = u16::try_from(std::process::id() % u32::from(size)).unwrap_or(0).wrapping_mul(7) % size;
     for step in 0..size {
         let port = PRIVATE.start + (first + step) % size;
@@ -57,7 +57,7 @@ fn try_reserve(port: u16, folder: &std::path::Path) -> Result<Option<Reserved>> 
 
 fn reservations() -> Result<PathBuf> {
     let uid = rustix::process::geteuid().as_raw();
-    // The same for all, also for those whose `TMPDIR` differs: they share the ports.
+    // Independent of `TMPDIR`, because all processes share the ports.
     let folder = PathBuf::from(format!("/var/tmp/aftercommit-ports-{uid}"));
     fs::create_dir_all(&folder).doing(|| format!("creating {}", folder.display()))?;
     Ok(folder)
@@ -67,11 +67,10 @@ pub(crate) fn is_free(port: u16) -> bool {
     TcpListener::bind(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
-/// A process that is being started has copies of all our sockets until it becomes its program: also of the one with
-/// which a port was found to be free a moment ago.
+/// Between fork and exec, a child process holds copies of all our sockets, including the one that just tested a port.
 const COPIES_GONE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Fails with the port, its purpose and its holder when somebody already listens there.
+/// Fails if the port is in use, naming its purpose and the process that holds it.
 pub(crate) fn must_be_free(port: u16, purpose: &str) -> Result<()> {
     let end = Instant::now() + COPIES_GONE_WITHIN;
     while !is_free(port) {
@@ -84,7 +83,7 @@ pub(crate) fn must_be_free(port: u16, purpose: &str) -> Result<()> {
 }
 
 fn taken(port: u16, purpose: &str) -> Error {
-    let holder = holder(port).unwrap_or_else(|| "a process that cannot be seen from here".to_owned());
+    let holder = holder(port).unwrap_or_else(|| "an unknown process".to_owned());
     Error::new(format!(
         "port {port} ({purpose}) is taken by {holder}; free it or choose other ports with AFTERCOMMIT_PORT_BASE"
     ))

@@ -1,5 +1,4 @@
-//! Server processes: started detached, remembered by pid *and* start time, so that a pid file left by a killed
-//! machine never points at somebody else's process.
+//! Detached server processes. Pid files also hold the start time, so that a stale file never matches another process.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -23,22 +22,22 @@ pub struct Process {
 }
 
 impl Process {
-    /// The process that has this pid now; `None` when there is none, or only an unreaped corpse.
+    /// The process that currently has this pid, unless it is a zombie.
     pub(crate) fn of(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        // The command name may hold blanks and parentheses: fields are counted from its closing one.
+        // The command name may contain spaces and parentheses, so count fields from its closing parenthesis.
         let (_, fields) = stat.rsplit_once(')')?;
         let mut fields = fields.split_whitespace();
         let state = fields.next()?;
         let threads = fields.nth(16)?;
         let ticks = fields.nth(1)?;
-        // A killed process with threads is a corpse before the last of them has let go of its ports.
-        let is_corpse = state == "X" || (state == "Z" && threads == "1");
-        (!is_corpse).then(|| Self { pid, started: format!("{}:{ticks}", boot.trim()) })
+        // A killed process shows as a zombie before its last thread has released its ports.
+        let is_zombie = state == "X" || (state == "Z" && threads == "1");
+        (!is_zombie).then(|| Self { pid, started: format!("{}:{ticks}", boot.trim()) })
     }
 
-    /// All processes that work in this folder, as PostgreSQL's do in its data.
+    /// All processes with this working directory, such as PostgreSQL's in its data directory.
     pub(crate) fn in_folder(folder: &Path) -> Vec<Self> {
         let pids = fs::read_dir("/proc").into_iter().flatten();
         pids.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
@@ -47,7 +46,7 @@ impl Process {
             .collect()
     }
 
-    /// Reads a pid file; `None` unless that very process still runs.
+    /// Reads a pid file; `None` unless the recorded process is still running.
     pub(crate) fn recorded(file: &Path) -> Option<Self> {
         let text = fs::read_to_string(file).ok()?;
         let (pid, started) = text.trim().split_once(' ')?;
@@ -77,7 +76,7 @@ impl Process {
         Self::of(self.pid).is_some_and(|now| now == *self)
     }
 
-    /// Sends the signal; a process that is gone by now is none of its errors.
+    /// Sends the signal. It is not an error if the process has already exited.
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         let pid = Pid::from_raw(self.pid).ok_or_else(|| Error::new("pid 0"))?;
         match kill_process(pid, signal) {
@@ -86,10 +85,10 @@ impl Process {
         }
     }
 
-    /// Stops the process where it is, and waits until its last thread has noticed: until then the others go on.
+    /// Suspends the process, and waits until all of its threads have stopped.
     pub(crate) fn freeze(&self) -> Result<()> {
         self.signal(Signal::STOP)?;
-        let what = format!("process {} to stand still", self.pid);
+        let what = format!("process {} to stop", self.pid);
         wait::until(&what, Duration::from_secs(10), wait::SILENT, || Ok(self.is_frozen()))
     }
 
@@ -110,7 +109,7 @@ impl Process {
         wait::until(&format!("process {} to end", self.pid), limit, wait::SILENT, || Ok(!self.is_alive()))
     }
 
-    /// Ends the process with `signal`, or hard when it takes longer than `limit`.
+    /// Ends the process with `signal`, and kills it if that takes longer than `limit`.
     pub(crate) fn end_or_kill(&self, signal: Signal, limit: Duration) -> Result<()> {
         self.end(signal, limit).or_else(|_| self.end(Signal::KILL, Duration::from_secs(10)))
     }
@@ -123,9 +122,9 @@ pub(crate) struct User {
     pub(crate) gid: u32,
 }
 
-/// A command for a long-running server: a session of its own, so that neither Ctrl-C nor the end of the terminal
-/// reaches it, and another user where the server refuses root. The pid stays that of the spawned child, because
-/// `setsid` and `setpriv` replace themselves.
+/// A command for a long-running server. It gets its own session, so that it survives Ctrl-C and the terminal, and
+/// another user if the server refuses to run as root. `setsid` and `setpriv` use exec, so the child's pid is the
+/// server's.
 pub(crate) fn detached(program: impl AsRef<OsStr>, user: Option<&User>) -> Command {
     let mut command = Command::new("setsid");
     if let Some(user) = user {
@@ -135,7 +134,7 @@ pub(crate) fn detached(program: impl AsRef<OsStr>, user: Option<&User>) -> Comma
     command
 }
 
-/// A command that runs to its end as another user.
+/// A foreground command, optionally run as another user.
 pub(crate) fn command(program: impl AsRef<OsStr>, user: Option<&User>) -> Command {
     let Some(user) = user else {
         return Command::new(program);
@@ -159,7 +158,7 @@ fn as_user(user: &User) -> [String; 5] {
 
 /// Starts a [`detached`] command with its output in `log`.
 pub(crate) fn spawn(mut command: Command, log: &Path) -> Result<Process> {
-    // The log of the run before tells why it ended.
+    // Keep the previous log, which shows why that run ended.
     let _ = fs::rename(log, log.with_extension("log.1"));
     let out = File::create(log).doing(|| format!("creating {}", log.display()))?;
     let err = out.try_clone().doing(|| "duplicating the log's handle".to_owned())?;
@@ -167,12 +166,12 @@ pub(crate) fn spawn(mut command: Command, log: &Path) -> Result<Process> {
     let mut child = command.spawn().doing(|| format!("starting {command:?}"))?;
     let pid = i32::try_from(child.id()).doing(|| "reading the pid".to_owned())?;
     let process = Process::of(pid);
-    // Somebody has to reap the child while this program goes on (private nodes are killed and started many times).
+    // Reap the child, because tests kill and restart private nodes many times.
     thread::spawn(move || child.wait());
-    process.ok_or_else(|| Error::new(format!("{} ended at once:\n{}", log.display(), tail(log))))
+    process.ok_or_else(|| Error::new(format!("the process exited immediately:\n{}", tail(log))))
 }
 
-/// Runs a command to its end; its output is the error's text when it fails.
+/// Runs a command and returns its standard output. On failure, the error contains its output.
 pub(crate) fn run(mut command: Command) -> Result<String> {
     let output = command
         .stdin(Stdio::null())
@@ -189,7 +188,7 @@ pub(crate) fn run(mut command: Command) -> Result<String> {
 
 /// The last lines of a log.
 pub(crate) fn tail(log: &Path) -> String {
-    // RabbitMQ tells a crash in a hundred lines, the reason first.
+    // A RabbitMQ crash report has about a hundred lines and begins with the reason.
     const LINES: usize = 150;
     let text = fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
     let lines: Vec<_> = text.lines().collect();

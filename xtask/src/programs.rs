@@ -52,7 +52,7 @@ pub(crate) fn lock() -> Result<File> {
     Ok(lock)
 }
 
-/// Gives a folder its name only when it is complete, so that an interrupted run leaves nothing that looks like it.
+/// Builds a folder under a temporary name, so that an interrupted run never looks complete.
 pub(crate) fn build(folder: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     let unfinished = folder.with_extension("unfinished");
     remove(&unfinished)?;

@@ -1,4 +1,4 @@
-//! The Python that publishes and reads messages from outside, with `pika`, `confluent_kafka` or `pulsar-client`.
+//! Python interpreters with `pika`, `confluent_kafka` or `pulsar-client`, used as independent clients in tests.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -8,32 +8,27 @@ use crate::programs::{build, lock, programs};
 
 const PULSAR_CLIENT: &str = "pulsar-client==3.13.0";
 
-/// A Python interpreter that can `import pika`: `AFTERCOMMIT_PYTHON`, or the machine's own, which is where the Debian
-/// package `python3-pika` lands, or the first on the path.
+/// A Python interpreter that can `import pika`. Tries `AFTERCOMMIT_PYTHON`, then the system interpreter (for the Debian
+/// package `python3-pika`), then `PATH`.
 ///
 /// # Errors
 ///
-/// When none can.
+/// If none can import it.
 pub fn with_pika() -> Result<PathBuf> {
     with("pika")
 }
 
-/// A Python interpreter that can `import confluent_kafka`, found like that [with pika](with_pika); the Debian package
-/// is `python3-confluent-kafka`.
-///
-/// # Errors
-///
-/// When none can.
+/// Like [`with_pika`], for `confluent_kafka` (the Debian package `python3-confluent-kafka`).
 pub fn with_confluent_kafka() -> Result<PathBuf> {
     with("confluent_kafka")
 }
 
-/// A Python interpreter that can `import pulsar`, as a command without arguments. Debian has no package with that client:
-/// it lies in a folder of ours.
+/// A command for a Python interpreter that can `import pulsar`. Debian has no such package, so setup installs it into a
+/// separate folder.
 ///
 /// # Errors
 ///
-/// When none can.
+/// If the client is not installed.
 pub fn with_pulsar_client() -> Result<Command> {
     let mut command = bare()?;
     command.env("PYTHONPATH", pulsar_client()?);
@@ -42,14 +37,14 @@ pub fn with_pulsar_client() -> Result<Command> {
     if succeeds(&mut trial) {
         return Ok(command);
     }
-    Err(Error::new("no python3 here can import pulsar: run `cargo xtask setup`"))
+    Err(Error::new("python3 cannot import pulsar: run `cargo xtask setup`"))
 }
 
-/// Fetches that client with pip unless it is there.
+/// Installs `pulsar-client` with pip, unless it is already installed.
 ///
 /// # Errors
 ///
-/// When pip is not there or does not succeed.
+/// If pip is missing or fails.
 pub fn fetch_pulsar_client(say: &dyn Fn(&str)) -> Result<()> {
     if with_pulsar_client().is_ok() {
         return Ok(());
@@ -61,11 +56,15 @@ pub fn fetch_pulsar_client(say: &dyn Fn(&str)) -> Result<()> {
         pip.args(["-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check"]);
         pip.args(["--root-user-action=ignore", "--target"]).arg(unfinished).arg(PULSAR_CLIENT);
         let status = pip.stdin(Stdio::null()).status().doing(|| "starting pip".to_owned())?;
-        if status.success() { Ok(()) } else { Err(Error::new(format!("pip did not fetch {PULSAR_CLIENT}"))) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(Error::new(format!("pip failed to install {PULSAR_CLIENT}")))
+        }
     })
 }
 
-/// Whether there is what fetches it.
+/// Whether pip is available.
 #[must_use]
 pub fn has_pip() -> bool {
     bare().is_ok_and(|mut python| succeeds(python.args(["-m", "pip", "--version"])))
@@ -86,7 +85,7 @@ fn with(module: &str) -> Result<PathBuf> {
         .into_iter()
         .chain(usual)
         .find(|python| imports(python, module))
-        .ok_or_else(|| Error::new(format!("no python3 here can import {module}: run `cargo xtask setup`")))
+        .ok_or_else(|| Error::new(format!("python3 cannot import {module}: run `cargo xtask setup`")))
 }
 
 fn imports(python: &PathBuf, module: &str) -> bool {

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 
-/// Where progress is told.
+/// A callback that reports progress.
 pub(crate) type Say<'a> = &'a dyn Fn(&str);
 
-/// Tells nothing: for tests.
+/// Discards progress, for tests.
 pub(crate) const SILENT: Say<'static> = &|_| {};
 
-/// Asks `ready` ten times a second; an error from it ends the waiting.
+/// Polls `ready` ten times a second, and stops at its first error.
 pub(crate) fn until(
     what: &str,
     limit: Duration,
@@ -19,15 +19,15 @@ pub(crate) fn until(
     mut ready: impl FnMut() -> Result<bool>,
 ) -> Result<()> {
     let start = Instant::now();
-    let mut told = 0;
+    let mut reported = 0;
     while !ready()? {
         let waited = start.elapsed();
         if waited >= limit {
-            return Err(Error::new(format!("waited {} s in vain for {what}", limit.as_secs())));
+            return Err(Error::new(format!("timed out after {} s waiting for {what}", limit.as_secs())));
         }
-        if waited.as_secs() >= told + 5 {
-            told = waited.as_secs();
-            say(&format!("waiting for {what} ({told} s of {} s)", limit.as_secs()));
+        if waited.as_secs() >= reported + 5 {
+            reported = waited.as_secs();
+            say(&format!("waiting for {what} ({reported} s of {} s)", limit.as_secs()));
         }
         thread::sleep(Duration::from_millis(100));
     }

@@ -4,13 +4,13 @@ use std::process::Command;
 use crate::error::{Doing, Result};
 use crate::process::run;
 
-/// A throw-away authority and what it signed, as PEM files in a folder of the node: a server's certificate for
-/// `localhost` (and not for `127.0.0.1`), and a client's.
+/// A temporary certificate authority with a server and a client certificate, as PEM files in the node's folder. The
+/// server certificate is valid for `localhost` but not for `127.0.0.1`.
 #[derive(Clone, Debug)]
 pub struct Certificates(PathBuf);
 
 impl Certificates {
-    /// Makes them with `openssl`, all in an existing folder.
+    /// Generates them with `openssl` in an existing folder.
     pub(crate) fn make(folder: &Path) -> Result<Self> {
         let made = Self(folder.to_owned());
         let openssl = |arguments: &str| {

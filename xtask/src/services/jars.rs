@@ -1,4 +1,4 @@
-//! Servers that are no Debian packages but jars: fetched by Maven once, and kept between runs.
+//! Servers that are distributed as jars. Maven downloads them once, and they are kept between runs.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -13,20 +13,20 @@ use crate::process::{detached, spawn, tail};
 use crate::programs::{build, lock, on_path, programs};
 use crate::wait::{self, Say};
 
-/// In the folder of the jars the marker of what was fetched.
+/// Records which jars the folder contains.
 const MARKER: &str = "pom.xml";
 const ARCHIVE: &str = "classes.jsa";
 const GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 const FETCHED_WITHIN: Duration = Duration::from_secs(900);
 
-/// The jars of one product.
+/// The jars of one server.
 #[derive(Debug)]
 pub(crate) struct Jars {
-    /// As people write it.
+    /// The name in messages.
     pub(crate) title: &'static str,
-    /// Of the folder.
+    /// The name of the folder.
     pub(crate) name: &'static str,
-    /// What Maven fetches.
+    /// The Maven project that lists the jars.
     pub(crate) pom: &'static str,
 }
 
@@ -39,7 +39,7 @@ impl Jars {
         fs::read_to_string(home.join(MARKER)).is_ok_and(|fetched| fetched == self.pom)
     }
 
-    /// What the Debian packages bring. Maven is not asked for once it has done its work.
+    /// Whether the required Debian packages are installed. Maven is needed only until the jars are downloaded.
     pub(crate) fn has_packages(&self) -> bool {
         on_path("java") && (self.home().is_ok_and(|home| self.is_complete(&home)) || on_path("mvn"))
     }
@@ -52,37 +52,37 @@ impl Jars {
         Err(Error::new(format!("{} is not installed: run `cargo xtask setup`", self.title)))
     }
 
-    /// A `java` command line's beginning: the options, then all jars as class path.
+    /// Adds the options and the class path to a `java` command.
     pub(crate) fn java(&self, options: &[String], command: Command) -> Result<Command> {
         let home = self.installed()?;
         Ok(with_classes(options, command, &home, &home.join("libs/*")))
     }
 
-    /// Lets a JVM that runs `java` with the option it gets, to an orderly end, leave an archive of the classes it
-    /// loaded; all JVMs of ours start in half the time with it. Does nothing when there is one.
+    /// Creates a class data archive, which halves the start time of all our JVMs, unless it exists. `run` must start a
+    /// JVM with the given option and shut it down gracefully.
     pub(crate) fn archive(&self, say: Say<'_>, run: impl FnOnce(String) -> Result<()>) -> Result<()> {
         let home = self.installed()?;
         if home.join(ARCHIVE).exists() {
             return Ok(());
         }
-        say("starting it once to make its next starts quicker");
+        say("starting the server once to speed up later starts");
         let unfinished = home.join(format!("{ARCHIVE}.{}", std::process::id()));
         run(format!("-XX:ArchiveClassesAtExit={}", unfinished.display()))?;
         match fs::rename(&unfinished, home.join(ARCHIVE)) {
-            Err(e) if e.kind() == ErrorKind::NotFound => say("this Java leaves no archive of classes"),
+            Err(e) if e.kind() == ErrorKind::NotFound => say("this JVM does not create class data archives"),
             other => other.doing(|| format!("renaming {}", unfinished.display()))?,
         }
         Ok(())
     }
 
-    /// Fetches the jars unless the very same are there.
+    /// Downloads the jars unless they are up to date.
     pub(crate) fn fetch(&self, say: Say<'_>) -> Result<()> {
         let home = self.home()?;
         if self.is_complete(&home) {
             return Ok(());
         }
         let _lock = lock()?;
-        // Somebody else may have been at it meanwhile.
+        // Another process may have downloaded them while we waited for the lock.
         if self.is_complete(&home) {
             return Ok(());
         }
@@ -98,7 +98,7 @@ impl Jars {
         if std::env::var_os("MAVEN_OPTS").is_none() {
             mvn.env("MAVEN_OPTS", short_lived("-Xmx1g").join(" "));
         }
-        // Without the strictness a jar that is not what its checksum says is a warning.
+        // By default, a checksum mismatch is only a warning.
         mvn.args(["--batch-mode", "--strict-checksums", GOAL, "-DincludeScope=runtime"]);
         mvn.arg("--file").arg(&pom).arg(format!("-DoutputDirectory={}", folder.join("libs").display()));
         let maven = spawn(mvn, &log)?;
@@ -108,28 +108,28 @@ impl Jars {
                 Err(e)
             });
         let jars = folder.join("libs");
-        // Of a detached process only the end is known: what it printed and left tells how that was.
+        // The exit status of a detached process is unavailable, so check its log and its output folder.
         let succeeded = fs::read_to_string(&log).is_ok_and(|text| text.contains("BUILD SUCCESS"));
         match ended {
             Ok(()) if succeeded && jars.is_dir() => Ok(()),
-            Ok(()) => Err(Error::new(format!("Maven did not fetch {}\n{}", self.title, tail(&log)))),
+            Ok(()) => Err(Error::new(format!("Maven failed to download {}\n{}", self.title, tail(&log)))),
             Err(e) => Err(Error::new(format!("{e}\n{}", tail(&log)))),
         }
     }
 }
 
-/// Options of a JVM that lives for seconds or minutes: a quick start counts more than a quick code.
+/// Options for a JVM that runs for seconds or minutes, where start time matters more than peak speed.
 pub(crate) fn short_lived(heap: &str) -> Vec<String> {
     ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", heap].map(str::to_owned).to_vec()
 }
 
 pub(crate) fn with_classes(options: &[String], mut java: Command, home: &Path, classes: &Path) -> Command {
-    // Without perf data, which would land in /tmp and stay there after a kill.
+    // Perf data would be left in /tmp after a kill.
     java.args(["-XX:-UsePerfData", "-Djava.net.preferIPv4Stack=true"]).args(options);
     let archive = home.join(ARCHIVE);
     if archive.exists() {
         java.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
-        // That the archive is of another Java is no failure, and nothing to print among answers.
+        // An archive from another JVM version is harmless, and its warning must not go to standard output.
         java.args(["-Xlog:disable", "-Xlog:all=warning:stderr"]);
     }
     java.arg("-cp").arg(classes);

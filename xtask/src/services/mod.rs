@@ -1,4 +1,4 @@
-//! Real servers, started natively: shared ones that stay up, and private nodes for one test.
+//! Natively started servers: long-running shared ones, and private nodes for a single test.
 
 mod certificates;
 mod distribution;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::Distribution;
 use crate::error::{Doing, Error, Result};
 
-/// Where one set of shared servers lives: a folder, and ports counted from a base.
+/// The location of one set of shared servers: a folder and a base port.
 ///
 /// | port | server |
 /// |---|---|
@@ -29,17 +29,17 @@ pub struct Place {
 
 /// The highest offset that a server may use.
 const SPAN: u16 = 100;
-/// Below the range from which the kernel takes the ports of outgoing connections, and beside those of `.ci/run`.
+/// Below the kernel's ephemeral range, and distinct from the ports of `.ci/run`.
 const DEFAULT_BASE: u16 = 25_400;
 
 impl Place {
-    /// Reads `AFTERCOMMIT_PORT_BASE` (25400 by default) and `AFTERCOMMIT_SERVICES_DIR`: the folder's parent, by default
-    /// a folder per user under `/var/tmp`, which is a disk where `/tmp` may be memory, and which the user that
-    /// PostgreSQL runs as can reach.
+    /// Reads `AFTERCOMMIT_PORT_BASE` (default 25400) and `AFTERCOMMIT_SERVICES_DIR`, the folder's parent. That defaults
+    /// to a folder per user under `/var/tmp`, which is on disk, unlike some `/tmp`, and accessible to PostgreSQL's
+    /// user.
     ///
     /// # Errors
     ///
-    /// When the base is not a number between 1024 and 65435, or as [`Distribution::from_env`].
+    /// If the base is not a number between 1024 and 65435, or as [`Distribution::from_env`].
     pub fn from_env() -> Result<Self> {
         let base = env::var("AFTERCOMMIT_PORT_BASE").ok();
         let parent = env::var_os("AFTERCOMMIT_SERVICES_DIR").filter(|dir| !dir.is_empty());
@@ -84,19 +84,19 @@ impl Place {
         self.base + offset
     }
 
-    /// The number that all ports are counted from.
+    /// The base port.
     #[must_use]
     pub const fn base(&self) -> u16 {
         self.base
     }
 
-    /// The folder of all servers of this place.
+    /// The folder that contains each server's folder.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Creates the folder if need be and takes its lock: two `services up` at once are one after the other.
+    /// Creates and locks the folder, so that concurrent `services up` commands run in turn.
     pub(crate) fn lock(&self) -> Result<File> {
         DirBuilder::new()
             .recursive(true)

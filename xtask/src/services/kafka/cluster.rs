@@ -12,11 +12,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes and waits until all serve.
-    ///
-    /// # Errors
-    ///
-    /// When a node does not start.
+    /// Starts the nodes and waits until all are ready.
     pub fn start() -> Result<Self> {
         let prepare = || Node::prepare(NodeOptions::default(), None);
         let mut nodes = [prepare()?, prepare()?, prepare()?];
@@ -30,7 +26,7 @@ impl Cluster {
             ));
             node.server.cluster_id = Some(id.clone());
         }
-        // At the same time: none serves without a majority of controllers.
+        // Start them concurrently, because none is ready without a majority of controllers.
         thread::scope(|scope| {
             let starts = nodes.each_ref().map(|node| scope.spawn(|| node.start_again()));
             starts
@@ -53,10 +49,6 @@ impl Cluster {
     }
 
     /// Kills a node, deletes its data and starts it again.
-    ///
-    /// # Errors
-    ///
-    /// When a step fails.
     pub fn replace_disk(&self, index: usize) -> Result<()> {
         let node = &self.nodes[index];
         let data = node.server.folder.join("data");

@@ -6,10 +6,11 @@ use std::path::Path;
 use super::listener::{Listener, User};
 use crate::services::certificates::Certificates;
 
-/// The settings that the shared server, private nodes and `docker/kafka` have in common: one broker is all there is,
-/// nothing waits for more members, and tests see retention and compaction within seconds. The broker's session is Kafka's
-/// own: one whose heartbeats a busy machine holds back for longer is fenced, and then there is none. The price is that a
-/// killed broker may register anew only when the session of its former life is over.
+/// The settings common to the shared server, private nodes and `docker/kafka`: a single broker, no initial rebalance
+/// delay, and retention and compaction within seconds.
+///
+/// The broker session timeout stays at Kafka's default, because a shorter one would fence the only broker on a busy
+/// machine. A killed broker can therefore register again only after its previous session has expired.
 const COMMON: &str = "\
 auto.create.topics.enable=false
 broker.session.timeout.ms=9000
@@ -34,17 +35,17 @@ log.cleaner.backoff.ms=200
 log.cleaner.dedupe.buffer.size=16777216
 ";
 
-/// What differs from server to server.
+/// The settings that differ between servers.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The first one is the operator's, which the broker itself uses too.
+    /// The first one is for the operator and for inter-broker traffic.
     pub(crate) listeners: Vec<Listener>,
     /// The port of the controller, which only the broker itself connects to.
     pub(crate) controller: u16,
     /// `user_NAME="PASSWORD"` for PLAIN.
     pub(crate) logins: String,
     pub(crate) certificates: Option<Certificates>,
-    /// Lines after ours, which win.
+    /// Lines that override the defaults.
     pub(crate) extra: String,
 }
 
@@ -73,7 +74,7 @@ impl Settings {
 
     fn secure(&self, listener: &Listener, text: &mut String) {
         let prefix = format!("listener.name.{}", listener.name.to_lowercase());
-        // There may be many, each for a few clients. Writing to a String cannot fail.
+        // There may be many listeners, each with few clients. Writing to a String cannot fail.
         let _ = writeln!(text, "{prefix}.num.network.threads=1");
         if let (true, Some(files)) = (listener.security.is_some_and(|s| s.is_tls()), &self.certificates) {
             let _ = writeln!(
@@ -103,13 +104,13 @@ impl Settings {
     }
 }
 
-/// The users as PLAIN's login module takes them.
+/// The users in the format of PLAIN's login module.
 pub(crate) fn logins(users: &[User<'_>]) -> String {
     let login = |user: &User<'_>| format!("user_{}=\"{}\"", user.name, user.password);
     users.iter().map(login).collect::<Vec<_>>().join(" ")
 }
 
-/// The users as arguments of the format, which is where SCRAM finds them.
+/// The users as arguments of `kafka-storage format`, which stores SCRAM credentials.
 pub(crate) fn scram(users: &[User<'_>]) -> Vec<String> {
     let mechanisms = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
     let credentials = users.iter().flat_map(|user| {
@@ -145,8 +146,8 @@ mod tests {
         let line = |start: &str| text.lines().find(|line| line.starts_with(start)).unwrap().to_owned();
         let there = "OPERATOR://127.0.0.1:1,PROXIED_0://127.0.0.1:2,SASL://127.0.0.1:4";
         assert_eq!(line("listeners="), format!("listeners={there},CONTROLLER://127.0.0.1:9"));
-        let told = "OPERATOR://127.0.0.1:1,PROXIED_0://127.0.0.1:3,SASL://localhost:4";
-        assert_eq!(line("advertised.listeners="), format!("advertised.listeners={told}"));
+        let advertised = "OPERATOR://127.0.0.1:1,PROXIED_0://127.0.0.1:3,SASL://localhost:4";
+        assert_eq!(line("advertised.listeners="), format!("advertised.listeners={advertised}"));
         assert!(line("listener.security").contains("PROXIED_0:PLAINTEXT,SASL:SASL_PLAINTEXT"));
         assert!(line("listener.name.sasl.plain").contains("user_alice=\"secret\""));
     }

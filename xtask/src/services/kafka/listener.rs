@@ -2,14 +2,14 @@ use std::fmt;
 
 use crate::services::proxied::Proxied;
 
-/// How clients speak to a listener.
+/// The security protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Security {
-    /// TLS, without a login.
+    /// TLS without authentication.
     Tls,
-    /// A login (PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512), without TLS.
+    /// SASL (PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512) without TLS.
     Sasl,
-    /// A login over TLS.
+    /// SASL over TLS.
     SaslTls,
 }
 
@@ -22,7 +22,7 @@ impl Security {
         matches!(self, Self::Sasl | Self::SaslTls)
     }
 
-    /// Our name of the listener.
+    /// The listener's name.
     const fn name(self) -> &'static str {
         match self {
             Self::Tls => "TLS",
@@ -31,7 +31,7 @@ impl Security {
         }
     }
 
-    /// Kafka's name.
+    /// Kafka's name for the protocol.
     const fn protocol(self) -> &'static str {
         match self {
             Self::Tls => "SSL",
@@ -41,7 +41,7 @@ impl Security {
     }
 }
 
-/// Somebody who may log in.
+/// A SASL account.
 #[derive(Clone, Copy)]
 pub struct User<'a> {
     /// Letters and digits.
@@ -56,7 +56,7 @@ impl fmt::Debug for User<'_> {
     }
 }
 
-/// A line's worth of server.properties.
+/// A listener in server.properties.
 #[derive(Clone, Debug)]
 pub(crate) struct Listener {
     pub(crate) name: String,
@@ -66,7 +66,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Without security, advertised as itself.
+    /// A plaintext listener that advertises its own address.
     pub(crate) fn plain(name: &str, port: u16) -> Self {
         let advertised = super::bootstrap_at(port);
         Self { name: name.to_owned(), port, advertised, security: None }

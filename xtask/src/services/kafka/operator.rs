@@ -8,14 +8,14 @@ use super::probe;
 use crate::error::{Error, Result};
 use crate::wait::{self, SILENT};
 
-/// How long a broker that answers may take to count itself as one that serves. It ceases to when it stands still for longer
-/// than its session lasts, until it is heard again.
-const KNOWS_ITSELF_WITHIN: Duration = Duration::from_secs(20);
+/// How long a responsive broker may take to list itself. A broker that was frozen for longer than its session is fenced
+/// until its next heartbeat.
+const UNFENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The offsets of a partition's ends.
+/// The boundary offsets of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
-    /// Of the first message that is still there.
+    /// The first retained message.
     pub first: i64,
     /// One past the last message that readers of committed transactions may see.
     pub stable: i64,
@@ -23,28 +23,28 @@ pub struct Ends {
     pub end: i64,
 }
 
-/// How far a group is in a partition.
+/// A group's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lag {
-    /// The offset that the group goes on from; `None` when it never committed.
+    /// The next offset to consume; `None` if the group never committed.
     pub committed: Option<i64>,
-    /// The partition's ends, read after that.
+    /// The partition's boundaries, read after the committed offset.
     pub ends: Ends,
 }
 
 impl Lag {
-    /// Offsets between the group's place (the first message, when it never committed) and the end. Markers of
-    /// transactions count, and so do gaps that compaction left.
+    /// The number of offsets from the committed one (or else the first) to the end, including transaction markers and
+    /// compaction gaps.
     #[must_use]
     pub fn offsets(self) -> i64 {
         self.ends.end - self.committed.unwrap_or(self.ends.first)
     }
 }
 
-/// A consumer group right now.
+/// The current state of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// As Kafka names it: `Stable`, `Empty`, `PreparingRebalance` …
+    /// Kafka's name for the state, such as `Stable`, `Empty` or `PreparingRebalance`.
     pub state: String,
     /// Its members, in no order.
     pub members: Vec<Member>,
@@ -57,16 +57,20 @@ pub struct Member {
     pub client: String,
     /// `group.instance.id`, of a static member.
     pub instance: Option<String>,
-    /// Topic and number of what it was given.
+    /// The assigned topics and partitions.
     pub partitions: Vec<(String, i32)>,
 }
 
-/// Looks at Kafka and acts on it from outside, with Kafka's own admin client and none of ours, also over restarts of
-/// the broker. Each answer is the broker's at the time of the question; nothing is remembered.
+/// Inspects and administers Kafka with Kafka's own admin client, independently of the code under test. It caches
+/// nothing and keeps working across broker restarts.
 ///
-/// Every method blocks for a round trip or two (milliseconds), at most until the deadline, and fails at once when the
-/// broker is down. One that goes on after a standstill is given time to serve again. When a change returns, the broker
-/// acts by it. Questions from several threads are asked one by one.
+/// Every method blocks for one or two round trips (milliseconds), at most until the deadline. A broker that was just
+/// thawed is given time to recover. A change has taken effect when its method returns. Concurrent requests run in turn.
+///
+/// # Errors
+///
+/// Every method fails immediately if the broker is down, and if it rejects the request, for example because a topic is
+/// missing or already exists, or because a group still has members.
 #[derive(Debug)]
 pub struct Operator {
     bootstrap: String,
@@ -74,179 +78,124 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Starts one for the broker at `HOST:PORT` without TLS and login; `deadline` is that of every question. It ends
-    /// when it is dropped, and with this process.
-    ///
-    /// # Errors
-    ///
-    /// When Kafka is not installed on this machine.
+    /// Starts an operator for the plaintext listener at `HOST:PORT`, with a deadline for each request. Its JVM exits
+    /// when the operator is dropped or this process ends. Fails if Kafka is not installed.
     pub fn at(bootstrap: &str, deadline: Duration) -> Result<Self> {
         Ok(Self { bootstrap: bootstrap.to_owned(), admin: Admin::start(bootstrap, deadline)? })
     }
 
-    /// Creates a topic with these settings of its own.
-    ///
-    /// # Errors
-    ///
-    /// When it exists, or a setting is wrong.
+    /// Creates a topic with these settings.
     pub fn create_topic(&self, topic: &str, partitions: i32, config: &[(&str, &str)]) -> Result<()> {
-        let order =
+        let request =
             json!({"do": "create-topic", "topic": topic, "partitions": partitions, "config": map(config)});
-        self.ask(order).map(drop)
+        self.send(request).map(drop)
     }
 
     /// Deletes a topic.
-    ///
-    /// # Errors
-    ///
-    /// When there is none.
     pub fn delete_topic(&self, topic: &str) -> Result<()> {
-        self.ask(json!({"do": "delete-topic", "topic": topic})).map(drop)
+        self.send(json!({"do": "delete-topic", "topic": topic})).map(drop)
     }
 
-    /// Changes settings of a topic; the others stay.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic or setting.
+    /// Changes the given settings of a topic.
     pub fn configure_topic(&self, topic: &str, config: &[(&str, &str)]) -> Result<()> {
-        self.ask(json!({"do": "configure-topic", "topic": topic, "config": map(config)})).map(drop)
+        self.send(json!({"do": "configure-topic", "topic": topic, "config": map(config)})).map(drop)
     }
 
     /// Changes settings of the broker while it runs.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such setting, or it cannot be changed while the broker runs.
     pub fn configure_broker(&self, config: &[(&str, &str)]) -> Result<()> {
-        self.ask(json!({"do": "configure-broker", "config": map(config)})).map(drop)
+        self.send(json!({"do": "configure-broker", "config": map(config)})).map(drop)
     }
 
     /// Adds partitions to a topic until there are `total`.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic, or it has as many.
     pub fn add_partitions(&self, topic: &str, total: i32) -> Result<()> {
-        self.ask(json!({"do": "add-partitions", "topic": topic, "partitions": total})).map(drop)
+        self.send(json!({"do": "add-partitions", "topic": topic, "partitions": total})).map(drop)
     }
 
-    /// Deletes the messages of a partition with offsets below `before` (-1: all there are).
-    ///
-    /// # Errors
-    ///
-    /// When there is no such partition, or `before` is past its end.
+    /// Deletes the messages of a partition below the offset `before`, or all of them for -1.
     pub fn delete_records(&self, topic: &str, partition: i32, before: i64) -> Result<()> {
-        let order = json!({"do": "delete-records", "topic": topic, "partition": partition, "before": before});
-        self.ask(order).map(drop)
+        let request =
+            json!({"do": "delete-records", "topic": topic, "partition": partition, "before": before});
+        self.send(request).map(drop)
     }
 
-    /// The ends of each partition of the topic.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic.
+    /// The boundary offsets of each partition of the topic.
     pub fn ends(&self, topic: &str) -> Result<BTreeMap<i32, Ends>> {
-        let answer = self.ask(json!({"do": "ends", "topic": topic}))?;
-        let ends = rows(&answer).map(|row| match row[..] {
+        let response = self.send(json!({"do": "ends", "topic": topic}))?;
+        let ends = rows(&response).map(|row| match row[..] {
             [partition, first, stable, end] => Ok((number(partition)?, Ends { first, stable, end })),
-            _ => Err(odd(&answer)),
+            _ => Err(unexpected(&response)),
         });
         ends.collect()
     }
 
-    /// The offsets that the group committed in the topic (where to go on), by partition; those it never committed in
-    /// are not there, and of an unknown group none is.
-    ///
-    /// # Errors
-    ///
-    /// When the broker does not answer.
+    /// The group's committed offsets by partition. Partitions without a commit are omitted, so an unknown group has
+    /// none.
     pub fn committed(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, i64>> {
         self.offsets(json!({"do": "committed", "group": group, "topic": topic}))
     }
 
-    /// As [`committed`](Self::committed), but the broker looks at all that it has written down and answers when none of that
-    /// can be lost any more. Else it answers from what it knew to be so at last.
-    ///
-    /// # Errors
-    ///
-    /// When the broker does not answer.
+    /// Like [`committed`](Self::committed), but the broker waits until all commits it has written are stable, instead
+    /// of returning the last stable state.
     pub fn committed_stable(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, i64>> {
         self.offsets(json!({"do": "committed", "group": group, "topic": topic, "stable": true}))
     }
 
-    fn offsets(&self, order: Value) -> Result<BTreeMap<i32, i64>> {
-        let answer = self.ask(order)?;
-        let offsets = rows(&answer).map(|row| match row[..] {
+    fn offsets(&self, request: Value) -> Result<BTreeMap<i32, i64>> {
+        let response = self.send(request)?;
+        let offsets = rows(&response).map(|row| match row[..] {
             [partition, offset] => Ok((number(partition)?, offset)),
-            _ => Err(odd(&answer)),
+            _ => Err(unexpected(&response)),
         });
         offsets.collect()
     }
 
-    /// How far the group is in each partition of the topic: what it committed, then the ends.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic.
+    /// The group's position in each partition of the topic.
     pub fn lag(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, Lag>> {
         let committed = self.committed(group, topic)?;
         let ends = self.ends(topic)?.into_iter();
         Ok(ends.map(|(p, ends)| (p, Lag { committed: committed.get(&p).copied(), ends })).collect())
     }
 
-    /// Sets where a group without members goes on in a partition.
-    ///
-    /// # Errors
-    ///
-    /// When the group has members, or there is no such partition.
+    /// Commits an offset for a group that has no members.
     pub fn commit(&self, group: &str, topic: &str, partition: i32, offset: i64) -> Result<()> {
-        let order =
+        let request =
             json!({"do": "commit", "group": group, "topic": topic, "partition": partition, "offset": offset});
-        self.ask(order).map(drop)
+        self.send(request).map(drop)
     }
 
-    /// The group's state and members; `None` when the broker knows no such group.
-    ///
-    /// # Errors
-    ///
-    /// When the broker does not answer.
+    /// The group's state and members; `None` if it does not exist.
     pub fn group(&self, group: &str) -> Result<Option<Group>> {
-        let answer = self.ask(json!({"do": "group", "group": group}))?;
-        if answer.is_null() {
+        let response = self.send(json!({"do": "group", "group": group}))?;
+        if response.is_null() {
             return Ok(None);
         }
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let partition = |pair: &Value| {
-            let partition = pair[1].as_i64().ok_or_else(|| odd(pair)).and_then(number)?;
-            Ok((text(&pair[0]).ok_or_else(|| odd(pair))?, partition))
+            let partition = pair[1].as_i64().ok_or_else(|| unexpected(pair)).and_then(number)?;
+            Ok((text(&pair[0]).ok_or_else(|| unexpected(pair))?, partition))
         };
         let member = |member: &Value| {
             let partitions = list(&member["partitions"]).iter().map(partition).collect::<Result<_>>()?;
-            let client = text(&member["client"]).ok_or_else(|| odd(member))?;
+            let client = text(&member["client"]).ok_or_else(|| unexpected(member))?;
             Ok(Member { client, instance: text(&member["instance"]), partitions })
         };
-        let state = text(&answer["state"]).ok_or_else(|| odd(&answer))?;
+        let state = text(&response["state"]).ok_or_else(|| unexpected(&response))?;
         Ok(Some(Group {
             state,
-            members: list(&answer["members"]).iter().map(member).collect::<Result<_>>()?,
+            members: list(&response["members"]).iter().map(member).collect::<Result<_>>()?,
         }))
     }
 
-    /// Forgets a group without members, and what it committed.
-    ///
-    /// # Errors
-    ///
-    /// When it has members, or there is none.
+    /// Deletes a group that has no members, and its offsets.
     pub fn delete_group(&self, group: &str) -> Result<()> {
-        self.ask(json!({"do": "delete-group", "group": group})).map(drop)
+        self.send(json!({"do": "delete-group", "group": group})).map(drop)
     }
 
-    fn ask(&self, order: Value) -> Result<Value> {
-        // The admin client would try until its deadline, and then say no more than that it is over.
-        let what = format!("kafka on {} to know a broker", self.bootstrap);
-        wait::until(&what, KNOWS_ITSELF_WITHIN, SILENT, || probe::knows_itself(&self.bootstrap))?;
-        self.admin.ask(order)
+    fn send(&self, request: Value) -> Result<Value> {
+        // Otherwise the admin client would retry until its deadline and report only a timeout.
+        let what = format!("kafka on {} to list a broker", self.bootstrap);
+        wait::until(&what, UNFENCE_TIMEOUT, SILENT, || probe::lists_broker(&self.bootstrap))?;
+        self.admin.send(request)
     }
 }
 
@@ -254,18 +203,18 @@ fn map(config: &[(&str, &str)]) -> Value {
     config.iter().map(|&(name, value)| (name.to_owned(), Value::from(value))).collect()
 }
 
-fn list(answer: &Value) -> &[Value] {
-    answer.as_array().map_or(&[], Vec::as_slice)
+fn list(response: &Value) -> &[Value] {
+    response.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn rows(answer: &Value) -> impl Iterator<Item = Vec<i64>> {
-    list(answer).iter().map(|row| list(row).iter().filter_map(Value::as_i64).collect())
+fn rows(response: &Value) -> impl Iterator<Item = Vec<i64>> {
+    list(response).iter().map(|row| list(row).iter().filter_map(Value::as_i64).collect())
 }
 
 fn number(partition: i64) -> Result<i32> {
     i32::try_from(partition).map_err(|e| Error::new(format!("partition {partition}: {e}")))
 }
 
-fn odd(answer: &Value) -> Error {
-    Error::new(format!("an odd answer of the operator: {answer}"))
+fn unexpected(response: &Value) -> Error {
+    Error::new(format!("unexpected response from the admin client: {response}"))
 }

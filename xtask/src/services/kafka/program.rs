@@ -14,28 +14,28 @@ use crate::wait::Say;
 pub(crate) const JARS: Jars = Jars { title: "Kafka", name: "kafka", pom: include_str!("pom.xml") };
 const OPERATOR: &str = include_str!("Operator.java");
 
-/// What the Debian packages bring.
+/// Whether the required Debian packages are installed.
 pub(crate) fn has_packages() -> bool {
     on_path("javac") && JARS.has_packages()
 }
 
-/// Fetches the jars and compiles what is ours, unless the very same are there.
+/// Downloads the jars and compiles the operator, unless they are up to date.
 pub(crate) fn fetch(say: Say<'_>) -> Result<()> {
     JARS.fetch(say)?;
     compile().map(drop)
 }
 
-/// Like [`Jars::java`], up to and with the program of [`super::Operator`].
+/// Like [`Jars::java`], but also adds the main class of [`super::Operator`].
 pub(crate) fn operator(options: &[String], command: Command) -> Result<Command> {
     let home = JARS.installed()?;
-    // The jars first: only then the archive of classes counts.
+    // The class data archive applies only if the jars come first.
     let classes = format!("{}:{}", home.join("libs/*").display(), compile()?.display());
     let mut java = jars::with_classes(options, command, &home, Path::new(&classes));
     java.arg("Operator");
     Ok(java)
 }
 
-/// The folder of the operator's classes. Compiling takes a second or two, so it is kept, a folder for each version.
+/// Returns the folder of the operator's classes. Compiling takes a second or two, so each version is cached.
 fn compile() -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     (JARS.pom, OPERATOR).hash(&mut hasher);

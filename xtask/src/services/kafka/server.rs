@@ -22,11 +22,11 @@ pub struct KafkaServer {
     pub(crate) port: u16,
     pub(crate) settings: Settings,
     pub(crate) proxied: Vec<Proxied>,
-    /// Further arguments of the format, which happens once.
+    /// Extra arguments for the initial formatting of the data directory.
     pub(crate) format: Vec<String>,
     /// Options of the JVM.
     pub(crate) java: Vec<String>,
-    /// The id of the cluster that it belongs to; a single node gets a random one.
+    /// The cluster id; `None` for a random one.
     pub(crate) cluster_id: Option<String>,
 }
 
@@ -48,7 +48,7 @@ impl Server for KafkaServer {
             must_be_free(listener.port, &format!("Kafka, {}", listener.name.to_lowercase()))?;
         }
         must_be_free(self.settings.controller, "Kafka, controller")?;
-        // The libraries that a JVM unpacks stay behind when it is killed: not in /tmp.
+        // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp.
         let temporary = self.folder.join("tmp");
         fs::create_dir_all(&temporary).doing(|| format!("creating {}", temporary.display()))?;
         let [properties, logging] = ["server.properties", "log4j2.properties"].map(|n| self.folder.join(n));
@@ -63,7 +63,7 @@ impl Server for KafkaServer {
             self.format(&properties)?;
         }
         let mut java = program::JARS.java(&self.java, detached("java", None))?;
-        // Where a crash dump would land.
+        // Crash dumps are written to the working directory.
         java.current_dir(&self.folder);
         java.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
         java.arg(format!("-Djava.io.tmpdir={}", temporary.display()));
@@ -88,7 +88,7 @@ impl KafkaServer {
     }
 }
 
-/// A random one: 22 characters of base64, the last of which stands for two bits.
+/// A random cluster id: 22 base64 characters, the last of which encodes only two bits.
 pub(super) fn cluster_id() -> Result<String> {
     let what = || "reading a random number".to_owned();
     let uuid = fs::read_to_string("/proc/sys/kernel/random/uuid").doing(what)?;

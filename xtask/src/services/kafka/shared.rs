@@ -16,13 +16,12 @@ const URL: &str = "AFTERCOMMIT_KAFKA_URL";
 #[derive(Debug)]
 pub struct Shared;
 
-/// Where tests find the shared server: `AFTERCOMMIT_KAFKA_URL`, or `kafka://127.0.0.1:PORT` with the port that
-/// `cargo xtask services up` uses.
+/// The shared server's URL: `AFTERCOMMIT_KAFKA_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
     variable(URL, |place| url_at(server(place).port))
 }
 
-/// The `HOST:PORT` (several, separated by commas, where the URL has several) of [`url`].
+/// The comma-separated `HOST:PORT` list of [`url`].
 pub fn bootstrap() -> Result<String> {
     url().map(|url| hosts(&url).to_owned())
 }

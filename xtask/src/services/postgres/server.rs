@@ -18,7 +18,7 @@ use crate::wait::{self, Say};
 pub struct PostgresServer {
     pub(crate) folder: PathBuf,
     pub(crate) port: u16,
-    /// Lines for postgresql.conf, after ours.
+    /// Lines for postgresql.conf that override the defaults.
     pub(crate) config: String,
 }
 
@@ -107,7 +107,7 @@ impl PostgresServer {
         })
     }
 
-    /// Under another name until it is complete, so that an interrupted run leaves nothing that looks like data.
+    /// Uses a temporary name, so that an interrupted run does not leave an incomplete data directory.
     fn initialise(&self, programs: &Path, data: &Path, user: Option<&User>) -> Result<()> {
         let unfinished = self.folder.join("data.unfinished");
         if unfinished.exists() {
@@ -155,7 +155,7 @@ impl PostgresServer {
     }
 }
 
-/// PostgreSQL refuses to start while sessions of a killed server are left: they get `grace` to notice its death.
+/// PostgreSQL refuses to start while sessions of a killed server remain. Kills those that do not exit within `grace`.
 fn end_sessions(data: &Path, grace: Duration) -> Result<()> {
     let data = fs::canonicalize(data).doing(|| format!("resolving {}", data.display()))?;
     let none_left = || Ok(Process::in_folder(&data).is_empty());
@@ -165,8 +165,8 @@ fn end_sessions(data: &Path, grace: Duration) -> Result<()> {
     Process::in_folder(&data).iter().try_for_each(|session| session.end(Signal::KILL, STOPPED_WITHIN))
 }
 
-/// PostgreSQL also refuses to start beside a lock file whose pid is alive, even if that is another program's by now
-/// (after a power cut). Once no process works in the data folder, the file is stale.
+/// PostgreSQL also refuses to start if the pid in its lock file exists, even if another program has it after a reboot.
+/// The file is stale once no process uses the data directory.
 fn remove_stale_lock(data: &Path) -> Result<()> {
     Process::forget(&data.join("postmaster.pid"))
 }

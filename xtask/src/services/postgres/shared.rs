@@ -10,7 +10,7 @@ const URL: &str = "AFTERCOMMIT_POSTGRES_URL";
 #[derive(Debug)]
 pub struct Shared;
 
-/// Where tests find the shared server: `AFTERCOMMIT_POSTGRES_URL`, or the port that `cargo xtask services up` uses.
+/// The shared server's URL: `AFTERCOMMIT_POSTGRES_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
     variable(URL, |place| url_at(server(place).port))
 }
@@ -19,7 +19,7 @@ fn server(place: &Place) -> PostgresServer {
     PostgresServer {
         folder: place.folder().join(Shared.name()),
         port: place.port(32),
-        // As on a production server: whoever measures on it must not measure a COMMIT that can vanish.
+        // Commits stay durable, as in production, because the benchmarks use this server.
         config: "max_connections = 300\nshared_buffers = 256MB\nmax_wal_size = 2GB\n".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! standalone.conf, which the broker and the bookie read alike.
+//! standalone.conf, which configures both the broker and the bookie.
 
 use std::fmt::Write;
 
@@ -6,10 +6,9 @@ use super::token::Secret;
 use crate::services::certificates::Certificates;
 use crate::services::proxied::Proxied;
 
-/// The settings that the shared server, private nodes and `docker/pulsar` have in common: nothing comes into being or
-/// goes away by itself, limits and expiry are looked at within seconds, what a bookie confirms is on its disk, and one
-/// broker with few clients needs few threads. `managedLedger…` and `loadManagerClassName` are what a standalone Pulsar
-/// has.
+/// The settings common to the shared server, private nodes and `docker/pulsar`: no automatic topic creation or
+/// deletion, frequent quota and expiry checks, a synced journal, and few threads. `managedLedger…` and
+/// `loadManagerClassName` are Pulsar's standalone values.
 const COMMON: &str = "\
 clusterName=standalone
 allowAutoTopicCreation=false
@@ -46,19 +45,18 @@ numHighPriorityWorkerThreads=1
 numLongPollWorkerThreads=0
 ";
 
-/// Where the bookie listens: without these on all addresses, at a port of its own choice.
+/// Without these, the bookie listens on all addresses and chooses its own port.
 const BOOKIE: &str = "listeningInterface=lo\nallowLoopback=true\nallowEphemeralPorts=true\n";
 
-/// Who may do everything.
 pub(crate) const SUPERUSER: &str = "operator";
-/// The name of the listener that is advertised as itself.
+/// The name of the listener without a proxy.
 const OPERATOR: &str = "operator";
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ports {
     pub(crate) pulsar: u16,
     pub(crate) web: u16,
-    /// Of the bookie, which only the broker itself connects to.
+    /// The bookie's port, which only the broker uses.
     pub(crate) bookie: u16,
 }
 
@@ -72,7 +70,7 @@ impl Ports {
     }
 }
 
-/// Further ports, whose clients find the certificates.
+/// The TLS ports and their certificates.
 #[derive(Debug)]
 pub(crate) struct Tls {
     pub(crate) pulsar: u16,
@@ -80,15 +78,15 @@ pub(crate) struct Tls {
     pub(crate) certificates: Certificates,
 }
 
-/// What differs from server to server.
+/// The settings that differ between servers.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) ports: Ports,
     pub(crate) proxied: Vec<Proxied>,
     pub(crate) tls: Option<Tls>,
-    /// What signs the tokens without which nobody comes in.
+    /// The signing key, if clients must authenticate with a token.
     pub(crate) secret: Option<Secret>,
-    /// Lines after ours, which win.
+    /// Lines that override the defaults.
     pub(crate) extra: String,
 }
 
@@ -99,7 +97,7 @@ impl Settings {
         let mut bound = String::new();
         let mut secured = String::new();
         if let Some(Tls { pulsar, web, certificates }) = &self.tls {
-            // By the name that is in the certificate. Writing to a String cannot fail.
+            // Advertise the name in the certificate. Writing to a String cannot fail.
             let _ = write!(advertised, ",{OPERATOR}:pulsar+ssl://localhost:{pulsar}");
             let _ = writeln!(
                 secured,
@@ -127,7 +125,7 @@ impl Settings {
     }
 }
 
-/// The broker is a client of its own, with a login like everybody else.
+/// The broker also connects to itself, so it needs a token too.
 fn with_tokens(secret: &Secret) -> String {
     let broker = "org.apache.pulsar.broker.authentication.AuthenticationProviderToken";
     let client = "org.apache.pulsar.client.impl.auth.AuthenticationToken";
@@ -159,9 +157,9 @@ mod tests {
         let text = settings().text();
         let there = "proxied_0:pulsar://127.0.0.1:4,proxied_1:pulsar://127.0.0.1:6";
         assert!(text.contains(&format!("\nbindAddresses={there}\n")), "{text}");
-        let told =
+        let advertised =
             "operator:pulsar://127.0.0.1:1,proxied_0:pulsar://127.0.0.1:5,proxied_1:pulsar://127.0.0.1:7";
-        assert!(text.contains(&format!("\nadvertisedListeners={told}\n")), "{text}");
+        assert!(text.contains(&format!("\nadvertisedListeners={advertised}\n")), "{text}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Whether Pulsar serves, asked in its protocol.
+//! A readiness check in the Pulsar protocol.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -6,32 +6,32 @@ use std::time::Duration;
 
 use crate::error::{Doing, Error, Result};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// CONNECT, as protobuf: type 2, and in field 2 the client's version `ac` with protocol version 19.
 const CONNECT: [u8; 10] = [0x08, 2, 0x12, 6, 0x0A, 2, b'a', b'c', 0x20, 19];
-/// How the answers begin: type CONNECTED, and ERROR, which is what a client without a login may get.
-const ANSWERS: [[u8; 2]; 2] = [[0x08, 3], [0x08, 14]];
+/// The prefixes of valid responses: CONNECTED, or ERROR for an unauthenticated client.
+const RESPONSES: [[u8; 2]; 2] = [[0x08, 3], [0x08, 14]];
 
-/// Somebody at `HOST:PORT` speaks Pulsar's protocol.
+/// Succeeds if the server at `HOST:PORT` speaks the Pulsar protocol.
 pub(crate) fn speaks(address: &str) -> Result<()> {
-    let answer = ask(address).doing(|| format!("asking pulsar on {address}"))?;
-    match answer.get(8..10) {
-        Some(kind) if ANSWERS.iter().any(|known| known == kind) => Ok(()),
+    let response = send(address).doing(|| format!("probing pulsar on {address}"))?;
+    match response.get(8..10) {
+        Some(kind) if RESPONSES.iter().any(|known| known == kind) => Ok(()),
         _ => Err(Error::new(format!("{address} does not speak Pulsar's protocol"))),
     }
 }
 
-fn ask(address: &str) -> std::io::Result<[u8; 10]> {
+fn send(address: &str) -> std::io::Result<[u8; 10]> {
     let target = address.to_socket_addrs()?.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&target, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
-    // The length of the rest, then that of the command.
+    let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    // The frame size, then the command size.
     stream.write_all(&[0, 0, 0, 14, 0, 0, 0, 10])?;
     stream.write_all(&CONNECT)?;
-    let mut answer = [0; 10];
-    stream.read_exact(&mut answer)?;
-    Ok(answer)
+    let mut response = [0; 10];
+    stream.read_exact(&mut response)?;
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -40,14 +40,14 @@ mod tests {
 
     use super::*;
 
-    /// What a port that answers like this is taken for.
-    fn of_answer(answer: &'static [u8]) -> Result<()> {
+    /// Probes a server that sends this response.
+    fn probe_with(response: &'static [u8]) -> Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             stream.read_exact(&mut [0; 18]).unwrap();
-            stream.write_all(answer).unwrap();
+            stream.write_all(response).unwrap();
         });
         let result = speaks(&address);
         server.join().unwrap();
@@ -56,9 +56,9 @@ mod tests {
 
     #[test]
     fn only_what_answers_as_pulsar_does_speaks_its_protocol() {
-        of_answer(b"\0\0\0\x0f\0\0\0\x0b\x08\x03\x1a\x07\x0a\x03abc").unwrap();
-        of_answer(b"\0\0\0\x0f\0\0\0\x0b\x08\x0e\x72\x07\x0a\x03abc").unwrap();
-        let text = |answer| of_answer(answer).unwrap_err().to_string();
+        probe_with(b"\0\0\0\x0f\0\0\0\x0b\x08\x03\x1a\x07\x0a\x03abc").unwrap();
+        probe_with(b"\0\0\0\x0f\0\0\0\x0b\x08\x0e\x72\x07\x0a\x03abc").unwrap();
+        let text = |response| probe_with(response).unwrap_err().to_string();
         assert!(text(b"HTTP/1.1 400 Bad Request\r\n\r\n").contains("does not speak"));
     }
 

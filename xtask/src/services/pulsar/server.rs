@@ -17,7 +17,7 @@ use crate::wait::Say;
 
 const LOGGING: &str = include_str!("log4j2.properties");
 const CLOSED_WITHIN: Duration = Duration::from_secs(90);
-/// What Pulsar's own script opens of the JDK for its libraries.
+/// The JDK packages that Pulsar's own start script opens.
 const OPENED: &[&str] = &[
     "java.base/jdk.internal.loader",
     "java.base/java.nio",
@@ -38,7 +38,7 @@ pub struct PulsarServer {
     pub(crate) java: Vec<String>,
 }
 
-/// A JVM begins with a share of the machine's memory, of which a broker with few topics needs 60 MB.
+/// By default the initial heap is a fraction of the machine's memory, but a broker with few topics needs only 60 MB.
 pub(crate) fn memory() -> [String; 2] {
     ["-Xms96m", "-XX:MaxDirectMemorySize=512m"].map(str::to_owned)
 }
@@ -76,7 +76,8 @@ impl Server for PulsarServer {
         for proxied in &self.settings.proxied {
             must_be_free(proxied.port, "Pulsar, behind a proxy")?;
         }
-        // The libraries that a JVM unpacks stay behind when it is killed: not in /tmp, and only until the next start.
+        // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp and remove them on each
+        // start.
         let temporary = self.folder.join("tmp");
         remove(&temporary)?;
         fs::create_dir_all(&temporary).doing(|| format!("creating {}", temporary.display()))?;
@@ -87,7 +88,7 @@ impl Server for PulsarServer {
         write(&conf, &self.settings.text())?;
         write(&logging, LOGGING)?;
         let mut java = JARS.java(&self.java, detached("java", None))?;
-        // Where a crash dump would land.
+        // Crash dumps are written to the working directory.
         java.current_dir(&self.folder);
         java.args(OPENED.iter().map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
         java.arg("-Dio.netty.tryReflectionSetAccessible=true");

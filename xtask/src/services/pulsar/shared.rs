@@ -15,8 +15,7 @@ const URL: &str = "AFTERCOMMIT_PULSAR_URL";
 #[derive(Debug)]
 pub struct Shared;
 
-/// Where tests find the shared server: `AFTERCOMMIT_PULSAR_URL`, or `pulsar://127.0.0.1:PORT?admin=http://127.0.0.1:PORT`
-/// with the ports that `cargo xtask services up` uses.
+/// The shared server's URL: `AFTERCOMMIT_PULSAR_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
     variable(URL, |place| ports(place).url())
 }
@@ -27,7 +26,7 @@ pub fn admin_url() -> Result<String> {
     admin_of(&url).ok_or_else(|| Error::new(format!("{URL} has no admin=http://HOST:PORT")))
 }
 
-/// Somebody who looks and acts on the shared server from outside.
+/// An operator for the shared server.
 pub fn operator() -> Result<Operator> {
     Ok(Operator::at(&admin_url()?, None))
 }

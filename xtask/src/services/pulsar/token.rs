@@ -1,4 +1,4 @@
-//! Tokens by which clients log in: JSON Web Tokens, signed with a key that the broker has too.
+//! JSON Web Tokens for client authentication, signed with a key shared with the broker.
 
 use std::fmt;
 use std::fs::File;
@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Doing, Result};
 
-/// A block of SHA-256.
+/// The block size of SHA-256.
 const BLOCK: usize = 64;
 
 #[derive(Clone)]
@@ -26,7 +26,7 @@ impl Secret {
         Ok(Self(key))
     }
 
-    /// As `tokenSecretKey` takes it.
+    /// The key in the format of `tokenSecretKey`.
     pub(crate) fn setting(&self) -> String {
         format!("data:;base64,{}", BASE64_STANDARD.encode(self.0))
     }
@@ -35,7 +35,7 @@ impl Secret {
         self.sign(&json!({"sub": subject}))
     }
 
-    /// One that is worth nothing from then on; the clock counts in seconds.
+    /// A token that expires at `end`, rounded down to seconds.
     pub(crate) fn token_until(&self, subject: &str, end: SystemTime) -> String {
         let seconds = end.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         self.sign(&json!({"sub": subject, "exp": seconds}))
@@ -43,9 +43,9 @@ impl Secret {
 
     fn sign(&self, claims: &serde_json::Value) -> String {
         let part = |value: &serde_json::Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
-        let told = format!("{}.{}", part(&json!({"alg": "HS256"})), part(claims));
-        let signature = hmac_sha256(&self.0, told.as_bytes());
-        format!("{told}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
+        let signed = format!("{}.{}", part(&json!({"alg": "HS256"})), part(claims));
+        let signature = hmac_sha256(&self.0, signed.as_bytes());
+        format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
     }
 }
 
@@ -70,7 +70,7 @@ fn hmac_sha256(key: &[u8; 32], text: &[u8]) -> [u8; 32] {
 mod tests {
     use super::*;
 
-    /// RFC 4231, case 1: its key is shorter, which is the same as with zeros after it.
+    /// RFC 4231, case 1. Its shorter key is equivalent to one padded with zeros.
     #[test]
     fn signatures_are_as_the_standard_has_them() {
         let mut key = [0; 32];

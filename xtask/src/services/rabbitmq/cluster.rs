@@ -11,10 +11,6 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts the nodes and joins them.
-    ///
-    /// # Errors
-    ///
-    /// When a node does not start or cannot join.
     pub fn start() -> Result<Self> {
         let options = NodeOptions::default();
         let first = Node::start(options)?;
@@ -32,10 +28,6 @@ impl Cluster {
     }
 
     /// The index of the node that leads a quorum queue. All nodes must be running.
-    ///
-    /// # Errors
-    ///
-    /// When the queue has no leader.
     pub fn leader(&self, queue: &str) -> Result<usize> {
         let table = self.nodes[0].ctl(&["list_queues", "--silent", "name", "leader"])?;
         let leads =
@@ -47,10 +39,6 @@ impl Cluster {
     }
 
     /// Kills a node, deletes its data, and adds it to the cluster and to all quorum queues again.
-    ///
-    /// # Errors
-    ///
-    /// When a step fails.
     pub fn replace_disk(&self, index: usize) -> Result<()> {
         let (node, peer) = (&self.nodes[index], &self.nodes[(index + 1) % 3]);
         let (name, data) = (node.server.node_name(), node.server.folder.join("data"));

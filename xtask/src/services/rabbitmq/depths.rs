@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use super::server::RabbitMqServer;
 use crate::error::{Doing, Error, Result};
 
-/// Messages of a queue.
+/// The message counts of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Depth {
     /// Waiting for a consumer.
@@ -15,29 +15,29 @@ pub struct Depth {
 }
 
 impl Depth {
-    /// All of them.
+    /// The sum of both counts.
     #[must_use]
     pub const fn total(self) -> u64 {
         self.ready + self.unsettled
     }
 }
 
-/// Tells what is in the queues of a private node right now, also after restarts of the node.
+/// Reads the exact queue depths of a private node, also across restarts.
 ///
-/// `rabbitmqctl list_queues` and the management API tell statistics, which are seconds old, and zero for a while after
-/// a start; AMQP tells only what is ready. So an Erlang of our own asks the queue's process.
+/// `rabbitmqctl list_queues` and the management API report statistics that are seconds old, and zero just after a
+/// start. AMQP reports only ready messages. This therefore queries the queue's process from a separate Erlang node.
 #[derive(Debug)]
 pub struct Depths(Mutex<Pipes>);
 
 #[derive(Debug)]
 struct Pipes {
-    // Ends with its input, and so with this process.
+    // Exits when its input closes, so it cannot outlive this process.
     _child: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
 }
 
-/// Reads a queue's name from each line and answers with a line: ready and unsettled, or `missing`.
+/// Reads one queue name per line and prints its ready and unsettled counts, or `missing`.
 const PROGRAM: &str = r#"
 Node = list_to_atom(os:getenv("RABBITMQ_NODENAME")),
 Call = fun(M, F, A) -> rpc:call(Node, M, F, A) end,
@@ -72,8 +72,8 @@ end,
 Loop().
 "#;
 
-/// From an address that no client comes from: where a client happens to have the same port as this connection, RabbitMQ's management
-/// crashes, and answers with errors from then on.
+/// Connect from an address that no client uses. If a client has the same address and port as this connection, the
+/// management plugin crashes and returns errors from then on.
 const FROM: &str = "[{ip,{127,0,0,2}}]";
 
 impl Depths {
@@ -88,19 +88,15 @@ impl Depths {
             .stdout(Stdio::piped())
             .spawn()
             .doing(|| "starting erl".to_owned())?;
-        let lacks = || Error::new("erl has no pipes");
-        let input = child.stdin.take().ok_or_else(lacks)?;
-        let output = BufReader::new(child.stdout.take().ok_or_else(lacks)?);
+        let no_pipes = || Error::new("erl has no pipes");
+        let input = child.stdin.take().ok_or_else(no_pipes)?;
+        let output = BufReader::new(child.stdout.take().ok_or_else(no_pipes)?);
         Ok(Self(Mutex::new(Pipes { _child: child, input, output })))
     }
 
-    /// Asks the queue. Blocking.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such queue, or the node does not answer.
+    /// Returns the depth of a queue. Fails if the queue does not exist or the node is unavailable.
     pub fn of(&self, queue: &str) -> Result<Depth> {
-        let what = || format!("asking for the depth of {queue}");
+        let what = || format!("reading the depth of {queue}");
         let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         writeln!(pipes.input, "{queue}").doing(what)?;
         let mut line = String::new();

@@ -1,4 +1,4 @@
-//! Whether RabbitMQ answers, asked in its two protocols.
+//! Readiness checks for AMQP and the management API.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use crate::error::{Doing, Error, Result};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An AMQP 0-9-1 server answers the protocol header with a method frame (type 1): `connection.start`.
 pub(crate) fn amqp(port: u16) -> Result<()> {
-    let mut answer = [0];
+    let mut response = [0];
     let mut stream = connect(port)?;
     stream
         .write_all(b"AMQP\x00\x00\x09\x01")
-        .and_then(|()| stream.read_exact(&mut answer))
+        .and_then(|()| stream.read_exact(&mut response))
         .doing(|| format!("speaking AMQP on port {port}"))?;
-    match answer {
+    match response {
         [1] => Ok(()),
         [other] => Err(Error::new(format!("port {port} does not speak AMQP 0-9-1 (answered {other})"))),
     }
@@ -39,14 +39,13 @@ pub(crate) fn management(port: u16) -> Result<()> {
     Err(Error::new(format!("management on port {port} answered {}", String::from_utf8_lossy(&status))))
 }
 
-/// Somebody listens.
 pub(crate) fn connect(port: u16) -> Result<TcpStream> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let stream =
-        TcpStream::connect_timeout(&address, PATIENCE).doing(|| format!("connecting to port {port}"))?;
+        TcpStream::connect_timeout(&address, TIMEOUT).doing(|| format!("connecting to port {port}"))?;
     stream
-        .set_read_timeout(Some(PATIENCE))
-        .and_then(|()| stream.set_write_timeout(Some(PATIENCE)))
-        .doing(|| "setting time-outs".to_owned())?;
+        .set_read_timeout(Some(TIMEOUT))
+        .and_then(|()| stream.set_write_timeout(Some(TIMEOUT)))
+        .doing(|| "setting timeouts".to_owned())?;
     Ok(stream)
 }

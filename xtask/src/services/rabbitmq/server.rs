@@ -22,12 +22,12 @@ pub(crate) struct Ports {
     pub(crate) epmd: u16,
 }
 
-/// One RabbitMQ node with an epmd of its own, so that neither joins nor outlives anything of the machine's.
+/// One RabbitMQ node. It has its own epmd, which isolates it from other Erlang nodes on the machine.
 #[derive(Debug)]
 pub struct RabbitMqServer {
     pub(crate) folder: PathBuf,
     pub(crate) ports: Ports,
-    /// Lines for rabbitmq.conf, after ours.
+    /// Lines for rabbitmq.conf that override the defaults.
     pub(crate) config: String,
     /// The folder of the node whose epmd this one uses, if not its own: the nodes of a cluster share one.
     pub(crate) epmd_folder: Option<PathBuf>,
@@ -81,7 +81,7 @@ impl Server for RabbitMqServer {
 }
 
 impl RabbitMqServer {
-    /// Runs `rabbitmqctl` against this node and returns what it printed.
+    /// Runs `rabbitmqctl` against this node and returns its output.
     pub(crate) fn ctl(&self, args: &[&str]) -> Result<String> {
         let mut ctl = Command::new(program::script("rabbitmqctl")?);
         self.environment(&mut ctl)?;
@@ -89,7 +89,7 @@ impl RabbitMqServer {
         run(ctl)
     }
 
-    /// Started here rather than by the node, which would leave it behind without telling its pid.
+    /// If the node started epmd itself, we would not know its pid and could not stop it.
     fn start_epmd(&self) -> Result<()> {
         if Process::recorded(&self.epmd_pid_file()).is_some() {
             return Ok(());
@@ -128,7 +128,7 @@ impl RabbitMqServer {
         )
     }
 
-    /// What the node and all its tools share.
+    /// Sets the environment for the node and its tools.
     pub(crate) fn environment(&self, command: &mut Command) -> Result<()> {
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_foreign(name.as_encoded_bytes())) {
             command.env_remove(name);
@@ -149,7 +149,7 @@ impl RabbitMqServer {
             .env("RABBITMQ_CONFIG_FILES", path("conf.d"))
             .env("RABBITMQ_ADVANCED_CONFIG_FILE", path("advanced.config"))
             .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}")
-            // Makes the script replace itself by the Erlang machine, so that the pid we know is the broker's.
+            // Makes the script exec the Erlang VM, so that the recorded pid is the broker's.
             .env("RUNNING_UNDER_SYSTEMD", "true");
         Ok(())
     }
@@ -163,12 +163,12 @@ impl RabbitMqServer {
     }
 }
 
-/// What would lead a node or its tools to something else of this machine.
+/// Whether the variable could point a node or its tools at another installation.
 fn is_foreign(name: &[u8]) -> bool {
     [&b"RABBITMQ_"[..], b"ERL_", b"NOTIFY_SOCKET"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Erlang makes a cookie by itself, but two tools started at once can then disagree about it.
+/// Erlang would generate a cookie, but two tools that start concurrently could generate different ones.
 fn write_cookie(file: &Path) -> Result<()> {
     let what = || format!("writing {}", file.display());
     match OpenOptions::new().write(true).create_new(true).mode(0o400).open(file) {

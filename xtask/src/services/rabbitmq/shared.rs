@@ -7,21 +7,20 @@ use crate::services::{Place, Server, Service};
 const URL: &str = "AFTERCOMMIT_RABBITMQ_URL";
 const MANAGEMENT_URL: &str = "AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL";
 
-/// Often, so that bindings and policies show soon.
+/// Frequent statistics make bindings and policies visible sooner.
 const CONFIG: &str = "collect_statistics_interval = 500\n";
 
 /// The RabbitMQ server that all tests share.
 #[derive(Debug)]
 pub struct Shared;
 
-/// Where tests find the shared server by AMQP: `AFTERCOMMIT_RABBITMQ_URL`, or the port that
-/// `cargo xtask services up` uses.
+/// The shared server's AMQP URL: `AFTERCOMMIT_RABBITMQ_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
     variable(URL, |place| amqp_url_at(server(place).ports.amqp))
 }
 
-/// Where tests find the shared server's management API, with user and password, without a path:
-/// `AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL`, or the port that `cargo xtask services up` uses.
+/// The shared server's management URL, with credentials and without a path: `AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL`, or
+/// that of the server from `cargo xtask services up`.
 pub fn management_url() -> Result<String> {
     variable(MANAGEMENT_URL, |place| management_url_at(server(place).ports.management))
 }

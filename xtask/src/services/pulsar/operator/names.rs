@@ -1,4 +1,4 @@
-//! How things are named in the REST API's paths.
+//! The paths of resources in the REST API.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -24,7 +24,7 @@ pub(super) fn subscription(topic: &str, subscription: &str) -> String {
     format!("{}/subscription/{}", self::topic(topic), escaped(subscription))
 }
 
-/// `public/default` is written like that.
+/// `namespace` has the form `public/default`.
 pub(super) fn namespace(namespace: &str) -> String {
     format!("admin/v2/namespaces/{}", namespace.split('/').map(escaped).collect::<Vec<_>>().join("/"))
 }

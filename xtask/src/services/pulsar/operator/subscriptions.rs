@@ -3,24 +3,24 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::names::{subscription, topic};
-use super::{Operator, odd};
+use super::{Operator, unexpected};
 use crate::error::{Doing, Error, Result};
 
 /// Where a new subscription begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the first message that is still there.
+    /// At the first retained message.
     Earliest,
     /// After the last one.
     Latest,
 }
 
-/// What a subscription has yet to do, over all partitions.
+/// A subscription's backlog, across all partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Entries not acknowledged, counted one by one. The messages that a producer sent as one batch are one entry.
+    /// The exact number of unacknowledged entries. A producer's batch is one entry.
     pub entries: u64,
-    /// Messages handed out and not acknowledged.
+    /// Messages delivered but not acknowledged.
     pub unacked: u64,
 }
 
@@ -29,11 +29,11 @@ pub struct Backlog {
 pub struct Peeked {
     /// `LEDGER:ENTRY`
     pub id: String,
-    /// The key, when there is one, in base64 when it is not a text.
+    /// The key, in base64 if it is binary.
     pub key: Option<String>,
-    /// Its properties, as far as they are written in Latin-1.
+    /// Its properties. Only Latin-1 characters are preserved.
     pub properties: BTreeMap<String, String>,
-    /// The payload; of a batch the whole of it.
+    /// The payload, or the whole batch.
     pub payload: Vec<u8>,
 }
 
@@ -42,20 +42,16 @@ pub struct Peeked {
 pub struct Subscriber {
     /// Its name.
     pub name: String,
-    /// `HOST:PORT` where its connection comes from.
+    /// The `HOST:PORT` it connects from.
     pub address: String,
-    /// Since when, as the broker writes it.
+    /// When it connected, in the broker's format.
     pub connected_since: String,
-    /// Messages it was handed and did not acknowledge.
+    /// Messages delivered to it but not acknowledged.
     pub unacked: u64,
 }
 
 impl Operator {
     /// Creates a subscription, to all partitions.
-    ///
-    /// # Errors
-    ///
-    /// When it exists, or the topic does not.
     pub fn create_subscription(&self, on: &str, name: &str, start: Start) -> Result<()> {
         let id = match start {
             Start::Earliest => -1,
@@ -64,84 +60,61 @@ impl Operator {
         self.admin.put(&subscription(on, name), Some(&json!({"ledgerId": id, "entryId": id})))
     }
 
-    /// Deletes a subscription, whoever is connected to it.
-    ///
-    /// # Errors
-    ///
-    /// When there is none.
+    /// Deletes a subscription, even if consumers are connected.
     pub fn delete_subscription(&self, on: &str, name: &str) -> Result<()> {
         self.admin.delete(&format!("{}?force=true", subscription(on, name)))
     }
 
     /// The subscriptions of a topic.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic.
     pub fn subscriptions(&self, of: &str) -> Result<Vec<String>> {
         super::strings(&self.admin.get(&format!("{}/subscriptions", topic(of)))?)
     }
 
-    /// Takes the first `count` entries of a topic without partitions for acknowledged.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such subscription, or the topic has partitions.
+    /// Acknowledges the first `count` entries of a non-partitioned topic.
     pub fn skip(&self, on: &str, name: &str, count: u64) -> Result<()> {
         self.admin.post(&format!("{}/skip/{count}", subscription(on, name)), None).map(drop)
     }
 
-    /// What the subscription has yet to do.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic or subscription.
+    /// The subscription's backlog.
     pub fn backlog(&self, on: &str, name: &str) -> Result<Backlog> {
         let stats = self.subscription(on, name)?;
-        let number = |field: &str| stats[field].as_u64().ok_or_else(|| odd(&stats));
+        let number = |field: &str| stats[field].as_u64().ok_or_else(|| unexpected(&stats));
         Ok(Backlog { entries: number("msgBacklog")?, unacked: number("unackedMessages")? })
     }
 
     /// The consumers that are connected to the subscription right now.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic or subscription.
     pub fn consumers(&self, on: &str, name: &str) -> Result<Vec<Subscriber>> {
         let stats = self.subscription(on, name)?;
-        let consumers = stats["consumers"].as_array().ok_or_else(|| odd(&stats))?;
+        let consumers = stats["consumers"].as_array().ok_or_else(|| unexpected(&stats))?;
         let consumer = |consumer: &Value| {
-            let text = |field: &str| consumer[field].as_str().map(str::to_owned).ok_or_else(|| odd(consumer));
+            let text =
+                |field: &str| consumer[field].as_str().map(str::to_owned).ok_or_else(|| unexpected(consumer));
             Ok(Subscriber {
                 name: text("consumerName")?,
                 address: text("address")?.trim_start_matches('/').to_owned(),
                 connected_since: text("connectedSince")?,
-                unacked: consumer["unackedMessages"].as_u64().ok_or_else(|| odd(consumer))?,
+                unacked: consumer["unackedMessages"].as_u64().ok_or_else(|| unexpected(consumer))?,
             })
         };
         consumers.iter().map(consumer).collect()
     }
 
-    /// Looks at a message of the backlog without taking it; `position` counts entries from 1. `None` when there are
-    /// not so many. Of a topic with partitions, ask for one of them (`TOPIC-partition-0`).
-    ///
-    /// # Errors
-    ///
-    /// When there is no such topic or subscription.
+    /// Reads the backlog entry at `position` (from 1) without consuming it; `None` past the end. For a partitioned
+    /// topic, name a partition (`TOPIC-partition-0`).
     pub fn peek(&self, on: &str, name: &str, position: u64) -> Result<Option<Peeked>> {
         if position > self.backlog(on, name)?.entries {
             return Ok(None);
         }
         let path = format!("{}/position/{position}", subscription(on, name));
-        let mut answer = self.admin.send("GET", &path, None)?;
-        let payload = answer.body_mut().read_to_vec().doing(|| format!("reading {path}"))?;
-        if !answer.status().is_success() {
-            let status = answer.status().as_u16();
+        let mut response = self.admin.send("GET", &path, None)?;
+        let payload = response.body_mut().read_to_vec().doing(|| format!("reading {path}"))?;
+        if !response.status().is_success() {
+            let status = response.status().as_u16();
             return Err(Error::new(format!("{path}: {status} {}", String::from_utf8_lossy(&payload))));
         }
         let mut found = Peeked { id: String::new(), key: None, properties: BTreeMap::new(), payload };
-        for (header, value) in answer.headers() {
-            // What else there is in it is lost on the way.
+        for (header, value) in response.headers() {
+            // Header values are Latin-1; the broker has already dropped other characters.
             let value: String = value.as_bytes().iter().copied().map(char::from).collect();
             match header.as_str() {
                 "x-pulsar-message-id" => found.id = value,
