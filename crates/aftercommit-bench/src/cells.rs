@@ -1,4 +1,4 @@
-//! The cells of the table.
+//! The cells: one comparison each.
 
 mod contended;
 mod large;
@@ -11,48 +11,47 @@ mod throughput;
 
 use crate::error::Result;
 use crate::options::{Cell, Options};
-use crate::place::Place;
 use crate::report::Report;
+use crate::target::Target;
 
-/// Measures every cell asked for on one product, telling progress on standard error.
+/// Measures the selected cells on one broker, printing progress to standard error.
 ///
 /// # Errors
-/// When a server cannot be reached, is set up so that figures mean nothing, or a run loses or
-/// doubles a message.
+/// If a server is unreachable, PostgreSQL's commits are not durable, or a run loses or duplicates a message.
 ///
 /// # Cancel safety
-/// A dropped future leaves schemas and queues or topics named `bench_…` behind.
-pub async fn run(place: &Place, options: &Options) -> Result<Report> {
-    let settings = place.settings().await?;
-    eprintln!("measuring on {}", place.product.name());
+/// Dropping the future leaves behind schemas, queues and topics named `bench_…`.
+pub async fn run(target: &Target, options: &Options) -> Result<Report> {
+    let settings = target.settings().await?;
+    eprintln!("measuring on {}", target.product.name());
     let mut rows = Vec::new();
     for cell in &options.cells {
         match cell {
-            Cell::One => rows.push(throughput::one(place, options).await?),
-            Cell::Batch => rows.push(throughput::batch(place, options).await?),
-            Cell::Set => rows.push(throughput::set(place, options).await?),
-            Cell::Contended => rows.push(contended::shared_rows(place, options).await?),
-            Cell::Recovery => rows.push(recovery::after_kill(place, options).await?),
-            Cell::Ceiling => rows.push(throughput::ceiling(place, options).await?),
-            Cell::Duplicates => rows.push(throughput::duplicates(place, options).await?),
-            Cell::Growth => rows.extend(throughput::growth(place, options).await?),
-            Cell::Latency => rows.push(latency::slow_stream(place, options).await?),
-            Cell::Memory => rows.push(memory::waiting(place, options).await?),
-            Cell::Bare => rows.push(relay::bare(place, options).await?),
-            Cell::Alone => rows.push(relay::alone(place, options).await?),
-            Cell::Halves => rows.push(relay::halves(place, options).await?),
-            Cell::Two => rows.push(relay::two(place, options).await?),
-            Cell::Published => rows.push(relay::published(place, options).await?),
-            Cell::Held => rows.push(relay::held(place, options).await?),
-            Cell::Stuck => rows.push(relay::stuck(place, options).await?),
-            Cell::Handlers => rows.push(lease::slow_handlers(place, options).await?),
-            Cell::Large => rows.extend(large::large_inbox(place, options).await?),
+            Cell::One => rows.push(throughput::one(target, options).await?),
+            Cell::Batch => rows.push(throughput::batch(target, options).await?),
+            Cell::Set => rows.push(throughput::set(target, options).await?),
+            Cell::Contended => rows.push(contended::shared_rows(target, options).await?),
+            Cell::Recovery => rows.push(recovery::after_kill(target, options).await?),
+            Cell::Ceiling => rows.push(throughput::ceiling(target, options).await?),
+            Cell::Duplicates => rows.push(throughput::duplicates(target, options).await?),
+            Cell::Growth => rows.extend(throughput::growth(target, options).await?),
+            Cell::Latency => rows.push(latency::slow_stream(target, options).await?),
+            Cell::Memory => rows.push(memory::waiting(target, options).await?),
+            Cell::Bare => rows.push(relay::bare(target, options).await?),
+            Cell::Alone => rows.push(relay::alone(target, options).await?),
+            Cell::Halves => rows.push(relay::halves(target, options).await?),
+            Cell::Two => rows.push(relay::two(target, options).await?),
+            Cell::Published => rows.push(relay::published(target, options).await?),
+            Cell::Held => rows.push(relay::held(target, options).await?),
+            Cell::Stuck => rows.push(relay::stuck(target, options).await?),
+            Cell::Handlers => rows.push(lease::slow_handlers(target, options).await?),
+            Cell::Large => rows.extend(large::large_inbox(target, options).await?),
         }
     }
     let date = time::OffsetDateTime::now_utc().date().to_string();
     Ok(Report {
         subject: options.subject,
-        product: place.product,
+        product: target.product,
         date,
         rounds: options.rounds,
         settings,

@@ -6,10 +6,10 @@ use std::process::{Child, Command, Stdio};
 use tokio::sync::oneshot;
 use tokio::task::block_in_place;
 
-use crate::arena::Arena;
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::ours;
-use crate::place::{Place, Product};
+use crate::target::{Product, Target};
 
 /// The child's first argument.
 pub(crate) const COMMAND: &str = "consume";
@@ -24,9 +24,9 @@ const MAX_LANES: usize = 8;
 pub(crate) struct ChildConsumer(Child);
 
 impl ChildConsumer {
-    pub(crate) fn spawn(arena: &Arena) -> Result<Self> {
+    pub(crate) fn spawn(fixture: &Fixture) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([COMMAND, arena.place.product.name(), &arena.name]);
+        command.args([COMMAND, fixture.target.product.name(), &fixture.name]);
         Ok(Self(command.stdin(Stdio::piped()).spawn()?))
     }
 
@@ -64,13 +64,13 @@ impl Drop for ChildConsumer {
 /// # Cancel safety
 /// Dropping the future begins a graceful shutdown in the background.
 pub async fn consume(broker: Product, queue: &str) -> Result<()> {
-    let mut place = Place { kafka_query: KAFKA_QUERY, ..Place::from_env(broker, 0)? };
+    let mut target = Target { kafka_query: KAFKA_QUERY, ..Target::from_env(broker, 0)? };
     // The parent finds this process's sessions by that name.
-    place.postgres = place.postgres.application_name(queue);
+    target.postgres = target.postgres.application_name(queue);
     let (close, closed) = oneshot::channel();
     // Not `spawn_blocking`: after an error the runtime would wait for the read.
     std::thread::Builder::new().spawn(move || close.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
-    let consumer = ours::inserting(ours::store(&place, queue, MAX_LANES).await?);
-    let broker = ours::broker(&place, queue).await?;
+    let consumer = ours::inserting(ours::store(&target, queue, MAX_LANES).await?);
+    let broker = ours::broker(&target, queue).await?;
     Ok(consumer.run(broker, ours::subscription(queue)?, async { drop(closed.await) }).await?)
 }

@@ -1,10 +1,10 @@
 use std::fmt;
 
-/// What stopped a benchmark: one text, for a person.
+/// The message of the error that stopped a benchmark.
 #[derive(Debug)]
 pub struct Error(String);
 
-/// The result of anything here.
+/// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {

@@ -1,10 +1,9 @@
-//! Which messages are confirmed where the broker is only told up to where.
+//! Tracks which messages are acknowledged on a broker with cumulative acknowledgement.
 
 use std::collections::VecDeque;
 
-/// Messages in the order of their delivery, from the lowest one on that is not settled. Both sides
-/// count with it: the baseline commits with it, and to the product's answers it is what decides
-/// when one that was `Staged` is confirmed.
+/// Messages in delivery order, from the lowest unsettled one. The baseline uses it to choose the offset to commit, and
+/// aftercommit's meter to decide when a `Staged` message is confirmed.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger(VecDeque<Entry>);
 
@@ -16,12 +15,12 @@ pub(crate) struct Entry {
 }
 
 impl Ledger {
-    /// Notes a delivery; its number is above all before.
+    /// Records a delivery. Numbers must increase.
     pub(crate) fn deliver(&mut self, number: i64, sent_at: u64) {
         self.0.push_back(Entry { number, sent_at, settled: false });
     }
 
-    /// Notes that a delivery is settled; whether all before it are, too.
+    /// Marks a delivery as settled, and returns whether [`Self::take`] would return anything.
     pub(crate) fn settle(&mut self, number: i64) -> bool {
         let found = self.0.binary_search_by_key(&number, |entry| entry.number);
         if let Some(entry) = found.ok().and_then(|at| self.0.get_mut(at)) {
@@ -30,7 +29,7 @@ impl Ledger {
         self.0.front().is_some_and(|entry| entry.settled)
     }
 
-    /// Takes what is settled with all before it.
+    /// Removes the settled prefix.
     pub(crate) fn take(&mut self) -> Vec<Entry> {
         let settled = self.0.iter().take_while(|entry| entry.settled).count();
         self.0.drain(..settled).collect()

@@ -1,31 +1,30 @@
 //! Benchmarks of aftercommit against hand-written loops.
 //!
-//! Every figure is a **ratio measured in one run**: aftercommit and its baseline take turns on the
-//! same servers, round after round, and the median of the rounds' ratios counts. The baselines
-//! ([`plain`]) use the bare clients and none of our crates.
+//! Every figure is a **ratio within one run**: aftercommit and its baseline alternate on the same servers, and the
+//! result is the median of the rounds' ratios. The baselines ([`plain`]) use only the broker and database clients.
 
-mod arena;
 mod cells;
 mod child;
 mod error;
+mod fixture;
 mod ledger;
 mod meter;
+mod metered;
 mod options;
 mod ours;
 mod payload;
-mod place;
 pub mod plain;
 mod process;
 mod queue;
 mod relay;
 mod report;
 mod rounds;
-mod watched;
+mod target;
 
 pub use cells::run;
 pub use child::consume;
 pub use error::{Error, Result};
 pub use meter::Meter;
 pub use options::{Call, Cell, Options, Subject};
-pub use place::{Place, Product};
-pub use report::{Figure, Report, Row, Standing};
+pub use report::{Figure, Report, Row, Verdict};
+pub use target::{Product, Target};

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use aftercommit_bench::{Call, Options, Place, Report, Result};
+use aftercommit_bench::{Call, Options, Report, Result, Target};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -29,8 +29,8 @@ async fn call() -> Result<ExitCode> {
     };
     let mut reports = Vec::with_capacity(options.products.len());
     for product in &options.products {
-        let place = Place::from_env(*product, options.keys)?;
-        let report = aftercommit_bench::run(&place, &options).await?;
+        let target = Target::from_env(*product, options.keys)?;
+        let report = aftercommit_bench::run(&target, &options).await?;
         if let Some(file) = &options.write {
             report.write(file)?;
         }

@@ -1,4 +1,4 @@
-//! The stopwatch of one run, the same for aftercommit and baseline.
+//! Times one run, in the same way for aftercommit and the baseline.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::process::cpu;
 
-/// Runs from the first delivery, or publish, to the last confirmation.
+/// Measures from the first delivery or publish to the last confirmation.
 #[derive(Debug)]
 pub struct Meter {
     messages: usize,
@@ -32,7 +32,7 @@ impl Reading {
 }
 
 impl Meter {
-    /// A meter for so many messages.
+    /// A meter for this many messages.
     #[must_use]
     pub fn new(messages: usize) -> Self {
         Self {
@@ -45,18 +45,18 @@ impl Meter {
         }
     }
 
-    /// A meter that also keeps when each message was confirmed.
+    /// A meter that also records when each message was confirmed.
     #[must_use]
     pub fn with_moments(messages: usize) -> Self {
         Self { moments: Some(Mutex::new(Vec::with_capacity(messages))), ..Self::new(messages) }
     }
 
-    /// Deliveries came in, or a publish begins.
+    /// Records a delivery or the start of a publish.
     pub fn received(&self) {
         self.first.get_or_init(Reading::now);
     }
 
-    /// A message was confirmed to the broker, or by it. `sent_at` is what its publisher wrote into it.
+    /// Records an acknowledgement or a publish confirm. `sent_at` is the timestamp in the message's body.
     pub fn confirmed(&self, sent_at: u64) {
         if let Some(moments) = &self.moments {
             let now = Instant::now();
@@ -68,7 +68,7 @@ impl Meter {
         }
     }
 
-    /// Ready once the last message was confirmed.
+    /// Cancelled once the last message is confirmed.
     #[must_use]
     pub const fn done(&self) -> &CancellationToken {
         &self.done
@@ -78,7 +78,7 @@ impl Meter {
         self.confirmed.load(Ordering::Acquire)
     }
 
-    /// Time and processor time from the first delivery to the last confirmation; `None` before that.
+    /// The elapsed time and CPU time of the run; `None` until it has finished.
     pub(crate) fn took(&self) -> Option<(Duration, Duration)> {
         let (first, last) = (self.first.get()?, self.last.get()?);
         Some((last.at.duration_since(first.at), last.cpu.saturating_sub(first.cpu)))
@@ -91,6 +91,6 @@ impl Meter {
 
     pub(crate) fn moments(&self) -> Vec<(u64, Instant)> {
         let moments = self.moments.as_ref().map(|moments| moments.lock());
-        moments.map(|kept| kept.unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()
+        moments.map(|guard| guard.unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()
     }
 }

@@ -11,7 +11,7 @@ use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Va
 
 use crate::child;
 use crate::error::{Error, Result};
-use crate::place::Product;
+use crate::target::Product;
 pub use cell::{Cell, Subject};
 
 const SERVERS: &str = "\

@@ -1,4 +1,4 @@
-//! Ours, as an application uses it.
+//! Runs aftercommit as an application would.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use aftercommit_sql::{PgInbox, PgInboxOptions};
 use futures_util::future::try_join_all;
 use sqlx::postgres::{PgConnection, PgPoolOptions};
 
-use crate::arena::Arena;
 use crate::error::Result;
+use crate::fixture::Fixture;
 use crate::meter::Meter;
-use crate::place::{Place, Product};
+use crate::metered::{Metered, Mode};
 use crate::plain::{CONSUMER, Shape, group};
-use crate::watched::{Watched, Way};
+use crate::target::{Product, Target};
 
-/// A consumer that runs, and the queue that was made beside its own.
+/// A running consumer and the name of its dead-letter queue.
 pub(crate) struct Ours {
     running: Running,
     dead_letters: String,
@@ -34,12 +34,12 @@ pub(crate) enum Workload {
 }
 
 pub(crate) async fn start(
-    arena: &Arena,
+    fixture: &Fixture,
     shape: Shape,
     workload: Workload,
     meter: &Arc<Meter>,
 ) -> Result<Ours> {
-    let store = store(&arena.place, &arena.name, shape.connections).await?;
+    let store = store(&fixture.target, &fixture.name, shape.connections).await?;
     let sized = |consumer: Consumer<PgInbox>| consumer.lanes(shape.connections).max_batch(shape.batch);
     let consumer = match workload {
         Workload::Insert => sized(inserting(store)),
@@ -48,7 +48,7 @@ pub(crate) async fn start(
             sized(Consumer::batch(store, batch_fn(|db, messages| Box::pin(apply_all(db, messages)))))
         }
     };
-    start_metered(arena, consumer, shape.prefetch, meter).await
+    start_metered(fixture, consumer, shape.prefetch, meter).await
 }
 
 /// A consumer with default settings that inserts one row per message.
@@ -57,45 +57,46 @@ pub(crate) fn inserting(store: PgInbox) -> Consumer<PgInbox> {
 }
 
 pub(crate) async fn start_metered(
-    arena: &Arena,
+    fixture: &Fixture,
     consumer: Consumer<PgInbox>,
     prefetch: u16,
     meter: &Arc<Meter>,
 ) -> Result<Ours> {
-    let inner = broker(&arena.place, &arena.name).await?;
-    let subscription = subscription(&arena.name)?.with_prefetch(prefetch)?;
-    let dead_letters = dead_letters(&arena.place, &*inner, &subscription);
-    let broker = Arc::new(Watched { inner, meter: Arc::clone(meter), way: Way::In });
+    let inner = broker(&fixture.target, &fixture.name).await?;
+    let subscription = subscription(&fixture.name)?.with_prefetch(prefetch)?;
+    let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
+    let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
     Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })
 }
 
 /// Creates the queue and its dead-letter queue, and returns the name of the latter.
-pub(crate) async fn declare(arena: &Arena) -> Result<String> {
-    let (broker, subscription) = (broker(&arena.place, &arena.name).await?, subscription(&arena.name)?);
+pub(crate) async fn declare(fixture: &Fixture) -> Result<String> {
+    let (broker, subscription) =
+        (broker(&fixture.target, &fixture.name).await?, subscription(&fixture.name)?);
     broker.declare(&subscription).await?;
-    Ok(dead_letters(&arena.place, &*broker, &subscription))
+    Ok(dead_letters(&fixture.target, &*broker, &subscription))
 }
 
-fn dead_letters(place: &Place, broker: &dyn Broker, subscription: &Subscription) -> String {
+fn dead_letters(target: &Target, broker: &dyn Broker, subscription: &Subscription) -> String {
     let destination = broker.dead_letter(subscription);
-    match place.product {
+    match target.product {
         Product::RabbitMq => destination.routing_key,
         Product::Kafka | Product::Pulsar => destination.name,
     }
 }
 
-/// Its delays are waited out in the client: tiers would be more to remove afterwards.
+/// The retry delays are short enough to be held in the client, so there are no retry tiers to remove afterwards.
 pub(crate) fn subscription(queue: &str) -> Result<Subscription> {
     let retry = RetryPolicy::new([Duration::from_secs(1); 3])?;
     Ok(Subscription::new(CONSUMER, queue)?.with_retry(retry))
 }
 
-pub(crate) async fn broker(place: &Place, queue: &str) -> Result<Arc<dyn Broker>> {
-    let url = &place.url;
-    Ok(match place.product {
+pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broker>> {
+    let url = &target.url;
+    Ok(match target.product {
         Product::RabbitMq => aftercommit_rabbitmq::connect(aftercommit_rabbitmq::Config::new(url)?).await?,
         Product::Kafka => {
-            let config = aftercommit_kafka::Config::new(&format!("{url}?{}", place.kafka_query))?;
+            let config = aftercommit_kafka::Config::new(&format!("{url}?{}", target.kafka_query))?;
             aftercommit_kafka::connect(config.with_group(group(queue))).await?
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
@@ -111,21 +112,21 @@ impl Ours {
 }
 
 /// A migrated store in this schema, with a pool of its own.
-pub(crate) async fn store(place: &Place, schema: &str, lanes: usize) -> Result<PgInbox> {
-    store_for(place, schema, schema, lanes).await
+pub(crate) async fn store(target: &Target, schema: &str, lanes: usize) -> Result<PgInbox> {
+    store_for(target, schema, schema, lanes).await
 }
 
-/// The same with the handler's tables in another schema.
+/// Like [`store`], with the handler's tables in another schema.
 pub(crate) async fn store_for(
-    place: &Place,
+    target: &Target,
     schema: &str,
     handler_schema: &str,
     lanes: usize,
 ) -> Result<PgInbox> {
     let lanes = u32::try_from(lanes)?;
     let pool =
-        PgPoolOptions::new().max_connections(lanes + 2).connect_with(place.within(handler_schema)).await?;
-    // Connected before the clock runs, as the baseline's are.
+        PgPoolOptions::new().max_connections(lanes + 2).connect_with(target.within(handler_schema)).await?;
+    // Connect before the clock starts, as the baseline does.
     drop(try_join_all((0..lanes).map(|_| pool.acquire())).await?);
     let store = PgInbox::with_options(pool, PgInboxOptions::default().schema(schema)?);
     store.migrate().await?;

@@ -1,16 +1,16 @@
-//! What is in the messages, on whatever product.
+//! The ids, keys and bodies of messages.
 
 use std::sync::LazyLock;
 use std::time::Instant;
 
 const BODY: usize = 200;
 
-/// Unlike its neighbours, as ids usually are: an index must not profit from an order.
+/// Ids are not sequential, as in practice, so that the index does not benefit from their order.
 pub(crate) fn id(number: u32) -> String {
     format!("{:016x}-{number:08x}", mixed(number))
 }
 
-/// One of so many keys, each as often as the others in the long run; `None` if there are none.
+/// One of `keys` evenly distributed keys; `None` if `keys` is 0.
 pub(crate) fn key(number: u32, keys: u32) -> Option<String> {
     let key = mixed(number).checked_rem(u64::from(keys))?;
     Some(format!("key-{key}"))
@@ -23,7 +23,7 @@ fn mixed(number: u32) -> u64 {
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// A body that says when it was made.
+/// A body that starts with the current time.
 pub(crate) fn body() -> Vec<u8> {
     let now = u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX);
     let mut body = vec![b'x'; BODY];
@@ -31,12 +31,12 @@ pub(crate) fn body() -> Vec<u8> {
     body
 }
 
-/// When a message was published, as its body says.
+/// The timestamp in a body.
 pub(crate) fn sent_at(body: &[u8]) -> u64 {
     body.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
-/// A moment on the clock of [`sent_at`].
+/// Converts an instant to the clock of [`sent_at`].
 pub(crate) fn clock(moment: Instant) -> u64 {
     u64::try_from(moment.saturating_duration_since(*START).as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,16 +1,16 @@
-//! The baselines: what a user would write on lapin, rdkafka or pulsar and sqlx, without any of our crates.
-//! BEGIN, claim, business write, COMMIT, acknowledge.
+//! The baselines: hand-written loops on lapin, rdkafka or pulsar and sqlx, without aftercommit. Each does BEGIN, claim,
+//! business write, COMMIT, acknowledge.
 //!
 //! They are written for speed only: any error ends them, and they have no reconnects, retries, dead
 //! letters or health reporting.
 
 mod batch;
+mod client;
 mod kafka;
 mod pulsar;
 mod rabbitmq;
 mod single;
 mod sql;
-mod wire;
 
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ use tokio::task::JoinSet;
 
 use crate::error::Result;
 use crate::meter::Meter;
-use crate::place::{Place, Product};
-use wire::{Delivery, Wire};
+use crate::target::{Product, Target};
+use client::{Client, Delivery};
 
 /// The consumer's name in the inbox.
 pub const CONSUMER: &str = "bench";
@@ -37,14 +37,14 @@ pub(crate) fn group(topic: &str) -> String {
     format!("{topic}.{CONSUMER}")
 }
 
-/// How much happens at once.
+/// The concurrency of a consumer.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// Database connections, each with one transaction at a time.
     pub connections: usize,
-    /// Unsettled messages at most.
+    /// The maximum number of unsettled messages.
     pub prefetch: u16,
-    /// Messages of one transaction at most.
+    /// The maximum number of messages per transaction.
     pub batch: usize,
 }
 
@@ -58,7 +58,7 @@ pub enum Writes {
     PerMessage,
 }
 
-/// A loop that runs.
+/// A running baseline.
 pub struct Loop {
     workers: JoinSet<Result<()>>,
     closing: futures_util::future::BoxFuture<'static, Result<()>>,
@@ -70,16 +70,16 @@ struct Worker<D> {
     meter: Arc<Meter>,
 }
 
-/// Starts the loop on a queue. The tables are made in the first schema of the search path.
+/// Starts a baseline on a queue, creating its table in the first schema of the search path.
 ///
 /// # Errors
-/// When a server cannot be reached or refuses.
+/// If a server is unreachable or rejects a request.
 ///
 /// # Cancel safety
-/// A dropped future has consumed nothing.
+/// If the future is dropped, nothing has been consumed.
 pub async fn start(
     postgres: &PgConnectOptions,
-    place: &Place,
+    target: &Target,
     queue: &str,
     shape: Shape,
     writes: Writes,
@@ -90,31 +90,31 @@ pub async fn start(
     for _ in 0..shape.connections {
         databases.push(PgConnection::connect_with(postgres).await?);
     }
-    Ok(match place.product {
+    Ok(match target.product {
         Product::RabbitMq => {
-            spawn(rabbitmq::open(&place.url, queue, shape.prefetch).await?, databases, shape, writes, meter)
+            spawn(rabbitmq::open(&target.url, queue, shape.prefetch).await?, databases, shape, writes, meter)
         }
         Product::Kafka => {
-            spawn(kafka::open(place.bootstrap(), queue, shape, meter)?, databases, shape, writes, meter)
+            spawn(kafka::open(target.bootstrap(), queue, shape, meter)?, databases, shape, writes, meter)
         }
         Product::Pulsar => {
-            let (url, _) = place.pulsar()?;
-            let wire = pulsar::open(url, queue, shape.prefetch, meter).await?;
-            spawn(wire, databases, shape, writes, meter)
+            let (url, _) = target.pulsar()?;
+            let client = pulsar::open(url, queue, shape.prefetch, meter).await?;
+            spawn(client, databases, shape, writes, meter)
         }
     })
 }
 
 fn spawn<D: Delivery>(
-    wire: Wire<D>,
+    client: Client<D>,
     databases: Vec<PgConnection>,
     shape: Shape,
     writes: Writes,
     meter: &Arc<Meter>,
 ) -> Loop {
-    let deliveries = Arc::new(Mutex::new(wire.deliveries));
+    let deliveries = Arc::new(Mutex::new(client.deliveries));
     let mut workers = JoinSet::new();
-    workers.spawn(wire.beside);
+    workers.spawn(client.background);
     for database in databases {
         let (deliveries, meter) = (Arc::clone(&deliveries), Arc::clone(meter));
         let worker = Worker { database, deliveries, meter };
@@ -124,17 +124,17 @@ fn spawn<D: Delivery>(
             workers.spawn(worker.singles());
         }
     }
-    Loop { workers, closing: wire.closing }
+    Loop { workers, closing: client.closing }
 }
 
 impl Loop {
-    /// Waits for its workers, which end with the last message or with an error.
+    /// Waits for the workers, which end with the last message or an error.
     ///
     /// # Errors
     /// The first error of a worker.
     ///
     /// # Cancel safety
-    /// The workers go on after a dropped future, which can be made again.
+    /// Cancel safe: the workers keep running.
     pub async fn ended(&mut self) -> Result<()> {
         while let Some(ended) = self.workers.join_next().await {
             ended??;
@@ -142,13 +142,13 @@ impl Loop {
         Ok(())
     }
 
-    /// Ends its client.
+    /// Closes the client.
     ///
     /// # Errors
-    /// When that fails.
+    /// If the client fails to close.
     ///
     /// # Cancel safety
-    /// A dropped future ends the workers where they are.
+    /// Dropping the future aborts the workers.
     pub async fn close(self) -> Result<()> {
         self.closing.await
     }
@@ -161,7 +161,7 @@ impl std::fmt::Debug for Loop {
 }
 
 impl<D: Delivery> Worker<D> {
-    /// At least one delivery and what else is there at once, up to `max`; none at the end.
+    /// Waits for one delivery and adds those already available, up to `max`. Returns none when the run is done.
     async fn receive(&self, max: usize) -> Result<Vec<D>> {
         let receiving = async {
             let mut deliveries = self.deliveries.lock().await;

@@ -10,18 +10,18 @@ pub(crate) fn resident() -> Result<f64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).and_then(|kib| kib.parse::<f64>().ok());
-    kib.map(|kib| kib / 1024.0).ok_or_else(|| Error::new("/proc/self/status does not say VmRSS"))
+    kib.map(|kib| kib / 1024.0).ok_or_else(|| Error::new("failed to parse VmRSS in /proc/self/status"))
 }
 
-/// Processor time so far, of all threads, in user and kernel.
+/// The user and system CPU time of all threads.
 pub(crate) fn cpu() -> Result<Duration> {
-    // Linux shows it in hundredths of a second whatever its own clock is.
+    // Linux reports it in hundredths of a second, regardless of the kernel's tick rate.
     const TICK: Duration = Duration::from_millis(10);
     let stat = fs::read_to_string("/proc/self/stat")?;
-    // The name in brackets may hold anything; fields are counted behind it.
+    // The command name may contain anything, so count fields from its closing parenthesis.
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().skip(11).take(2));
     let ticks = fields.and_then(|fields| fields.map(|field| field.parse::<u32>().ok()).sum::<Option<u32>>());
-    ticks.map(|ticks| TICK * ticks).ok_or_else(|| Error::new("/proc/self/stat is not understood"))
+    ticks.map(|ticks| TICK * ticks).ok_or_else(|| Error::new("failed to parse /proc/self/stat"))
 }
 
 /// Waits a few seconds at most for the machine to become idle. After a queue is filled, brokers keep flushing and compiling.

@@ -1,4 +1,4 @@
-//! What a run needs of a product, looked at from outside: with the bare client, and none of our crates.
+//! Fills, verifies and removes a run's queue with the broker's own client, independently of aftercommit.
 
 mod kafka;
 mod offset_commits;
@@ -14,69 +14,70 @@ use futures_util::stream::BoxStream;
 use tokio::time::timeout;
 
 use crate::error::{Error, Result};
-use crate::place::{Place, Product};
+use crate::target::{Product, Target};
 
 /// One run's own queue or topic.
 #[async_trait]
 pub(crate) trait Queue: Send + Sync {
-    /// Makes it. The product under test makes its own.
+    /// Creates the queue for a baseline or a relay. aftercommit's consumer declares its own.
     async fn declare(&self) -> Result<()>;
 
-    /// Publishes the message of this number, and waits until it is kept.
+    /// Publishes the message with this number and waits for the confirm.
     async fn publish(&self, number: u32) -> Result<()>;
 
-    /// The last thing before a run.
+    /// Called just before a run.
     async fn mark(&mut self) -> Result<()>;
 
-    /// The meter says that all is confirmed, and the consumer is still there: does the broker say
-    /// so, too?
-    async fn holds(&self) -> Result<()>;
+    /// Checks that the broker has all acknowledgements, while the consumer is still connected.
+    async fn check_acknowledged(&self) -> Result<()>;
 
-    /// The consumer is gone: what did the broker keep of its confirmations? An error if more is left
-    /// than the product may lose.
-    async fn look(&self, prefetch: u16) -> Result<Kept>;
+    /// Checks the acknowledgements after the consumer has closed. Fails if more are lost than the broker may lose.
+    async fn check_closed(&self, prefetch: u16) -> Result<AckStats>;
 
-    /// The ids of all messages, from the first one on. Nobody consumes after this.
+    /// The ids of all messages, from the first. The queue cannot be consumed afterwards.
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>>;
 
-    /// Removes it; `more` is what the product under test made beside it.
-    async fn remove(self: Box<Self>, more: Option<String>) -> Result<()>;
+    /// Removes the queue, and the dead-letter queue if there is one.
+    async fn remove(self: Box<Self>, dead_letters: Option<String>) -> Result<()>;
 }
 
-/// What a broker kept of the confirmations.
+/// What the broker recorded of a run's acknowledgements.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Kept {
-    /// Confirmations that it lost with the connection.
+pub(crate) struct AckStats {
+    /// Acknowledgements lost when the connection closed.
     pub(crate) left: u32,
-    /// How often offsets were committed, on products that have some.
+    /// The number of offset commits, on Kafka.
     pub(crate) offset_commits: Option<u32>,
 }
 
-impl Kept {
+impl AckStats {
     pub(crate) fn and(self, other: Self) -> Self {
         let commits = self.offset_commits.zip(other.offset_commits);
         Self { left: self.left + other.left, offset_commits: commits.map(|(a, b)| a + b) }
     }
 }
 
-/// Connects to the place's product.
-pub(crate) async fn open(place: &Place, name: &str) -> Result<Box<dyn Queue>> {
-    Ok(match place.product {
-        Product::RabbitMq => Box::new(rabbitmq::Quorum::open(place, name).await?),
-        Product::Kafka => Box::new(kafka::Topic::open(place, name)?),
-        Product::Pulsar => Box::new(pulsar::Topic::open(place, name).await?),
+/// Connects to the broker.
+pub(crate) async fn open(target: &Target, name: &str) -> Result<Box<dyn Queue>> {
+    Ok(match target.product {
+        Product::RabbitMq => Box::new(rabbitmq::Quorum::open(target, name).await?),
+        Product::Kafka => Box::new(kafka::Topic::open(target, name)?),
+        Product::Pulsar => Box::new(pulsar::Topic::open(target, name).await?),
     })
 }
 
-/// Reads until there are as many different ids as wanted.
-pub(crate) async fn has_all(queue: &dyn Queue, wanted: u32) -> Result<()> {
-    const PATIENCE: Duration = Duration::from_secs(60);
+/// Reads until it has seen `wanted` distinct ids.
+pub(crate) async fn check_all_published(queue: &dyn Queue, wanted: u32) -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(60);
     let (mut ids, mut found) = (queue.ids().await?, HashSet::new());
     while found.len() < wanted as usize {
-        match timeout(PATIENCE, ids.next()).await {
+        match timeout(TIMEOUT, ids.next()).await {
             Ok(Some(id)) => found.insert(id?),
             Ok(None) | Err(_) => {
-                return Err(Error::new(format!("{wanted} messages were sent, {} are there", found.len())));
+                return Err(Error::new(format!(
+                    "published {wanted} messages but found only {}",
+                    found.len()
+                )));
             }
         };
     }

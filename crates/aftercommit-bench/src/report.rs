@@ -1,34 +1,34 @@
-//! What was measured, as text, JSON and Markdown.
+//! The results, as text, JSON and Markdown.
 
 mod show;
 
 use serde::Serialize;
 
 use crate::options::Subject;
-use crate::place::{Product, Settings};
+use crate::target::{Product, Settings};
 
 /// A median with the smallest and the largest value.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Figure {
-    /// The middle one.
+    /// The median.
     pub median: f64,
-    /// The smallest.
+    /// The minimum.
     pub least: f64,
-    /// The largest.
+    /// The maximum.
     pub most: f64,
 }
 
-/// Whether a row is where it should be.
+/// How a row compares with its threshold and goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
-    /// At the goal.
+pub enum Verdict {
+    /// It meets both.
     Goal,
-    /// At the threshold, or without one, but not at the goal.
+    /// It meets the threshold, if any, but not the goal.
     Below,
-    /// Under the threshold.
+    /// It misses the threshold.
     Failed,
-    /// Nothing was wanted.
+    /// It has neither.
     Shown,
 }
 
@@ -37,28 +37,28 @@ pub enum Standing {
 pub struct Row {
     /// What was compared.
     pub title: String,
-    /// The product's own figure, with its unit.
+    /// aftercommit's figure, with its unit.
     pub ours: String,
-    /// The baseline's.
+    /// The baseline's figure.
     pub yardstick: String,
-    /// Ours ÷ baseline, round by round.
+    /// aftercommit ÷ baseline, across the rounds.
     pub ratio: Option<Figure>,
-    /// Under this ratio the run fails.
+    /// The threshold, which the median ratio must meet.
     pub bar: Option<f64>,
-    /// What shall be reached.
+    /// The goal, which is only reported.
     pub goal: Option<f64>,
     /// Smaller is better.
     pub at_most: bool,
-    /// What else was seen.
+    /// Further observations.
     pub note: String,
 }
 
-/// What was measured on one product.
+/// The results for one broker.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// What was measured.
+    /// The benchmark.
     pub subject: Subject,
-    /// On what.
+    /// The broker.
     pub product: Product,
     /// The day, UTC.
     pub date: String,
@@ -71,7 +71,7 @@ pub struct Report {
 }
 
 impl Figure {
-    /// Of at least one value.
+    /// Requires at least one value.
     pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
@@ -107,17 +107,17 @@ impl Row {
         }
     }
 
-    /// Whether it is where it should be.
+    /// How the row compares with its threshold and goal.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        let Some(ratio) = self.ratio else { return Standing::Shown };
+    pub fn verdict(&self) -> Verdict {
+        let Some(ratio) = self.ratio else { return Verdict::Shown };
         let reaches =
             |wanted: f64| if self.at_most { ratio.median <= wanted } else { ratio.median >= wanted };
         match (self.bar, self.goal) {
-            (Some(bar), _) if !reaches(bar) => Standing::Failed,
-            (_, Some(goal)) if !reaches(goal) => Standing::Below,
-            (None, None) => Standing::Shown,
-            _ => Standing::Goal,
+            (Some(bar), _) if !reaches(bar) => Verdict::Failed,
+            (_, Some(goal)) if !reaches(goal) => Verdict::Below,
+            (None, None) => Verdict::Shown,
+            _ => Verdict::Goal,
         }
     }
 }
@@ -126,7 +126,7 @@ impl Report {
     /// Whether no row misses its threshold.
     #[must_use]
     pub fn passed(&self) -> bool {
-        self.rows.iter().all(|row| row.standing() != Standing::Failed)
+        self.rows.iter().all(|row| row.verdict() != Verdict::Failed)
     }
 }
 
@@ -149,9 +149,9 @@ mod tests {
 
     #[test]
     fn bars_and_goals_are_told_apart() {
-        let standings = [0.89, 0.9, 0.95].map(|ratio| row(ratio, false).standing());
-        assert_eq!(standings, [Standing::Failed, Standing::Below, Standing::Goal]);
-        assert_eq!(row(1.2, true).standing(), Standing::Below);
-        assert_eq!(row(1.0, true).standing(), Standing::Goal);
+        let verdicts = [0.89, 0.9, 0.95].map(|ratio| row(ratio, false).verdict());
+        assert_eq!(verdicts, [Verdict::Failed, Verdict::Below, Verdict::Goal]);
+        assert_eq!(row(1.2, true).verdict(), Verdict::Below);
+        assert_eq!(row(1.0, true).verdict(), Verdict::Goal);
     }
 }

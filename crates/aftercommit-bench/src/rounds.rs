@@ -1,4 +1,4 @@
-//! One side's run, and two sides taking turns.
+//! Single runs, and rounds in which two sides alternate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use aftercommit_inbox::Consumer;
 use aftercommit_sql::PgInbox;
 use tokio::time::timeout;
 
-use crate::arena::{Arena, Counted};
 use crate::error::{Error, Result};
+use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
 use crate::ours::{self, Ours, Workload};
-use crate::place::Place;
 use crate::plain::{self, Shape, Writes};
 use crate::process::wait_until_idle;
+use crate::target::Target;
 
-/// Who drains the queue.
+/// What drains the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum Variant {
     Ours(Workload),
     Plain,
     /// plain-batch, with one business write per message.
@@ -27,98 +27,99 @@ pub(crate) enum Who {
 /// One side of a comparison.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Side {
-    pub(crate) who: Who,
+    pub(crate) variant: Variant,
     pub(crate) shape: Shape,
     pub(crate) messages: u32,
 }
 
-/// A side that runs.
+/// A running side.
 pub(crate) enum Started {
     Ours(Box<Ours>),
     Plain(Box<plain::Loop>),
 }
 
-/// What one run showed.
+/// The result of one run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Run {
     /// Messages a second, from the first delivery to the last confirmation.
     pub(crate) rate: f64,
     pub(crate) messages: u32,
-    /// Processor time of this process for one message, in microseconds.
+    /// This process's CPU time per message, in microseconds.
     pub(crate) cpu: f64,
     pub(crate) counted: Counted,
 }
 
-/// Longer than any run lasts that still moves.
+/// A run that takes longer than this has stalled.
 pub(crate) const STALLED: Duration = Duration::from_secs(300);
 
 impl Side {
-    pub(crate) async fn declare(&self, arena: &Arena) -> Result<()> {
-        match self.who {
-            Who::Ours(_) => ours::declare(arena).await.map(drop),
-            Who::Plain | Who::PlainShared => arena.declare().await,
+    pub(crate) async fn declare(&self, fixture: &Fixture) -> Result<()> {
+        match self.variant {
+            Variant::Ours(_) => ours::declare(fixture).await.map(drop),
+            Variant::Plain | Variant::PlainShared => fixture.declare().await,
         }
     }
 
-    pub(crate) async fn start(&self, arena: &Arena, meter: &Arc<Meter>) -> Result<Started> {
-        Ok(match self.who {
-            Who::Ours(workload) => {
-                Started::Ours(Box::new(ours::start(arena, self.shape, workload, meter).await?))
+    pub(crate) async fn start(&self, fixture: &Fixture, meter: &Arc<Meter>) -> Result<Started> {
+        Ok(match self.variant {
+            Variant::Ours(workload) => {
+                Started::Ours(Box::new(ours::start(fixture, self.shape, workload, meter).await?))
             }
-            Who::Plain | Who::PlainShared => {
-                let (postgres, place) = (arena.postgres(), &arena.place);
-                let writes = if self.who == Who::Plain { Writes::SetBased } else { Writes::PerMessage };
-                let plain = plain::start(&postgres, place, &arena.name, self.shape, writes, meter).await?;
+            Variant::Plain | Variant::PlainShared => {
+                let (postgres, target) = (fixture.postgres(), &fixture.target);
+                let writes =
+                    if self.variant == Variant::Plain { Writes::SetBased } else { Writes::PerMessage };
+                let plain = plain::start(&postgres, target, &fixture.name, self.shape, writes, meter).await?;
                 Started::Plain(Box::new(plain))
             }
         })
     }
 
-    pub(crate) async fn fill_and_drain(&self, arena: &mut Arena) -> Result<(Run, Option<String>)> {
-        let start = async |arena: &Arena, meter: &Arc<Meter>| self.start(arena, meter).await;
-        fill_and_drain(arena, self.messages, self.shape.prefetch, start).await
+    pub(crate) async fn fill_and_drain(&self, fixture: &mut Fixture) -> Result<(Run, Option<String>)> {
+        let start = async |fixture: &Fixture, meter: &Arc<Meter>| self.start(fixture, meter).await;
+        fill_and_drain(fixture, self.messages, self.shape.prefetch, start).await
     }
 
-    /// Fresh queue and schema, fill, drain, count.
-    pub(crate) async fn run(&self, place: &Place) -> Result<Run> {
-        let mut arena = Arena::open(place).await?;
-        self.declare(&arena).await?;
-        let (run, more) = self.fill_and_drain(&mut arena).await?;
-        arena.close(more).await?;
+    /// Fills, drains and verifies a new queue and schema.
+    pub(crate) async fn run(&self, target: &Target) -> Result<Run> {
+        let mut fixture = Fixture::open(target).await?;
+        self.declare(&fixture).await?;
+        let (run, dead_letters) = self.fill_and_drain(&mut fixture).await?;
+        fixture.close(dead_letters).await?;
         Ok(run)
     }
 }
 
 /// Fills the queue, and measures how fast the consumer that `start` starts drains it.
 pub(crate) async fn fill_and_drain(
-    arena: &mut Arena,
+    fixture: &mut Fixture,
     messages: u32,
     prefetch: u16,
-    start: impl AsyncFnOnce(&Arena, &Arc<Meter>) -> Result<Started>,
+    start: impl AsyncFnOnce(&Fixture, &Arc<Meter>) -> Result<Started>,
 ) -> Result<(Run, Option<String>)> {
-    arena.fill(messages).await?;
-    arena.settle().await?;
+    fixture.fill(messages).await?;
+    fixture.settle().await?;
     wait_until_idle().await?;
     let meter = Arc::new(Meter::new(messages as usize));
-    let more = start(arena, &meter).await?.finish(arena, &meter).await?;
-    let counted = arena.verify(messages, prefetch).await?;
-    Ok((Run::of(&meter, messages, counted)?, more))
+    let dead_letters = start(fixture, &meter).await?.finish(fixture, &meter).await?;
+    let counted = fixture.verify(messages, prefetch).await?;
+    Ok((Run::of(&meter, messages, counted)?, dead_letters))
 }
 
 impl Started {
-    /// Waits for the last confirmation and ends it.
-    pub(crate) async fn finish(self, arena: &Arena, meter: &Meter) -> Result<Option<String>> {
+    /// Waits for the last confirmation, then stops the consumer.
+    pub(crate) async fn finish(self, fixture: &Fixture, meter: &Meter) -> Result<Option<String>> {
         let stalled = |_| Error::new(format!("stalled with {} messages confirmed", meter.count()));
         match self {
             Self::Ours(ours) => {
                 timeout(STALLED, meter.done().cancelled()).await.map_err(stalled)?;
-                arena.holds().await?;
+                fixture.check_acknowledged().await?;
                 ours.stop().await
             }
             // Its workers end with the last message or with the error that stopped them.
             Self::Plain(mut plain) => {
                 timeout(STALLED, plain.ended()).await.map_err(stalled)??;
-                arena.holds().await?;
+                fixture.check_acknowledged().await?;
                 plain.close().await?;
                 Ok(None)
             }
@@ -128,17 +129,19 @@ impl Started {
 
 /// One run of a consumer that `build` makes, on a fresh queue.
 pub(crate) async fn run_consumer(
-    mut arena: Arena,
+    mut fixture: Fixture,
     messages: u32,
     prefetch: u16,
-    build: impl AsyncFnOnce(&Arena) -> Result<Consumer<PgInbox>>,
+    build: impl AsyncFnOnce(&Fixture) -> Result<Consumer<PgInbox>>,
 ) -> Result<Run> {
-    ours::declare(&arena).await?;
-    let start = async |arena: &Arena, meter: &Arc<Meter>| {
-        Ok(Started::Ours(Box::new(ours::start_metered(arena, build(arena).await?, prefetch, meter).await?)))
+    ours::declare(&fixture).await?;
+    let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
+        Ok(Started::Ours(Box::new(
+            ours::start_metered(fixture, build(fixture).await?, prefetch, meter).await?,
+        )))
     };
-    let (run, dead_letters) = fill_and_drain(&mut arena, messages, prefetch, start).await?;
-    arena.close(dead_letters).await?;
+    let (run, dead_letters) = fill_and_drain(&mut fixture, messages, prefetch, start).await?;
+    fixture.close(dead_letters).await?;
     Ok(run)
 }
 
@@ -173,7 +176,7 @@ pub(crate) async fn repeat(
 
 fn print_progress(title: &str, round: usize, rounds: usize, [a, b]: [Run; 2]) {
     eprintln!(
-        "{title}: round {round} of {rounds}: {:.0}/s ÷ {:.0}/s = {:.2}; processor {:.0} µs ÷ {:.0} µs a message",
+        "{title}: round {round} of {rounds}: {:.0}/s ÷ {:.0}/s = {:.2}; {:.0} µs ÷ {:.0} µs of CPU per message",
         a.rate,
         b.rate,
         a.rate / b.rate,
@@ -183,27 +186,28 @@ fn print_progress(title: &str, round: usize, rounds: usize, [a, b]: [Run; 2]) {
 }
 
 impl Run {
-    /// What the meter saw, with what was counted afterwards.
+    /// Combines the meter's readings with the verified counts.
     pub(crate) fn of(meter: &Meter, messages: u32, counted: Counted) -> Result<Self> {
-        let (took, cpu) = meter.took().ok_or_else(|| Error::new("the clock did not run"))?;
+        let (took, cpu) =
+            meter.took().ok_or_else(|| Error::new("the run ended before the last confirmation"))?;
         let rate = f64::from(messages) / took.as_secs_f64();
         let cpu = cpu.as_secs_f64() * 1e6 / f64::from(messages);
         Ok(Self { rate, messages, cpu, counted })
     }
 
-    /// How often offsets were committed, on products that have some.
+    /// The rate of offset commits, on Kafka.
     pub(crate) fn offset_commits_a_second(&self) -> Option<f64> {
-        let commits = self.counted.kept.offset_commits?;
+        let commits = self.counted.acks.offset_commits?;
         Some(f64::from(commits) * self.rate / f64::from(self.messages))
     }
 
-    /// Two parts of the work on the same messages, one after the other.
+    /// Combines two sequential stages of work on the same messages.
     pub(crate) fn then(self, other: Self) -> Self {
         let both = self.and(other);
         Self { rate: both.rate / 2.0, messages: self.messages, cpu: both.cpu * 2.0, ..both }
     }
 
-    /// Two runs of as many messages as one.
+    /// Combines two runs of equal size.
     pub(crate) fn and(self, other: Self) -> Self {
         Self {
             rate: 2.0 / (1.0 / self.rate + 1.0 / other.rate),
@@ -212,7 +216,7 @@ impl Run {
             counted: Counted {
                 commits: self.counted.commits + other.counted.commits,
                 wal_bytes: self.counted.wal_bytes + other.counted.wal_bytes,
-                kept: self.counted.kept.and(other.counted.kept),
+                acks: self.counted.acks.and(other.counted.acks),
             },
         }
     }

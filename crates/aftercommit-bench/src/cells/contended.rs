@@ -12,27 +12,27 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::throughput::shape;
-use crate::arena::Arena;
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::ours;
-use crate::place::Place;
 use crate::plain::Shape;
 use crate::report::Row;
 use crate::rounds::in_turn;
+use crate::target::Target;
 
 const TITLE: &str = "100 contended rows: `max_batch(50)` ÷ `max_batch(1)`";
 const ROWS: i64 = 100;
 /// A consumer that keeps deadlocking would need many minutes for the backlog.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
-pub(super) async fn shared_rows(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn shared_rows(target: &Target, options: &Options) -> Result<Row> {
     let batched = shape(options, 4, 50)?;
     let sides = [batched, Shape { batch: 1, ..batched }];
     let mut rates = Vec::with_capacity(options.rounds);
     for round in 1..=options.rounds {
-        let [a, b] = in_turn(round, sides, async |shape| run(place, shape, options.messages).await).await?;
+        let [a, b] = in_turn(round, sides, async |shape| run(target, shape, options.messages).await).await?;
         eprintln!("{TITLE}: round {round} of {}: {a:.0}/s ÷ {b:.0}/s = {:.2}", options.rounds, a / b);
         rates.push([a, b]);
     }
@@ -40,9 +40,9 @@ pub(super) async fn shared_rows(place: &Place, options: &Options) -> Result<Row>
 }
 
 /// Messages per second, until the last acknowledgement or the time limit.
-async fn run(place: &Place, shape: Shape, messages: u32) -> Result<f64> {
-    let mut arena = Arena::open(place).await?;
-    let mut db = PgConnection::connect_with(&arena.postgres()).await?;
+async fn run(target: &Target, shape: Shape, messages: u32) -> Result<f64> {
+    let mut fixture = Fixture::open(target).await?;
+    let mut db = PgConnection::connect_with(&fixture.postgres()).await?;
     sqlx::query("CREATE TABLE totals (id bigint PRIMARY KEY, total integer NOT NULL)")
         .execute(&mut db)
         .await?;
@@ -50,14 +50,14 @@ async fn run(place: &Place, shape: Shape, messages: u32) -> Result<f64> {
         .bind(ROWS)
         .execute(&mut db)
         .await?;
-    ours::declare(&arena).await?;
-    arena.fill(messages).await?;
-    arena.settle_database().await?;
+    ours::declare(&fixture).await?;
+    fixture.fill(messages).await?;
+    fixture.settle_database().await?;
 
     let (meter, measured) = (Arc::new(Meter::new(messages as usize)), CancellationToken::new());
-    let store = ours::store(place, &arena.name, shape.connections).await?;
+    let store = ours::store(target, &fixture.name, shape.connections).await?;
     let consumer = updating(store, measured.clone()).lanes(shape.connections).max_batch(shape.batch);
-    let running = ours::start_metered(&arena, consumer, shape.prefetch, &meter).await?;
+    let running = ours::start_metered(&fixture, consumer, shape.prefetch, &meter).await?;
     let finished = timeout(TIME_LIMIT, meter.done().cancelled()).await.is_ok();
     let elapsed = meter.took().map_or_else(|| meter.elapsed(), |(took, _)| took);
     let applied = verified_sum(&mut db).await?;
@@ -69,11 +69,11 @@ async fn run(place: &Place, shape: Shape, messages: u32) -> Result<f64> {
     if !finished {
         eprintln!("max_batch({}) stopped after {TIME_LIMIT:?} at {applied} of {messages}", shape.batch);
     } else if applied == messages {
-        arena.holds().await?;
+        fixture.check_acknowledged().await?;
     } else {
         return Err(Error::new(format!("{messages} messages were acknowledged, but the sum is {applied}")));
     }
-    arena.close(running.stop().await?).await?;
+    fixture.close(running.stop().await?).await?;
     Ok(f64::from(applied) / elapsed.as_secs_f64())
 }
 

@@ -10,14 +10,14 @@ use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use super::throughput::{row, shape};
-use crate::arena::Arena;
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::ours;
-use crate::place::Place;
 use crate::plain::CONSUMER;
 use crate::report::{Figure, Row};
 use crate::rounds::{Run, run_consumer};
+use crate::target::Target;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Inbox {
@@ -27,9 +27,9 @@ enum Inbox {
 }
 
 struct Cell<'a> {
-    place: &'a Place,
+    target: &'a Target,
     options: &'a Options,
-    /// Of the large inbox, which all runs share.
+    /// The schema of the large inbox, which all runs share.
     schema: String,
     store: PgInbox,
     expired: u32,
@@ -38,11 +38,11 @@ struct Cell<'a> {
     prune_rates: Vec<f64>,
 }
 
-pub(super) async fn large_inbox(place: &Place, options: &Options) -> Result<[Row; 2]> {
+pub(super) async fn large_inbox(target: &Target, options: &Options) -> Result<[Row; 2]> {
     let schema = format!("bench_large_{}", std::process::id());
-    let store = ours::store(place, &schema, 1).await?;
+    let store = ours::store(target, &schema, 1).await?;
     let mut cell =
-        Cell { place, options, schema, store, expired: options.rows / 10, runs: 0, prune_rates: Vec::new() };
+        Cell { target, options, schema, store, expired: options.rows / 10, runs: 0, prune_rates: Vec::new() };
     let measured = cell.measure().await;
     cell.execute(&format!("DROP SCHEMA {} CASCADE", cell.schema)).await?;
     let rounds = measured?;
@@ -103,18 +103,18 @@ impl Cell<'_> {
 
     async fn run(&mut self, inbox: Inbox) -> Result<Run> {
         let (shape, messages) = (shape(self.options, 16, 1)?, self.options.messages * 3);
-        let mut arena = Arena::open(self.place).await?;
-        arena.first_number = self.runs * messages;
+        let mut fixture = Fixture::open(self.target).await?;
+        fixture.first_number = self.runs * messages;
         self.runs += 1;
         let prune = if inbox == Inbox::Pruning { Some(self.next_prune().await?) } else { None };
         let (stop, mut pruning) = (CancellationToken::new(), None);
-        let build = async |arena: &Arena| {
-            let schema = if inbox == Inbox::Empty { &arena.name } else { &self.schema };
-            let store = ours::store_for(self.place, schema, &arena.name, shape.connections).await?;
+        let build = async |fixture: &Fixture| {
+            let schema = if inbox == Inbox::Empty { &fixture.name } else { &self.schema };
+            let store = ours::store_for(self.target, schema, &fixture.name, shape.connections).await?;
             pruning = prune.map(|prune| tokio::spawn(prune_until(prune, store.clone(), stop.clone())));
             Ok(ours::inserting(store).lanes(shape.connections))
         };
-        let run = run_consumer(arena, messages, shape.prefetch, build).await;
+        let run = run_consumer(fixture, messages, shape.prefetch, build).await;
         stop.cancel();
         if let Some(pruning) = pruning {
             self.prune_rates.push(pruning.await??);
@@ -122,7 +122,7 @@ impl Cell<'_> {
         run
     }
 
-    /// Each run has as many expired records before it as the first.
+    /// Gives each run as many expired records to prune as the first.
     async fn next_prune(&self) -> Result<Prune> {
         let pruned =
             aftercommit_inbox::InboxStore::pruned_through(&self.store, &ConsumerName::new(CONSUMER)?).await?;

@@ -6,31 +6,31 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::throughput::shape;
-use crate::arena::Arena;
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::ours::Workload;
 use crate::payload::clock;
-use crate::place::Place;
 use crate::report::{Figure, Row};
-use crate::rounds::{STALLED, Side, Who, in_turn};
+use crate::rounds::{STALLED, Side, Variant, in_turn};
+use crate::target::Target;
 
 const A_SECOND: u32 = 100;
-/// Messages that are not timed: they wait for the group to form and for statements to be prepared.
+/// These are not timed, because they wait for the group to form and for statements to be prepared.
 const WARM_UP: u32 = 50;
 const TITLE: &str = "latency at 100/s, p99 ÷ plain";
 
 /// Median and 99th percentile of one run, in milliseconds.
 type Percentiles = [f64; 2];
 
-pub(super) async fn slow_stream(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn slow_stream(target: &Target, options: &Options) -> Result<Row> {
     let samples = options.messages / 5;
-    let plain = Side { who: Who::Plain, shape: shape(options, 4, 1)?, messages: WARM_UP + samples };
-    let ours = Side { who: Who::Ours(Workload::Defaults), ..plain };
+    let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 1)?, messages: WARM_UP + samples };
+    let ours = Side { variant: Variant::Ours(Workload::Defaults), ..plain };
     let mut runs = Vec::with_capacity(options.rounds);
     for round in 1..=options.rounds {
-        let pair = in_turn(round, [ours, plain], async |side| run(place, side).await).await?;
+        let pair = in_turn(round, [ours, plain], async |side| run(target, side).await).await?;
         let [[_, a], [_, b]] = pair;
         eprintln!("{TITLE}: round {round} of {}: {a:.2} ms ÷ {b:.2} ms = {:.2}", options.rounds, a / b);
         runs.push(pair);
@@ -51,12 +51,12 @@ pub(super) async fn slow_stream(place: &Place, options: &Options) -> Result<Row>
     })
 }
 
-async fn run(place: &Place, side: Side) -> Result<Percentiles> {
-    let mut arena = Arena::open(place).await?;
-    side.declare(&arena).await?;
-    arena.settle().await?;
+async fn run(target: &Target, side: Side) -> Result<Percentiles> {
+    let mut fixture = Fixture::open(target).await?;
+    side.declare(&fixture).await?;
+    fixture.settle().await?;
     let meter = Arc::new(Meter::with_moments(side.messages as usize));
-    let started = side.start(&arena, &meter).await?;
+    let started = side.start(&fixture, &meter).await?;
     let mut ticks = interval(Duration::from_secs(1) / A_SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for number in 0..side.messages {
@@ -69,11 +69,11 @@ async fn run(place: &Place, side: Side) -> Result<Percentiles> {
             timeout(STALLED, caught_up).await.map_err(|_| Error::new("stalled during the warm-up"))?;
         }
         ticks.tick().await;
-        arena.publish(number).await?;
+        fixture.publish(number).await?;
     }
-    let more = started.finish(&arena, &meter).await?;
-    arena.verify(side.messages, side.shape.prefetch).await?;
-    arena.close(more).await?;
+    let dead_letters = started.finish(&fixture, &meter).await?;
+    fixture.verify(side.messages, side.shape.prefetch).await?;
+    fixture.close(dead_letters).await?;
     let mut waits: Vec<u64> = meter
         .moments()
         .into_iter()

@@ -4,38 +4,38 @@ use std::time::Duration;
 
 use aftercommit_inbox::{Consumer, lease_fn};
 
-use crate::arena::Arena;
 use crate::error::Result;
+use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::ours;
-use crate::place::Place;
 use crate::report::{Figure, Row};
 use crate::rounds::run_consumer;
+use crate::target::Target;
 
 const TITLE: &str = "200 handlers of 100 ms, pool of 10 ÷ ideal";
 const HANDLERS: u16 = 200;
 const HANDLER_TIME: Duration = Duration::from_millis(100);
-/// The store adds two.
+/// The store adds two, which makes a pool of 10.
 const CONNECTIONS: usize = 8;
 /// The consumer's default.
 const PREFETCH: u16 = 5 * HANDLERS;
 
-pub(super) async fn slow_handlers(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn slow_handlers(target: &Target, options: &Options) -> Result<Row> {
     let ideal = f64::from(HANDLERS) / HANDLER_TIME.as_secs_f64();
-    let build = async |arena: &Arena| {
+    let build = async |fixture: &Fixture| {
         let call = lease_fn(async |_, _| {
             tokio::time::sleep(HANDLER_TIME).await;
             Ok(())
         });
         let handler = call.commit_with(|db, (), message| Box::pin(ours::apply(db, message)));
-        Ok(Consumer::leased(ours::store(place, &arena.name, CONNECTIONS).await?, handler)
+        Ok(Consumer::leased(ours::store(target, &fixture.name, CONNECTIONS).await?, handler)
             .lanes(HANDLERS.into()))
     };
     let mut runs = Vec::with_capacity(options.rounds);
     for round in 1..=options.rounds {
-        let run = run_consumer(Arena::open(place).await?, options.messages * 3, PREFETCH, build).await?;
+        let run = run_consumer(Fixture::open(target).await?, options.messages * 3, PREFETCH, build).await?;
         eprintln!(
-            "{TITLE}: round {round} of {}: {:.0}/s; processor {:.0} µs a message",
+            "{TITLE}: round {round} of {}: {:.0}/s; {:.0} µs of CPU per message",
             options.rounds, run.rate, run.cpu
         );
         runs.push(run);

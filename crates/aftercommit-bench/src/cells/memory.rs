@@ -2,34 +2,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::throughput::shape;
-use crate::arena::Arena;
 use crate::error::Result;
+use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::ours::Workload;
-use crate::place::Place;
 use crate::process::resident;
 use crate::report::{Figure, Row};
-use crate::rounds::{Side, Who};
+use crate::rounds::{Side, Variant};
+use crate::target::Target;
 
-/// Memory of this process while many messages wait and pass.
-pub(super) async fn waiting(place: &Place, options: &Options) -> Result<Row> {
+/// This process's resident memory while it drains a large backlog.
+pub(super) async fn waiting(target: &Target, options: &Options) -> Result<Row> {
     let messages = options.memory_messages;
-    let side = Side { who: Who::Ours(Workload::Insert), shape: shape(options, 4, 100)?, messages };
+    let side = Side { variant: Variant::Ours(Workload::Insert), shape: shape(options, 4, 100)?, messages };
     let title = format!("memory on a backlog of {messages}: last tenth ÷ first tenth");
     eprintln!("{title}");
-    let mut arena = Arena::open(place).await?;
-    side.declare(&arena).await?;
-    arena.fill(messages).await?;
-    arena.settle().await?;
+    let mut fixture = Fixture::open(target).await?;
+    side.declare(&fixture).await?;
+    fixture.fill(messages).await?;
+    fixture.settle().await?;
     let before = resident()?;
     let meter = Arc::new(Meter::new(messages as usize));
-    let started = side.start(&arena, &meter).await?;
+    let started = side.start(&fixture, &meter).await?;
     let samples = tokio::spawn(sample(Arc::clone(&meter), messages as usize));
-    let more = started.finish(&arena, &meter).await?;
+    let dead_letters = started.finish(&fixture, &meter).await?;
     let samples = samples.await??;
-    arena.verify(messages, side.shape.prefetch).await?;
-    arena.close(more).await?;
+    fixture.verify(messages, side.shape.prefetch).await?;
+    fixture.close(dead_letters).await?;
     let tenth = (samples.len() / 10).max(1);
     let (first, last) = (
         Figure::of(samples.iter().take(tenth).copied()),

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use sqlx::{Connection as _, PgConnection};
 use tokio::time::sleep;
 
-use crate::arena::Arena;
 use crate::child::{ChildConsumer, KAFKA_QUERY};
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::ours;
-use crate::place::Place;
 use crate::report::Row;
+use crate::target::Target;
 
 const TITLE: &str = "the 10 s after a kill -9 ÷ before";
 /// Excluded before the kill only: a slow start would lower the baseline.
@@ -21,13 +21,13 @@ const AFTER: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn after_kill(place: &Place, options: &Options) -> Result<Row> {
-    let place = Place { kafka_query: KAFKA_QUERY, ..place.clone() };
+pub(super) async fn after_kill(target: &Target, options: &Options) -> Result<Row> {
+    let target = Target { kafka_query: KAFKA_QUERY, ..target.clone() };
     let mut backlog = options.messages * 10;
     let mut rates = Vec::with_capacity(options.rounds);
     while rates.len() < options.rounds {
         let round = format!("{TITLE}: round {} of {}", rates.len() + 1, options.rounds);
-        if let Some([after, before]) = run(&place, backlog).await? {
+        if let Some([after, before]) = run(&target, backlog).await? {
             eprintln!("{round}: {after:.0}/s ÷ {before:.0}/s = {:.2}", after / before);
             rates.push([after, before]);
         } else {
@@ -40,20 +40,24 @@ pub(super) async fn after_kill(place: &Place, options: &Options) -> Result<Row> 
 }
 
 /// The rates after and before the kill; `None` if the backlog did not outlast both windows.
-async fn run(place: &Place, backlog: u32) -> Result<Option<[f64; 2]>> {
-    let mut arena = Arena::open(place).await?;
-    let dead_letters = ours::declare(&arena).await?;
-    arena.fill(backlog).await?;
-    arena.settle_database().await?;
-    let mut db = PgConnection::connect_with(&arena.postgres()).await?;
-    let rates = kill_and_restart(&arena, &mut db, backlog).await?;
+async fn run(target: &Target, backlog: u32) -> Result<Option<[f64; 2]>> {
+    let mut fixture = Fixture::open(target).await?;
+    let dead_letters = ours::declare(&fixture).await?;
+    fixture.fill(backlog).await?;
+    fixture.settle_database().await?;
+    let mut db = PgConnection::connect_with(&fixture.postgres()).await?;
+    let rates = kill_and_restart(&fixture, &mut db, backlog).await?;
     verify(&mut db).await?;
-    arena.close(Some(dead_letters)).await?;
+    fixture.close(Some(dead_letters)).await?;
     Ok(rates)
 }
 
-async fn kill_and_restart(arena: &Arena, db: &mut PgConnection, backlog: u32) -> Result<Option<[f64; 2]>> {
-    let mut first = start(arena, db).await?;
+async fn kill_and_restart(
+    fixture: &Fixture,
+    db: &mut PgConnection,
+    backlog: u32,
+) -> Result<Option<[f64; 2]>> {
+    let mut first = start(fixture, db).await?;
     sleep(WARM_UP).await;
     let Some(before) = rate(db, BEFORE, backlog).await? else {
         return first.shut_down().map(|()| None);
@@ -61,17 +65,17 @@ async fn kill_and_restart(arena: &Arena, db: &mut PgConnection, backlog: u32) ->
     first.check_running()?;
     // Sends SIGKILL.
     drop(first);
-    wait_for_disconnect(db, &arena.name).await?;
-    let second = start(arena, db).await?;
+    wait_for_disconnect(db, &fixture.name).await?;
+    let second = start(fixture, db).await?;
     let after = rate(db, AFTER, backlog).await?;
     second.shut_down()?;
     Ok(after.map(|after| [after, before]))
 }
 
 /// Starts a consumer and waits for its first commit.
-async fn start(arena: &Arena, db: &mut PgConnection) -> Result<ChildConsumer> {
+async fn start(fixture: &Fixture, db: &mut PgConnection) -> Result<ChildConsumer> {
     let (initial, since) = (applied(db).await?, Instant::now());
-    let mut child = ChildConsumer::spawn(arena)?;
+    let mut child = ChildConsumer::spawn(fixture)?;
     while applied(db).await? == initial {
         child.check_running()?;
         if since.elapsed() > TIMEOUT {

@@ -1,73 +1,73 @@
 use super::throughput::row;
-use crate::arena::Arena;
 use crate::error::Result;
+use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::place::Place;
-use crate::relay::{Load, Outbox, Side, Who};
+use crate::relay::{Load, Outbox, Side, Variant};
 use crate::report::Row;
 use crate::rounds::repeat;
+use crate::target::Target;
 
 /// One relay, against a loop without a database.
-pub(super) async fn bare(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn bare(target: &Target, options: &Options) -> Result<Row> {
     let title = format!("one relay ÷ bare publish, {} in flight", options.in_flight);
-    compare(place, options, &title, [Who::Relays(1), Who::Bare], [None, Some(0.7)]).await
+    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], [None, Some(0.7)]).await
 }
 
-/// Against what the database allows.
-pub(super) async fn alone(place: &Place, options: &Options) -> Result<Row> {
+/// One relay, against the database's limit.
+pub(super) async fn alone(target: &Target, options: &Options) -> Result<Row> {
     let title = "one relay ÷ one without a broker";
-    compare(place, options, title, [Who::Relays(1), Who::Alone], [None, None]).await
+    compare(target, options, title, [Variant::Relays(1), Variant::Alone], [None, None]).await
 }
 
-/// Against what broker and database allow who share their processors.
-pub(super) async fn halves(place: &Place, options: &Options) -> Result<Row> {
+/// One relay, against the limit of a broker and a database that share their CPUs.
+pub(super) async fn halves(target: &Target, options: &Options) -> Result<Row> {
     let title = "one relay ÷ its two halves in sequence";
-    compare(place, options, title, [Who::Relays(1), Who::Halves], [Some(0.7), Some(0.8)]).await
+    compare(target, options, title, [Variant::Relays(1), Variant::Halves], [Some(0.7), Some(0.8)]).await
 }
 
-/// Twice the relays.
-pub(super) async fn two(place: &Place, options: &Options) -> Result<Row> {
-    compare(place, options, "two relays ÷ one", [Who::Relays(2), Who::Relays(1)], [Some(1.0), None]).await
+pub(super) async fn two(target: &Target, options: &Options) -> Result<Row> {
+    compare(target, options, "two relays ÷ one", [Variant::Relays(2), Variant::Relays(1)], [Some(1.0), None])
+        .await
 }
 
-/// In a table that has kept what left before.
-pub(super) async fn published(place: &Place, options: &Options) -> Result<Row> {
-    let full = Arena::open(place).await?;
-    Outbox::open(place, &full.name).await?.add_published(options.rows).await?;
+/// With many published events still in the table.
+pub(super) async fn published(target: &Target, options: &Options) -> Result<Row> {
+    let full = Fixture::open(target).await?;
+    Outbox::open(target, &full.name).await?.add_published(options.rows).await?;
     let title = format!("with {} published events ÷ without", options.rows);
-    let sides = [Who::Beside(&full.name), Who::Relays(1)];
-    let row = compare(place, options, &title, sides, [Some(0.9), None]).await?;
+    let sides = [Variant::Beside(&full.name), Variant::Relays(1)];
+    let row = compare(target, options, &title, sides, [Some(0.9), None]).await?;
     full.close(None).await?;
     Ok(row)
 }
 
-/// While nothing can be vacuumed.
-pub(super) async fn held(place: &Place, options: &Options) -> Result<Row> {
+/// With a transaction that blocks vacuum.
+pub(super) async fn held(target: &Target, options: &Options) -> Result<Row> {
     let title = "with a long-running transaction ÷ without";
-    compare(place, options, title, [Who::Held, Who::Relays(1)], [None, None]).await
+    compare(target, options, title, [Variant::Held, Variant::Relays(1)], [None, None]).await
 }
 
-/// Beside events that cannot leave.
-pub(super) async fn stuck(place: &Place, options: &Options) -> Result<Row> {
+/// With many events blocked behind earlier ones of their aggregates.
+pub(super) async fn stuck(target: &Target, options: &Options) -> Result<Row> {
     let title = "with 20000 blocked aggregates ÷ without";
-    compare(place, options, title, [Who::Stuck, Who::Relays(1)], [None, None]).await
+    compare(target, options, title, [Variant::Stuck, Variant::Relays(1)], [None, None]).await
 }
 
 async fn compare(
-    place: &Place,
+    target: &Target,
     options: &Options,
     title: &str,
-    sides: [Who<'_>; 2],
+    sides: [Variant<'_>; 2],
     [required, goal]: [Option<f64>; 2],
 ) -> Result<Row> {
     let Options { events, lanes, batch, in_flight, .. } = *options;
     let load = Load { events, lanes, batch, in_flight };
-    let [ours, baseline] = sides.map(|who| Side { who, load });
+    let [ours, baseline] = sides.map(|variant| Side { variant, load });
     // Both orders in each round, so that a drift of the machine affects both sides.
     let round = async |_| {
-        let [a, b] = [ours.run(place).await?, baseline.run(place).await?];
-        let b = b.and(baseline.run(place).await?);
-        Ok([a.and(ours.run(place).await?), b])
+        let [a, b] = [ours.run(target).await?, baseline.run(target).await?];
+        let b = b.and(baseline.run(target).await?);
+        Ok([a.and(ours.run(target).await?), b])
     };
     let runs = repeat(options.rounds, title, round).await?;
     Ok(row(title, &runs, required, goal))

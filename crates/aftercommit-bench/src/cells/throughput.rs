@@ -1,15 +1,15 @@
 //! Cells that compare the rates at which two sides drain a backlog.
 
-use crate::arena::Arena;
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::ours::Workload;
-use crate::place::{Place, Product};
 use crate::plain::Shape;
 use crate::report::{Figure, Row};
-use crate::rounds::{Run, Side, Who, in_turn, repeat};
+use crate::rounds::{Run, Side, Variant, in_turn, repeat};
+use crate::target::{Product, Target};
 
-const OURS: Who = Who::Ours(Workload::Insert);
+const OURS: Variant = Variant::Ours(Workload::Insert);
 
 /// The prefetch is the consumer's default, computed here so that the baseline gets the same.
 pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Result<Shape> {
@@ -19,78 +19,78 @@ pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Resu
 }
 
 /// One message per transaction on both sides.
-pub(super) async fn one(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn one(target: &Target, options: &Options) -> Result<Row> {
     let title = "one message per transaction, 16 connections ÷ plain";
-    let ours = Side { who: OURS, shape: shape(options, 16, 1)?, messages: options.messages };
-    let runs = compare(place, options, title, [ours, Side { who: Who::Plain, ..ours }]).await?;
+    let ours = Side { variant: OURS, shape: shape(options, 16, 1)?, messages: options.messages };
+    let runs = compare(target, options, title, [ours, Side { variant: Variant::Plain, ..ours }]).await?;
     Ok(row(title, &runs, Some(0.9), Some(1.1)))
 }
 
 /// Shared transactions, against one message per transaction on four times the connections.
-pub(super) async fn batch(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn batch(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
-    let runs = compare(place, options, title, batched_and_plain(options, OURS)?).await?;
-    Ok(match place.product {
+    let runs = compare(target, options, title, batched_and_plain(options, OURS)?).await?;
+    Ok(match target.product {
         Product::RabbitMq | Product::Pulsar => row(title, &runs, Some(3.0), Some(5.0)),
         Product::Kafka => row(title, &runs, Some(5.0), Some(8.0)),
     })
 }
 
 /// The `batch` cell with a hand-written loop in our place: what sharing a transaction can gain on this machine.
-pub(super) async fn ceiling(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn ceiling(target: &Target, options: &Options) -> Result<Row> {
     let title = "hand-written batches of 50, 4 connections ÷ plain at 16";
-    let runs = compare(place, options, title, batched_and_plain(options, Who::PlainShared)?).await?;
+    let runs = compare(target, options, title, batched_and_plain(options, Variant::PlainShared)?).await?;
     Ok(row(title, &runs, None, None))
 }
 
-fn batched_and_plain(options: &Options, who: Who) -> Result<[Side; 2]> {
-    let batched = Side { who, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
+fn batched_and_plain(options: &Options, variant: Variant) -> Result<[Side; 2]> {
+    let batched = Side { variant, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
     let shape = Shape { connections: 16, batch: 1, ..batched.shape };
-    Ok([batched, Side { who: Who::Plain, shape, messages: options.messages }])
+    Ok([batched, Side { variant: Variant::Plain, shape, messages: options.messages }])
 }
 
 /// Set-based statements on both sides.
-pub(super) async fn set(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn set(target: &Target, options: &Options) -> Result<Row> {
     let title = "batch handler ÷ plain-batch";
     // Kafka is several times faster here, and a run of under a second would mostly measure its start.
-    let messages = options.messages * if place.product == Product::Kafka { 20 } else { 5 };
-    let plain = Side { who: Who::Plain, shape: shape(options, 4, 100)?, messages };
-    let ours = Side { who: Who::Ours(Workload::InsertBatch), ..plain };
-    let runs = compare(place, options, title, [ours, plain]).await?;
+    let messages = options.messages * if target.product == Product::Kafka { 20 } else { 5 };
+    let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 100)?, messages };
+    let ours = Side { variant: Variant::Ours(Workload::InsertBatch), ..plain };
+    let runs = compare(target, options, title, [ours, plain]).await?;
     Ok(row(title, &runs, Some(0.8), Some(1.0)))
 }
 
 /// The same messages again, against the first time.
-pub(super) async fn duplicates(place: &Place, options: &Options) -> Result<Row> {
+pub(super) async fn duplicates(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(100)`: duplicates ÷ new messages";
-    let side = Side { who: OURS, shape: shape(options, 4, 100)?, messages: options.messages * 3 };
+    let side = Side { variant: OURS, shape: shape(options, 4, 100)?, messages: options.messages * 3 };
     let round = async |_| {
-        let mut arena = Arena::open(place).await?;
-        side.declare(&arena).await?;
-        let (fresh, _) = side.fill_and_drain(&mut arena).await?;
-        let (again, more) = side.fill_and_drain(&mut arena).await?;
-        arena.close(more).await?;
+        let mut fixture = Fixture::open(target).await?;
+        side.declare(&fixture).await?;
+        let (fresh, _) = side.fill_and_drain(&mut fixture).await?;
+        let (again, dead_letters) = side.fill_and_drain(&mut fixture).await?;
+        fixture.close(dead_letters).await?;
         Ok([again, fresh])
     };
     Ok(row(title, &repeat(options.rounds, title, round).await?, None, Some(1.0)))
 }
 
 /// Twice the connections, against half of them.
-pub(super) async fn growth(place: &Place, options: &Options) -> Result<Vec<Row>> {
+pub(super) async fn growth(target: &Target, options: &Options) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for connections in [1, 2, 4] {
         let title = format!("`max_batch(100)`: {} connections ÷ {connections}", connections * 2);
         let shape = shape(options, connections * 2, 100)?;
-        let more = Side { who: OURS, shape, messages: options.messages * 2 };
+        let more = Side { variant: OURS, shape, messages: options.messages * 2 };
         let fewer = Side { shape: Shape { connections, ..shape }, ..more };
-        let runs = compare(place, options, &title, [more, fewer]).await?;
+        let runs = compare(target, options, &title, [more, fewer]).await?;
         rows.push(row(&title, &runs, None, Some(1.0)));
     }
     Ok(rows)
 }
 
-async fn compare(place: &Place, options: &Options, title: &str, sides: [Side; 2]) -> Result<Vec<[Run; 2]>> {
-    let round = async |round| in_turn(round, sides, async |side| side.run(place).await).await;
+async fn compare(target: &Target, options: &Options, title: &str, sides: [Side; 2]) -> Result<Vec<[Run; 2]>> {
+    let round = async |round| in_turn(round, sides, async |side| side.run(target).await).await;
     repeat(options.rounds, title, round).await
 }
 
@@ -109,7 +109,7 @@ fn costs(runs: &[[Run; 2]], side: usize) -> String {
     let rows = runs.last().map_or(0, |pair| pair[side].messages);
     let (commits, wal) = (per_message(|run| run.counted.commits), per_message(|run| run.counted.wal_bytes));
     let cpu = Figure::of(runs.iter().map(|pair| pair[side].cpu)).median;
-    let left: u32 = runs.iter().map(|pair| pair[side].counted.kept.left).sum();
+    let left: u32 = runs.iter().map(|pair| pair[side].counted.acks.left).sum();
     let left = if left == 0 { String::new() } else { format!(", {left} acknowledgements lost at the end") };
     let offsets = runs.iter().filter_map(|pair| pair[side].offset_commits_a_second()).collect::<Vec<_>>();
     let offsets = if offsets.is_empty() {

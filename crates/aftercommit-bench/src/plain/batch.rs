@@ -3,8 +3,8 @@ use std::collections::HashSet;
 use futures_util::future::try_join_all;
 use sqlx::Connection as _;
 
+use super::client::Delivery;
 use super::sql::{CLAIMS, EFFECT, EFFECTS};
-use super::wire::Delivery;
 use super::{CONSUMER, Worker, Writes};
 use crate::error::Result;
 

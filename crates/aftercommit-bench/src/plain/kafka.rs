@@ -1,5 +1,5 @@
-//! One thread that polls and one that commits, as many messages at once as were settled meanwhile.
-//! A worker does not wait for the commit of its message; the meter counts it when the broker answered.
+//! One thread polls, and another commits everything settled since its last commit. Workers do not wait for the commit;
+//! the meter counts a message when the commit returns.
 
 mod settled;
 
@@ -13,7 +13,7 @@ use rdkafka::message::{BorrowedMessage, Headers as _, Message as _};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::sync::{mpsc, oneshot};
 
-use super::wire::{Delivery, Wire};
+use super::client::{Client, Delivery};
 use super::{ID, Shape, group};
 use crate::error::{Error, Result};
 use crate::meter::Meter;
@@ -28,7 +28,7 @@ pub(super) struct Read {
     settled: Arc<Settled>,
 }
 
-pub(super) fn open(bootstrap: &str, topic: &str, shape: Shape, meter: &Arc<Meter>) -> Result<Wire<Read>> {
+pub(super) fn open(bootstrap: &str, topic: &str, shape: Shape, meter: &Arc<Meter>) -> Result<Client<Read>> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
         .set("group.id", group(topic))
@@ -37,7 +37,7 @@ pub(super) fn open(bootstrap: &str, topic: &str, shape: Shape, meter: &Arc<Meter
         .create()?;
     consumer.subscribe(&[topic])?;
     let (consumer, settled) = (Arc::new(consumer), Arc::new(Settled::default()));
-    // What the workers hold counts as prefetched, too.
+    // Messages held by workers count towards the prefetch.
     let room = usize::from(shape.prefetch).saturating_sub(shape.connections * shape.batch).max(1);
     let (send, mut received) = mpsc::channel(room);
     let reading = {
@@ -46,29 +46,29 @@ pub(super) fn open(bootstrap: &str, topic: &str, shape: Shape, meter: &Arc<Meter
     };
     let (topic, meter) = (topic.to_owned(), Arc::clone(meter));
     let committing = on_a_thread("plain commit", move || commit(&consumer, &topic, &settled, &meter))?;
-    let beside = async {
+    let background = async {
         let (read, committed) = futures_util::future::try_join(reading, committing).await?;
         read.and(committed)
     };
-    Ok(Wire {
+    Ok(Client {
         deliveries: stream::poll_fn(move |context| received.poll_recv(context)).boxed(),
-        beside: beside.boxed(),
+        background: background.boxed(),
         closing: std::future::ready(Ok(())).boxed(),
     })
 }
 
-type Said = oneshot::Receiver<Result<()>>;
+type ThreadResult = oneshot::Receiver<Result<()>>;
 
-fn on_a_thread(name: &str, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<Said> {
-    let (say, said) = oneshot::channel();
+fn on_a_thread(name: &str, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<ThreadResult> {
+    let (sender, receiver) = oneshot::channel();
     thread::Builder::new().name(name.to_owned()).spawn(move || {
-        // Nobody listens after an error elsewhere.
-        let _ = say.send(work());
+        // The receiver is gone if another task has failed.
+        let _ = sender.send(work());
     })?;
-    Ok(said)
+    Ok(receiver)
 }
 
-/// Until nobody takes any more.
+/// Polls until the run is done or the workers have stopped.
 fn read(
     consumer: &BaseConsumer,
     settled: &Arc<Settled>,
@@ -90,9 +90,9 @@ fn read(
 fn record(message: &BorrowedMessage<'_>, settled: &Arc<Settled>) -> Result<Read> {
     let mut headers = message.headers().into_iter().flat_map(|headers| headers.iter());
     let id = headers.find(|header| header.key == ID).and_then(|header| header.value);
-    let id = id.ok_or_else(|| Error::new("a message without an id"))?;
+    let id = id.ok_or_else(|| Error::new("received a message without an id"))?;
     if message.partition() != 0 {
-        return Err(Error::new("a second partition"));
+        return Err(Error::new("the topic must have exactly one partition"));
     }
     Ok(Read {
         id: std::str::from_utf8(id)?.to_owned(),
@@ -102,7 +102,7 @@ fn record(message: &BorrowedMessage<'_>, settled: &Arc<Settled>) -> Result<Read>
     })
 }
 
-/// Until the last message is confirmed, or nobody reads any more.
+/// Commits until the last message is confirmed or polling has stopped.
 fn commit(consumer: &BaseConsumer, topic: &str, settled: &Settled, meter: &Meter) -> Result<()> {
     while let Some(covered) = settled.wait(meter.done()) {
         let Some(last) = covered.last() else { continue };

@@ -1,6 +1,6 @@
-//! One task that has the consumer. It acknowledges what workers have settled, as many messages at once as there are, then
-//! asks a question over the same connection: its answer says that the broker has read the acknowledgements. A worker does not
-//! wait for that; the meter counts a message when its group was answered.
+//! One task owns the consumer. It acknowledges all settled messages as a group, then sends a request on the same
+//! connection, whose response shows that the broker has read the acknowledgements. Workers do not wait for it; the
+//! meter counts a message when the response arrives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use tokio::select;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::wire::{Delivery, Wire};
+use super::client::{Client, Delivery};
 use super::{CONSUMER, ID};
 use crate::error::{Error, Result};
 use crate::meter::Meter;
 use crate::payload::sent_at;
 
-/// How long the client's own task may take for what needs no broker, before it is taken to wait for us to read.
+/// If a local call to the client's task takes longer, assume that it is blocked until we read more messages.
 const STUCK: Duration = Duration::from_millis(10);
-/// The same for the broker's answer.
+/// The same for a round trip to the broker.
 const SLICE: Duration = Duration::from_millis(500);
 
 /// What a worker needs of a message.
@@ -47,7 +47,7 @@ struct Reader {
     meter: Arc<Meter>,
 }
 
-pub(super) async fn open(url: &str, topic: &str, prefetch: u16, meter: &Arc<Meter>) -> Result<Wire<Read>> {
+pub(super) async fn open(url: &str, topic: &str, prefetch: u16, meter: &Arc<Meter>) -> Result<Client<Read>> {
     let client = Pulsar::builder(url, TokioExecutor).build().await?;
     let permits = u32::from(prefetch);
     let consumer = client
@@ -64,9 +64,9 @@ pub(super) async fn open(url: &str, topic: &str, prefetch: u16, meter: &Arc<Mete
     let meter = Arc::clone(meter);
     let mut reader = Reader { consumer, to_workers, settle, settled, open: 0, meter };
     let (leave, left) = oneshot::channel();
-    let beside = async move {
+    let background = async move {
         reader.drive(usize::from(prefetch)).await?;
-        // It stays until somebody has looked from outside.
+        // Keep the consumer open until the run has been verified.
         let _ = leave.send(reader.consumer);
         Ok(())
     };
@@ -75,9 +75,9 @@ pub(super) async fn open(url: &str, topic: &str, prefetch: u16, meter: &Arc<Mete
         drop(client);
         Ok(())
     };
-    Ok(Wire {
+    Ok(Client {
         deliveries: stream::poll_fn(move |context| received.poll_recv(context)).boxed(),
-        beside: beside.boxed(),
+        background: background.boxed(),
         closing: closing.boxed(),
     })
 }
@@ -103,10 +103,10 @@ impl Reader {
     fn hand_out(&mut self, message: Message<Vec<u8>>) -> Result<()> {
         let Message { message_id, payload, .. } = message;
         let id = payload.metadata.properties.into_iter().find(|property| property.key == ID);
-        let id = id.ok_or_else(|| Error::new("a message without an id"))?.value;
+        let id = id.ok_or_else(|| Error::new("received a message without an id"))?.value;
         let (body, position, settled) = (payload.data, message_id.id, self.settle.clone());
         self.open += 1;
-        // Nobody takes any more after an error elsewhere.
+        // The receiver is gone if another task has failed.
         let _ = self.to_workers.send(Ok(Read { id, body, position, settled }));
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Reader {
         for settled in &*group {
             self.consumer.ack_with_id("", settled.position.clone()).await?;
         }
-        // The client's task stands still while its queue of messages is full, and what it is told waits behind them.
+        // The client's task blocks while its message queue is full, and our commands wait behind it.
         loop {
             self.read_all()?;
             if let Ok(here) = timeout(STUCK, self.consumer.connections()).await {
@@ -135,7 +135,7 @@ impl Reader {
         Ok(())
     }
 
-    /// What is here, whether there is room or not.
+    /// Reads all available messages, even beyond the prefetch.
     fn read_all(&mut self) -> Result<()> {
         while let Some(Some(message)) = self.consumer.next().now_or_never() {
             self.hand_out(message?)?;
@@ -155,6 +155,6 @@ impl Delivery for Read {
 
     async fn confirm(&self, _meter: &Meter) -> Result<()> {
         let settled = Settled { position: self.position.clone(), sent_at: sent_at(&self.body) };
-        self.settled.send(settled).map_err(|_| Error::new("nobody acknowledges any more"))
+        self.settled.send(settled).map_err(|_| Error::new("the acknowledging task has stopped"))
     }
 }

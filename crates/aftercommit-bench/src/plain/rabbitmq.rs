@@ -4,12 +4,12 @@ use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::FieldTable;
 use lapin::{Connection, ConnectionProperties};
 
-use super::wire::{Delivery, Wire};
+use super::client::{Client, Delivery};
 use crate::error::{Error, Result};
 use crate::meter::Meter;
 use crate::payload::sent_at;
 
-pub(super) async fn open(url: &str, queue: &str, prefetch: u16) -> Result<Wire<Incoming>> {
+pub(super) async fn open(url: &str, queue: &str, prefetch: u16) -> Result<Client<Incoming>> {
     let connection = Connection::connect(url, ConnectionProperties::default()).await?;
     let channel = connection.create_channel().await?;
     channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
@@ -17,21 +17,24 @@ pub(super) async fn open(url: &str, queue: &str, prefetch: u16) -> Result<Wire<I
     let consumer = channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await?;
     let closing = async move {
         connection.close(200, "closed".into()).await?;
-        // Without it the last worker's end would close the channel while the connection is being closed.
+        // Otherwise the last worker to exit would close the channel while the connection is closing.
         drop(channel);
         Ok(())
     };
-    Ok(Wire {
+    Ok(Client {
         deliveries: consumer.map(|delivery| Ok(delivery?)).boxed(),
-        beside: Box::pin(std::future::ready(Ok(()))),
+        background: Box::pin(std::future::ready(Ok(()))),
         closing: Box::pin(closing),
     })
 }
 
 impl Delivery for Incoming {
     fn id(&self) -> Result<&str> {
-        let id =
-            self.properties.message_id().as_ref().ok_or_else(|| Error::new("a message without an id"))?;
+        let id = self
+            .properties
+            .message_id()
+            .as_ref()
+            .ok_or_else(|| Error::new("received a message without an id"))?;
         Ok(id.as_str())
     }
 
@@ -39,10 +42,10 @@ impl Delivery for Incoming {
         &self.data
     }
 
-    /// An ack on the delivery's channel, which is confirmed when it is written.
+    /// Acknowledges on the delivery's channel. The ack counts as confirmed once it is written.
     async fn confirm(&self, meter: &Meter) -> Result<()> {
         if !self.ack(BasicAckOptions::default()).await? {
-            return Err(Error::new("not acknowledged"));
+            return Err(Error::new("failed to acknowledge a message"));
         }
         meter.confirmed(sent_at(&self.data));
         Ok(())

@@ -1,12 +1,12 @@
 use sqlx::Connection as _;
 
+use super::client::Delivery;
 use super::sql::{CLAIM, EFFECT};
-use super::wire::Delivery;
 use super::{CONSUMER, Worker};
 use crate::error::Result;
 
 impl<D: Delivery> Worker<D> {
-    /// One message per transaction, its confirmation begun before the next is taken.
+    /// One message per transaction. Each acknowledgement starts before the next message is received.
     pub(super) async fn singles(mut self) -> Result<()> {
         while let Some(delivery) = self.receive(1).await?.pop() {
             self.apply(&delivery).await?;

@@ -14,11 +14,11 @@ use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::block_in_place;
 
 use super::offset_commits::{Mark, TIMEOUT, end_offset};
-use super::{Kept, Queue};
+use super::{AckStats, Queue};
 use crate::error::{Error, Result};
 use crate::payload::{body, id, key};
-use crate::place::Place;
 use crate::plain::{ID, group};
+use crate::target::Target;
 
 /// A topic of one partition.
 pub(super) struct Topic {
@@ -27,24 +27,24 @@ pub(super) struct Topic {
     keys: u32,
     producer: FutureProducer,
     admin: AdminClient<DefaultClientContext>,
-    /// Never joins the group; asks what the broker knows of it.
-    looker: BaseConsumer,
+    /// Queries offsets without joining the group.
+    inspector: BaseConsumer,
     mark: Mark,
 }
 
 impl Topic {
-    pub(super) fn open(place: &Place, name: &str) -> Result<Self> {
+    pub(super) fn open(target: &Target, name: &str) -> Result<Self> {
         let group = group(name);
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", place.bootstrap());
+        config.set("bootstrap.servers", target.bootstrap());
         let producer = config
             .clone()
             .set("enable.idempotence", "true")
             .set("acks", "all")
-            // A stream of single messages shall not wait for company.
+            // Lingering would add to the latency of single messages.
             .set("linger.ms", "0")
             .create()?;
-        let looker = config
+        let inspector = config
             .clone()
             .set("group.id", &group)
             .set("enable.auto.commit", "false")
@@ -54,20 +54,20 @@ impl Topic {
         Ok(Self {
             name: name.to_owned(),
             group,
-            keys: place.keys,
+            keys: target.keys,
             producer,
             admin,
-            looker,
+            inspector,
             mark: Mark::default(),
         })
     }
 
-    /// How many messages the group has not confirmed. Blocks.
+    /// The number of uncommitted messages. Blocks.
     fn lag(&self) -> Result<i64> {
-        let (low, end) = self.looker.fetch_watermarks(&self.name, 0, TIMEOUT)?;
+        let (low, end) = self.inspector.fetch_watermarks(&self.name, 0, TIMEOUT)?;
         let mut asked = TopicPartitionList::new();
         asked.add_partition(&self.name, 0);
-        let answer = self.looker.committed_offsets(asked, TIMEOUT)?;
+        let answer = self.inspector.committed_offsets(asked, TIMEOUT)?;
         Ok(match answer.find_partition(&self.name, 0).map(|found| found.offset()) {
             Some(Offset::Offset(position)) => end - position,
             _ => end - low,
@@ -83,10 +83,10 @@ impl Topic {
                 Some(Err((_, Code::NonEmptyGroup))) if Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
-                // A group that is not there: nobody has consumed.
+                // The group does not exist if nothing was consumed.
                 None | Some(Ok(_) | Err((_, Code::GroupIdNotFound))) => return Ok(()),
                 Some(Err((group, code))) => {
-                    return Err(Error::new(format!("the group {group} was not removed: {code}")));
+                    return Err(Error::new(format!("failed to delete group {group}: {code}")));
                 }
             }
         }
@@ -98,9 +98,9 @@ impl Queue for Topic {
     async fn declare(&self) -> Result<()> {
         let topic = NewTopic::new(&self.name, 1, TopicReplication::Fixed(-1));
         for made in self.admin.create_topics([&topic], &AdminOptions::new()).await? {
-            made.map_err(|(topic, code)| Error::new(format!("{topic} was not made: {code}")))?;
+            made.map_err(|(topic, code)| Error::new(format!("failed to create topic {topic}: {code}")))?;
         }
-        block_in_place(|| end_offset(&self.looker, &self.name, 0)).map(drop)
+        block_in_place(|| end_offset(&self.inspector, &self.name, 0)).map(drop)
     }
 
     async fn publish(&self, number: u32) -> Result<()> {
@@ -115,29 +115,31 @@ impl Queue for Topic {
     }
 
     async fn mark(&mut self) -> Result<()> {
-        self.mark = block_in_place(|| Mark::now(&self.looker, &self.group))?;
+        self.mark = block_in_place(|| Mark::now(&self.inspector, &self.group))?;
         Ok(())
     }
 
-    async fn holds(&self) -> Result<()> {
+    async fn check_acknowledged(&self) -> Result<()> {
         match block_in_place(|| self.lag())? {
             0 => Ok(()),
-            lag => Err(Error::new(format!("{lag} messages were called confirmed and are not committed"))),
+            lag => {
+                Err(Error::new(format!("{lag} messages were counted as acknowledged but are not committed")))
+            }
         }
     }
 
-    /// A commit that was answered is never lost.
-    async fn look(&self, _prefetch: u16) -> Result<Kept> {
-        self.holds().await?;
-        let commits = block_in_place(|| self.mark.commits_since(&self.looker, &self.group))?;
-        Ok(Kept { left: 0, offset_commits: Some(commits) })
+    /// A successful commit is never lost.
+    async fn check_closed(&self, _prefetch: u16) -> Result<AckStats> {
+        self.check_acknowledged().await?;
+        let commits = block_in_place(|| self.mark.commits_since(&self.inspector, &self.group))?;
+        Ok(AckStats { left: 0, offset_commits: Some(commits) })
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {
         let mut all = TopicPartitionList::new();
         all.add_partition_offset(&self.name, 0, Offset::Beginning)?;
-        self.looker.assign(&all)?;
-        let next = || match block_in_place(|| self.looker.poll(TIMEOUT))? {
+        self.inspector.assign(&all)?;
+        let next = || match block_in_place(|| self.inspector.poll(TIMEOUT))? {
             Err(KafkaError::PartitionEOF(_)) => None,
             Err(error) => Some(Err(error.into())),
             Ok(message) => Some(Ok(id_of(&message))),
@@ -145,10 +147,10 @@ impl Queue for Topic {
         Ok(stream::iter(std::iter::from_fn(next)).boxed())
     }
 
-    async fn remove(self: Box<Self>, more: Option<String>) -> Result<()> {
-        let topics: Vec<_> = std::iter::once(self.name.as_str()).chain(more.as_deref()).collect();
+    async fn remove(self: Box<Self>, dead_letters: Option<String>) -> Result<()> {
+        let topics: Vec<_> = std::iter::once(self.name.as_str()).chain(dead_letters.as_deref()).collect();
         for removed in self.admin.delete_topics(&topics, &AdminOptions::new()).await? {
-            removed.map_err(|(topic, code)| Error::new(format!("{topic} was not removed: {code}")))?;
+            removed.map_err(|(topic, code)| Error::new(format!("failed to delete topic {topic}: {code}")))?;
         }
         self.remove_group().await?;
         // Closing a client waits for its threads.

@@ -1,4 +1,4 @@
-//! Offset commits, counted where the broker itself keeps them: the same for whoever commits.
+//! Counts offset commits in the broker's offsets topic, in the same way for both sides.
 
 use std::time::{Duration, Instant};
 
@@ -14,50 +14,50 @@ const OFFSETS: &str = "__consumer_offsets";
 /// How long a broker may take to answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A position in the broker's own topic of offsets, on the partition of one group.
+/// An offset in the group's partition of `__consumer_offsets`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mark(i64);
 
 impl Mark {
-    /// Where it ends now.
-    pub(super) fn now(looker: &BaseConsumer, group: &str) -> Result<Self> {
+    /// The current end offset.
+    pub(super) fn now(inspector: &BaseConsumer, group: &str) -> Result<Self> {
         // A broker that never had a group has no such topic yet.
-        let Some(partition) = partition(looker, group)? else { return Ok(Self(0)) };
-        end_offset(looker, OFFSETS, partition).map(Self)
+        let Some(partition) = partition(inspector, group)? else { return Ok(Self(0)) };
+        end_offset(inspector, OFFSETS, partition).map(Self)
     }
 
-    /// How often the group committed since then: a record for each commit and partition, of which the
-    /// topics here have one.
-    pub(super) fn commits_since(self, looker: &BaseConsumer, group: &str) -> Result<u32> {
-        let partition = partition(looker, group)?.ok_or_else(|| Error::new("nobody ever committed"))?;
+    /// The number of commits since this mark. There is one record per commit, since the topics have one partition.
+    pub(super) fn commits_since(self, inspector: &BaseConsumer, group: &str) -> Result<u32> {
+        let partition =
+            partition(inspector, group)?.ok_or_else(|| Error::new("no offsets were committed"))?;
         let mut from = TopicPartitionList::new();
         from.add_partition_offset(OFFSETS, partition, Offset::Offset(self.0))?;
-        looker.assign(&from)?;
+        inspector.assign(&from)?;
         let mut commits = 0;
         loop {
-            match looker.poll(TIMEOUT) {
+            match inspector.poll(TIMEOUT) {
                 Some(Ok(record)) => {
                     let is_commit = record.payload().is_some() && is_commit_of(group, record.key());
                     commits += u32::from(is_commit);
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) => break,
                 Some(Err(error)) => return Err(error.into()),
-                None => return Err(Error::new(format!("{OFFSETS} does not answer"))),
+                None => return Err(Error::new(format!("timed out reading {OFFSETS}"))),
             }
         }
-        looker.unassign()?;
+        inspector.unassign()?;
         if commits == 0 {
-            return Err(Error::new(format!("no commit of {group} is in {OFFSETS}")));
+            return Err(Error::new(format!("found no commit of {group} in {OFFSETS}")));
         }
         Ok(commits)
     }
 }
 
 /// Blocks until the partition has a leader, which a new topic does not have at once.
-pub(super) fn end_offset(looker: &BaseConsumer, topic: &str, partition: i32) -> Result<i64> {
+pub(super) fn end_offset(inspector: &BaseConsumer, topic: &str, partition: i32) -> Result<i64> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match looker.fetch_watermarks(topic, partition, TIMEOUT) {
+        match inspector.fetch_watermarks(topic, partition, TIMEOUT) {
             Ok((_, end)) => return Ok(end),
             Err(error) if Instant::now() > deadline => return Err(error.into()),
             Err(_) => std::thread::sleep(Duration::from_millis(20)),
@@ -65,24 +65,23 @@ pub(super) fn end_offset(looker: &BaseConsumer, topic: &str, partition: i32) -> 
     }
 }
 
-fn partition(looker: &BaseConsumer, group: &str) -> Result<Option<i32>> {
-    let metadata = looker.fetch_metadata(Some(OFFSETS), TIMEOUT)?;
+fn partition(inspector: &BaseConsumer, group: &str) -> Result<Option<i32>> {
+    let metadata = inspector.fetch_metadata(Some(OFFSETS), TIMEOUT)?;
     let partitions = metadata.topics().first().map_or(0, |topic| topic.partitions().len());
     Ok(home(group, i32::try_from(partitions)?))
 }
 
-/// The partition of a group, as the broker finds it.
+/// The partition that the broker assigns to a group.
 fn home(group: &str, partitions: i32) -> Option<i32> {
     hash(group).checked_abs().unwrap_or(0).checked_rem(partitions)
 }
 
-/// As Java's strings, by which the broker spreads groups over partitions. Names here are ASCII.
+/// Java's `String.hashCode`, for ASCII names.
 fn hash(text: &str) -> i32 {
     text.bytes().fold(0, |hash: i32, byte| hash.wrapping_mul(31).wrapping_add(i32::from(byte)))
 }
 
-/// Whether a record's key is a committed offset of the group: versions 0 and 1, the group, and then
-/// topic and partition.
+/// Whether a record's key is an offset commit of the group: version 0 or 1, then group, topic and partition.
 fn is_commit_of(group: &str, key: Option<&[u8]>) -> bool {
     let Some([0, 0 | 1, high, low, rest @ ..]) = key else { return false };
     let length = usize::from(u16::from_be_bytes([*high, *low]));
@@ -96,9 +95,9 @@ mod tests {
     #[test]
     fn a_group_lives_where_the_broker_puts_it() {
         assert_eq!((hash("hello"), home("hello", 4)), (99_162_322, Some(2)));
-        // Negative: its amount counts, not its lower bits.
+        // A negative hash uses its absolute value, not its lower bits.
         assert_eq!((hash("orders.bench"), home("orders.bench", 4)), (-380_345_881, Some(1)));
-        // The one without an amount.
+        // `i32::MIN` has no absolute value.
         assert_eq!((hash("polygenelubricants"), home("polygenelubricants", 7)), (i32::MIN, Some(0)));
         assert_eq!(home("hello", 0), None);
     }
@@ -107,7 +106,7 @@ mod tests {
     fn commits_are_told_from_other_records_and_groups() {
         assert!(is_commit_of("g", Some(b"\0\x01\0\x01g\0\x01t\0\0\0\0")));
         assert!(!is_commit_of("h", Some(b"\0\x01\0\x01g\0\x01t\0\0\0\0")));
-        // Of the group itself, with its members.
+        // A group metadata record.
         assert!(!is_commit_of("g", Some(b"\0\x02\0\x01g")));
         assert!(!is_commit_of("g", None));
     }

@@ -7,24 +7,24 @@ use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 use xtask::services::pulsar::{Operator, Start};
 
-use super::{Kept, Queue};
+use super::{AckStats, Queue};
 use crate::error::{Error, Result};
 use crate::payload::{body, id};
-use crate::place::Place;
 use crate::plain::{CONSUMER, ID};
+use crate::target::Target;
 
-/// A topic without partitions. Its messages have no keys, and are published one by one, each an entry of its own.
+/// A non-partitioned topic. Its messages have no keys and are not batched.
 pub(super) struct Topic {
     name: String,
     client: Pulsar<TokioExecutor>,
-    /// Opened with the first message: the topic is made after this.
+    /// Opened on the first publish, because the topic does not exist before `declare`.
     producer: Mutex<Option<Producer<TokioExecutor>>>,
     operator: Operator,
 }
 
 impl Topic {
-    pub(super) async fn open(place: &Place, name: &str) -> Result<Self> {
-        let (url, admin) = place.pulsar()?;
+    pub(super) async fn open(target: &Target, name: &str) -> Result<Self> {
+        let (url, admin) = target.pulsar()?;
         let client = Pulsar::builder(url, TokioExecutor).build().await.map_err(|error| {
             Error::new(format!("Pulsar at {url}: {error}; start it with `cargo xtask services up pulsar`"))
         })?;
@@ -37,7 +37,7 @@ impl Topic {
     }
 
     async fn open_producer(&self) -> Result<Producer<TokioExecutor>> {
-        // The client's own queue is shorter than what is published at once.
+        // The client's queue is smaller than the number of publishes in flight.
         let options = ProducerOptions { block_queue_if_full: true, ..ProducerOptions::default() };
         Ok(self.client.producer().with_topic(&self.name).with_options(options).build().await?)
     }
@@ -70,19 +70,19 @@ impl Queue for Topic {
         Ok(())
     }
 
-    async fn holds(&self) -> Result<()> {
+    async fn check_acknowledged(&self) -> Result<()> {
         match block_in_place(|| self.operator.backlog(&self.name, CONSUMER))?.entries {
             0 => Ok(()),
-            backlog => {
-                Err(Error::new(format!("{backlog} messages were called confirmed and are in the backlog")))
-            }
+            backlog => Err(Error::new(format!(
+                "{backlog} messages were counted as acknowledged but are in the backlog"
+            ))),
         }
     }
 
-    /// What the broker has read is never lost while it is there.
-    async fn look(&self, _prefetch: u16) -> Result<Kept> {
-        self.holds().await?;
-        Ok(Kept::default())
+    /// A running broker never loses an acknowledgement that it has read.
+    async fn check_closed(&self, _prefetch: u16) -> Result<AckStats> {
+        self.check_acknowledged().await?;
+        Ok(AckStats::default())
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {
@@ -91,7 +91,7 @@ impl Queue for Topic {
             .consumer()
             .with_topic(&self.name)
             .with_subscription(CONSUMER)
-            // The broker does not wait for its acknowledgements.
+            // An exclusive subscription keeps delivering without acknowledgements.
             .with_subscription_type(SubType::Exclusive)
             .build()
             .await?;
@@ -102,11 +102,11 @@ impl Queue for Topic {
         Ok(consumer.map(move |message| Ok(id(message?))).boxed())
     }
 
-    async fn remove(self: Box<Self>, more: Option<String>) -> Result<()> {
+    async fn remove(self: Box<Self>, dead_letters: Option<String>) -> Result<()> {
         if let Some(mut producer) = self.producer.lock().await.take() {
             producer.close().await?;
         }
-        for topic in std::iter::once(self.name.as_str()).chain(more.as_deref()) {
+        for topic in std::iter::once(self.name.as_str()).chain(dead_letters.as_deref()) {
             block_in_place(|| self.operator.delete_topic(topic))?;
         }
         Ok(())

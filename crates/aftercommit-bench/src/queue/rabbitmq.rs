@@ -10,10 +10,10 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties};
 
-use super::{Kept, Queue};
+use super::{AckStats, Queue};
 use crate::error::{Error, Result};
 use crate::payload::{body, id};
-use crate::place::Place;
+use crate::target::Target;
 
 /// A durable quorum queue.
 pub(super) struct Quorum {
@@ -23,8 +23,8 @@ pub(super) struct Quorum {
 }
 
 impl Quorum {
-    pub(super) async fn open(place: &Place, name: &str) -> Result<Self> {
-        let connection = Connection::connect(&place.url, ConnectionProperties::default()).await?;
+    pub(super) async fn open(target: &Target, name: &str) -> Result<Self> {
+        let connection = Connection::connect(&target.url, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
         channel.confirm_select(ConfirmSelectOptions::default()).await?;
         Ok(Self { name: name.to_owned(), connection, channel })
@@ -47,7 +47,7 @@ impl Queue for Quorum {
         Ok(())
     }
 
-    /// Persistent, and refused where no queue takes it.
+    /// Publishes a persistent, mandatory message.
     async fn publish(&self, number: u32) -> Result<()> {
         let properties = BasicProperties::default().with_delivery_mode(2).with_message_id(id(number).into());
         let (options, body) = (BasicPublishOptions { mandatory: true, immediate: false }, body());
@@ -63,19 +63,18 @@ impl Queue for Quorum {
         Ok(())
     }
 
-    /// An ack is written and not answered: nobody can say yet.
-    async fn holds(&self) -> Result<()> {
+    /// AMQP acks have no reply, so they cannot be checked yet.
+    async fn check_acknowledged(&self) -> Result<()> {
         Ok(())
     }
 
-    /// What was not confirmed is back in the queue once its consumer is gone. A quorum queue may lose
-    /// confirmations that were under way when the connection ended, so those messages come again: at
-    /// most a prefetch of them, and each marked as delivered before.
-    async fn look(&self, prefetch: u16) -> Result<Kept> {
+    /// Unacknowledged messages return to the queue when the consumer closes. A quorum queue may lose acks that were in
+    /// flight at that moment, so up to one prefetch of messages may remain, each marked as redelivered.
+    async fn check_closed(&self, prefetch: u16) -> Result<AckStats> {
         let deadline = Instant::now() + Duration::from_secs(10);
         while self.consumers().await? > 0 {
             if Instant::now() > deadline {
-                return Err(Error::new("the consumer is still there"));
+                return Err(Error::new("timed out waiting for the consumer to disconnect"));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -90,7 +89,7 @@ impl Queue for Quorum {
         if left > u32::from(prefetch) {
             return Err(Error::new(format!("{left} messages are still in the queue")));
         }
-        Ok(Kept { left, offset_commits: None })
+        Ok(AckStats { left, offset_commits: None })
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {
@@ -103,8 +102,8 @@ impl Queue for Quorum {
         Ok(consumer.map(move |message| Ok(id(message?))).boxed())
     }
 
-    async fn remove(self: Box<Self>, more: Option<String>) -> Result<()> {
-        for queue in std::iter::once(self.name.as_str()).chain(more.as_deref()) {
+    async fn remove(self: Box<Self>, dead_letters: Option<String>) -> Result<()> {
+        for queue in std::iter::once(self.name.as_str()).chain(dead_letters.as_deref()) {
             self.channel.queue_delete(queue.into(), QueueDeleteOptions::default()).await?;
         }
         self.connection.close(200, "closed".into()).await?;

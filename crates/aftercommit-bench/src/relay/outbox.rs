@@ -1,20 +1,20 @@
 use sqlx::postgres::PgConnection;
 use sqlx::{Connection as _, raw_sql};
 
-use crate::arena::Arena;
 use crate::error::{Error, Result};
+use crate::fixture::Fixture;
 use crate::ours;
 use crate::payload::body;
-use crate::place::{Place, Product};
+use crate::target::{Product, Target};
 
-/// An outbox, filled before and counted after a run, from outside.
+/// An outbox that a separate connection fills before a run and verifies afterwards.
 pub(crate) struct Outbox {
-    place: Place,
+    target: Target,
     schema: String,
     database: PgConnection,
     /// The database's time when the last events were appended.
     since: String,
-    /// Events that stay.
+    /// The number of blocked events.
     stuck: i64,
 }
 
@@ -28,24 +28,30 @@ const PUBLISHED: &str = "INSERT INTO outbox_events (destination, payload, status
 const PENDING: &str = "INSERT INTO outbox_events (event_type, destination, routing_key, payload) \
     SELECT 'order.created', $1, $2, $3 FROM generate_series(1, $4::bigint)";
 
-/// The first of each aggregate has its next attempt tomorrow.
+/// The first event of each aggregate is not due until tomorrow.
 const STUCK: &str = "INSERT INTO outbox_events (destination, payload, aggregate_id, sequence, next_attempt_at) \
     SELECT 'nowhere', '\\x7b7d', 'stuck-' || aggregate, sequence, \
     CASE WHEN sequence = 1 THEN now() + interval '1 day' ELSE now() END \
     FROM generate_series(1, 20000) AS aggregate, generate_series(1, 5) AS sequence";
 
-/// By the indexes alone: there may be very many others.
+/// Uses only indexes, because the table may be very large.
 const COUNT: &str = "SELECT count(*), count(DISTINCT xmin::text), \
     (SELECT count(*) FROM outbox_events WHERE outcome IS NULL) + \
     (SELECT count(*) FROM outbox_events WHERE outcome = 'failed') \
     FROM outbox_events WHERE published_at >= $1::timestamptz";
 
 impl Outbox {
-    /// Makes the tables where they are missing.
-    pub(crate) async fn open(place: &Place, schema: &str) -> Result<Self> {
-        ours::store(place, schema, 1).await?;
-        let database = PgConnection::connect_with(&place.within(schema)).await?;
-        Ok(Self { place: place.clone(), schema: schema.to_owned(), database, since: String::new(), stuck: 0 })
+    /// Creates the tables if they are missing.
+    pub(crate) async fn open(target: &Target, schema: &str) -> Result<Self> {
+        ours::store(target, schema, 1).await?;
+        let database = PgConnection::connect_with(&target.within(schema)).await?;
+        Ok(Self {
+            target: target.clone(),
+            schema: schema.to_owned(),
+            database,
+            since: String::new(),
+            stuck: 0,
+        })
     }
 
     /// Adds events that were published yesterday.
@@ -57,45 +63,47 @@ impl Outbox {
                 .bind(i64::from(last))
                 .execute(&mut self.database)
                 .await?;
-            eprintln!("{last} of {rows} published events are written");
+            eprintln!("inserted {last} of {rows} published events");
         }
         Ok(())
     }
 
-    /// Adds events that wait for others of their aggregates.
+    /// Adds events that are blocked behind earlier ones of their aggregates.
     pub(crate) async fn add_stuck(&mut self) -> Result<()> {
         let added = raw_sql(STUCK).execute(&mut self.database).await?.rows_affected();
         self.stuck += i64::try_from(added).unwrap_or(i64::MAX);
         Ok(())
     }
 
-    /// Adds events that are due, for the arena's queue.
-    pub(crate) async fn append(&mut self, events: u32, arena: &Arena) -> Result<()> {
-        let (name, routing_key) = match arena.place.product {
-            Product::RabbitMq => ("", arena.name.as_str()),
-            Product::Kafka | Product::Pulsar => (arena.name.as_str(), ""),
+    /// Adds due events for the run's queue.
+    pub(crate) async fn append(&mut self, events: u32, fixture: &Fixture) -> Result<()> {
+        let (name, routing_key) = match fixture.target.product {
+            Product::RabbitMq => ("", fixture.name.as_str()),
+            Product::Kafka | Product::Pulsar => (fixture.name.as_str(), ""),
         };
         let append = sqlx::query(PENDING).bind(name).bind(routing_key).bind(body()).bind(i64::from(events));
         append.execute(&mut self.database).await?;
-        // What autovacuum would do at some moment of the run.
+        // Otherwise autovacuum would do this during the run.
         raw_sql("VACUUM (ANALYZE) outbox_events").execute(&mut self.database).await?;
         self.since = sqlx::query_scalar("SELECT now()::text").fetch_one(&mut self.database).await?;
         Ok(())
     }
 
-    /// Opens a transaction that does nothing and keeps vacuum from removing anything, until it is dropped.
+    /// Opens an idle transaction that blocks vacuum until the connection is dropped.
     pub(crate) async fn hold(&self) -> Result<PgConnection> {
-        let mut foreign = PgConnection::connect_with(&self.place.within(&self.schema)).await?;
+        let mut foreign = PgConnection::connect_with(&self.target.within(&self.schema)).await?;
         raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").execute(&mut foreign).await?;
         Ok(foreign)
     }
 
-    /// Holds the run to its promise: every event is marked as published. Answers in how many transactions that was done.
+    /// Checks that every event is marked as published, and returns the number of transactions that marked them.
     pub(crate) async fn verify(mut self, events: u32) -> Result<i64> {
         let count = sqlx::query_as(COUNT).bind(&self.since).fetch_one(&mut self.database);
         let (published, commits, left): (i64, i64, i64) = count.await?;
         if published != i64::from(events) || left != self.stuck {
-            return Err(Error::new(format!("{events} events, {published} marked as published, {left} not")));
+            return Err(Error::new(format!(
+                "{published} of {events} events are marked as published; {left} are pending or failed"
+            )));
         }
         self.database.close().await?;
         Ok(commits)

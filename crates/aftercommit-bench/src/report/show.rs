@@ -2,14 +2,14 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use super::{Report, Row, Standing};
+use super::{Report, Row, Verdict};
 use crate::error::{Error, Result};
 use crate::options::Subject;
-use crate::place::Product;
+use crate::target::Product;
 
 const TO: &str = "<!-- end of figures -->";
 
-/// The line that a page has above this table.
+/// The line that precedes this table in a page.
 fn marker(subject: Subject, product: Product) -> String {
     let (subject, product) = (subject.name(), product.name());
     format!(
@@ -17,7 +17,7 @@ fn marker(subject: Subject, product: Product) -> String {
     )
 }
 
-impl Standing {
+impl Verdict {
     const fn text(self) -> &'static str {
         match self {
             Self::Goal => "pass",
@@ -61,7 +61,7 @@ impl Report {
         )
     }
 
-    /// For a terminal.
+    /// The report as plain text.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = self.settings_text();
@@ -73,8 +73,8 @@ impl Report {
             if row.ratio.is_some() {
                 let _ = write!(text, "\n  ratio {}", row.ratio_text());
             }
-            if row.standing() != Standing::Shown {
-                let _ = write!(text, "  {}  {}", row.wanted(), row.standing().text());
+            if row.verdict() != Verdict::Shown {
+                let _ = write!(text, "  {}  {}", row.wanted(), row.verdict().text());
             }
             if !row.note.is_empty() {
                 let _ = write!(text, "\n  {}", row.note);
@@ -97,7 +97,7 @@ impl Report {
                 &row.ratio_text(),
                 &required,
                 &goal,
-                row.standing().text(),
+                row.verdict().text(),
             ];
             let _ = writeln!(text, "| {} |", columns.join(" | "));
         }
@@ -107,7 +107,7 @@ impl Report {
     /// Puts the table between the markers of a Markdown file.
     ///
     /// # Errors
-    /// When the file cannot be read or written, or has no markers.
+    /// If the file cannot be read or written, or has no markers.
     pub fn write(&self, file: &Path) -> Result<()> {
         let (page, from) = (fs::read_to_string(file)?, marker(self.subject, self.product));
         let parts = page.split_once(&from).and_then(|(head, rest)| Some((head, rest.split_once(TO)?.1)));

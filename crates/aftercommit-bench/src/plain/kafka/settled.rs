@@ -5,10 +5,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ledger::{Entry, Ledger};
 
-/// How long a thread sleeps that nobody wakes.
+/// The longest time that a thread blocks.
 pub(super) const IDLE: Duration = Duration::from_millis(50);
 
-/// What workers settled, for the thread that commits.
+/// The settled offsets, shared between the workers and the committing thread.
 #[derive(Debug, Default)]
 pub(super) struct Settled {
     state: Mutex<State>,
@@ -32,13 +32,13 @@ impl Settled {
         }
     }
 
-    /// Nothing more is delivered.
+    /// Signals that there will be no more deliveries.
     pub(super) fn close(&self) {
         self.lock().closed = true;
         self.news.notify_one();
     }
 
-    /// What a commit may cover now, empty if that is nothing for a while; `None` at the end.
+    /// The entries that a commit may cover now: empty after a timeout, `None` at the end.
     pub(super) fn wait(&self, done: &CancellationToken) -> Option<Vec<Entry>> {
         let mut state = self.lock();
         let mut covered = state.ledger.take();

@@ -1,4 +1,4 @@
-//! When an answer to an `ack` means that the message is confirmed.
+//! Decides when the result of an `ack` means that a message is confirmed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,23 +8,20 @@ use aftercommit_core::{Settled, Settlement};
 use crate::ledger::Ledger;
 use crate::meter::Meter;
 
-/// Tells the meter of confirmed messages.
+/// Reports confirmed messages to the meter, never before the broker has their acknowledgement.
 ///
-/// Where a broker is told up to where all is settled, a message is `Staged` while one before it is
-/// open, and `Confirmed` when the commit that covers it was answered. Of the messages up to any one, the
-/// last to be settled was the lowest open one at that moment: it is not `Staged`, and the position of
-/// its commit is behind all of them. So once each message up to that one has its answer, whichever
-/// of the two, all are committed; and before that one of them is not. Nothing is counted before the
-/// broker knows it.
+/// With cumulative acknowledgement, `ack` returns `Staged` while an earlier message is unsettled, and `Confirmed` once
+/// the covering commit has returned. In any prefix of the messages, the last to be settled was the lowest unsettled
+/// one, so it is not `Staged` and its commit covers the whole prefix. A prefix is therefore committed exactly when all
+/// its `ack`s have returned.
 ///
-/// Where each message is confirmed alone, one that is `Staged` all the same is told to the broker with the next group, and
-/// nobody says when. Groups are told in the order of the acks, and one is `Confirmed` when the broker has read its group:
-/// so whichever was settled before it is known by then, too.
+/// With individual acknowledgement, a `Staged` ack is sent with the next group, without notification. Groups are sent
+/// in ack order, and `Confirmed` means that the broker has read the group, so it also confirms all earlier acks.
 pub(super) struct Tally {
     meter: Arc<Meter>,
     in_order: Option<Mutex<InOrder>>,
     turns: AtomicU64,
-    /// Turn and time of those that were `Staged`.
+    /// The turn and `sent_at` of each `Staged` message.
     staged: Mutex<Vec<(u64, u64)>>,
 }
 
@@ -44,7 +41,7 @@ impl Tally {
         self.meter.received();
     }
 
-    /// A number for a delivery.
+    /// Numbers a delivery.
     pub(super) fn deliver(&self, sent_at: u64) -> i64 {
         let Some(in_order) = &self.in_order else { return 0 };
         let mut in_order = locked(in_order);
@@ -54,12 +51,12 @@ impl Tally {
         number
     }
 
-    /// An `ack` begins: its place among all.
+    /// Numbers an `ack` as it begins.
     pub(super) fn turn(&self) -> u64 {
         self.turns.fetch_add(1, Ordering::AcqRel)
     }
 
-    /// Its `ack` was answered well.
+    /// Records a successful `ack`.
     pub(super) fn answered(&self, number: i64, turn: u64, sent_at: u64, settled: Settled) {
         let Some(in_order) = &self.in_order else { return self.answered_alone(turn, sent_at, settled) };
         let mut in_order = locked(in_order);
@@ -122,7 +119,7 @@ mod tests {
         tally.answered(0, turns[1], 0, Settled::Staged);
         tally.answered(0, turns[2], 0, Settled::Staged);
         tally.answered(0, turns[0], 0, Settled::Confirmed);
-        assert_eq!(meter.count(), 1, "of those that were settled later nobody knows yet");
+        assert_eq!(meter.count(), 1, "later acks are not confirmed yet");
         tally.answered(0, turns[3], 0, Settled::Confirmed);
         assert!(meter.done().is_cancelled());
     }

@@ -1,4 +1,4 @@
-//! A fresh queue and a fresh schema for one run, filled before and counted after it, from outside.
+//! The queue and schema of one run. Separate clients fill them beforehand and verify them afterwards.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::SystemTime;
@@ -8,15 +8,15 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, Connection as _};
 
 use crate::error::{Error, Result};
-use crate::place::Place;
-use crate::queue::{self, Kept, Queue};
+use crate::queue::{self, AckStats, Queue};
+use crate::target::Target;
 
-/// How many publishes wait for their confirms at once.
+/// The number of publishes in flight while filling.
 const WINDOW: u32 = 1_000;
 
-/// One run's own queue and schema, of the same name.
-pub(crate) struct Arena {
-    pub(crate) place: Place,
+/// A new queue and a new schema with the same name.
+pub(crate) struct Fixture {
+    pub(crate) target: Target,
     pub(crate) name: String,
     /// Added to the number of each message, for runs that share an inbox.
     pub(crate) first_number: u32,
@@ -25,42 +25,41 @@ pub(crate) struct Arena {
     wal: i64,
 }
 
-/// What database and broker hold after a run.
+/// What the database and the broker report after a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counted {
     /// Transactions that wrote business rows.
     pub(crate) commits: i64,
     pub(crate) wal_bytes: i64,
-    pub(crate) kept: Kept,
+    pub(crate) acks: AckStats,
 }
 
-impl Arena {
-    pub(crate) async fn open(place: &Place) -> Result<Self> {
+impl Fixture {
+    pub(crate) async fn open(target: &Target) -> Result<Self> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("bench_{}_{}_{number}", since.as_secs(), std::process::id());
-        let mut database = place.connect().await?;
+        let mut database = target.connect().await?;
         sqlx::raw_sql(AssertSqlSafe(format!(
             "CREATE SCHEMA {name}; CREATE TABLE {name}.effects (message_id text NOT NULL, body bytea NOT NULL)"
         )))
         .execute(&mut database)
         .await?;
-        let queue = queue::open(place, &name).await?;
-        Ok(Self { place: place.clone(), name, first_number: 0, queue, database, wal: 0 })
+        let queue = queue::open(target, &name).await?;
+        Ok(Self { target: target.clone(), name, first_number: 0, queue, database, wal: 0 })
     }
 
-    /// The database with this run's schema first.
+    /// Connection options with this run's schema as the search path.
     pub(crate) fn postgres(&self) -> PgConnectOptions {
-        self.place.within(&self.name)
+        self.target.within(&self.name)
     }
 
     pub(crate) async fn declare(&self) -> Result<()> {
         self.queue.declare().await
     }
 
-    /// Publishes the messages of these numbers, and waits until all are kept. The same number is the
-    /// same message id.
+    /// Publishes messages `0..messages` and waits for their confirms. The same number always gives the same message id.
     pub(crate) async fn fill(&self, messages: u32) -> Result<()> {
         for first in (0..messages).step_by(WINDOW as usize) {
             let numbers = first..messages.min(first + WINDOW);
@@ -73,26 +72,26 @@ impl Arena {
         self.queue.publish(self.first_number + number).await
     }
 
-    /// The last thing before a run: what the filling left to do must not fall into it.
+    /// Call this just before a run, so that work left over from filling is not measured.
     pub(crate) async fn settle(&mut self) -> Result<()> {
         self.settle_database().await?;
         self.queue.mark().await
     }
 
-    /// The same where nobody consumes.
+    /// Like [`Self::settle`], for runs without a consumer.
     pub(crate) async fn settle_database(&mut self) -> Result<()> {
-        // Not every role may; then a checkpoint may come at any time, for both sides alike.
+        // If the role lacks permission, a checkpoint may occur during the run, which affects both sides equally.
         let _ = sqlx::raw_sql("CHECKPOINT").execute(&mut self.database).await;
         self.mark_wal().await
     }
 
-    /// What is written from here on counts.
+    /// Starts counting WAL bytes.
     pub(crate) async fn mark_wal(&mut self) -> Result<()> {
         self.wal = self.wal_position().await?;
         Ok(())
     }
 
-    /// Bytes of WAL since then.
+    /// The WAL bytes since [`Self::mark_wal`].
     pub(crate) async fn wal_bytes(&mut self) -> Result<i64> {
         Ok(self.wal_position().await? - self.wal)
     }
@@ -102,34 +101,36 @@ impl Arena {
         Ok(sqlx::query_scalar(sql).fetch_one(&mut self.database).await?)
     }
 
-    /// Holds the meter to what it says, before anybody closes anything.
-    pub(crate) async fn holds(&self) -> Result<()> {
-        self.queue.holds().await
+    /// Checks the meter against the broker, before the consumer is closed.
+    pub(crate) async fn check_acknowledged(&self) -> Result<()> {
+        self.queue.check_acknowledged().await
     }
 
-    /// Holds the run to its promise: every message one row, every message confirmed.
+    /// Checks that every message wrote exactly one row and was acknowledged.
     pub(crate) async fn verify(&mut self, messages: u32, prefetch: u16) -> Result<Counted> {
         let wal_bytes = self.wal_bytes().await?;
         let sql = "SELECT count(*), count(DISTINCT message_id), count(DISTINCT xmin::text) FROM";
         let sql = AssertSqlSafe(format!("{sql} {}.effects", self.name));
         let (rows, ids, commits): (i64, i64, i64) = sqlx::query_as(sql).fetch_one(&mut self.database).await?;
         if rows != i64::from(messages) || ids != rows {
-            return Err(Error::new(format!("{messages} messages, but {rows} rows of {ids} ids")));
+            return Err(Error::new(format!(
+                "expected one row for each of {messages} messages, found {rows} rows with {ids} distinct ids"
+            )));
         }
-        Ok(Counted { commits, wal_bytes, kept: self.queue.look(prefetch).await? })
+        Ok(Counted { commits, wal_bytes, acks: self.queue.check_closed(prefetch).await? })
     }
 
-    /// Holds those who publish to their promise: as many different ids in the queue as were sent. Takes them out.
-    pub(crate) async fn has_all(&self, messages: u32) -> Result<()> {
-        queue::has_all(&*self.queue, messages).await
+    /// Consumes the queue and checks that it holds as many distinct ids as were published.
+    pub(crate) async fn check_all_published(&self, messages: u32) -> Result<()> {
+        queue::check_all_published(&*self.queue, messages).await
     }
 
-    /// Removes schema and queues; `more` are those that the product made beside the queue.
-    pub(crate) async fn close(mut self, more: Option<String>) -> Result<()> {
+    /// Removes the schema, the queue, and the dead-letter queue if aftercommit created one.
+    pub(crate) async fn close(mut self, dead_letters: Option<String>) -> Result<()> {
         sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {} CASCADE", self.name)))
             .execute(&mut self.database)
             .await?;
-        self.queue.remove(more).await?;
+        self.queue.remove(dead_letters).await?;
         self.database.close().await?;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What the loops need of a client.
+//! The interface between the loops and a broker's client.
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -6,21 +6,21 @@ use futures_util::stream::BoxStream;
 use crate::error::Result;
 use crate::meter::Meter;
 
-/// A message as its client hands it out.
+/// A received message.
 pub(super) trait Delivery: Send + Sync + 'static {
     fn id(&self) -> Result<&str>;
 
     fn body(&self) -> &[u8];
 
-    /// Its transaction is committed: tells the broker. The meter hears of it when that is done.
+    /// Acknowledges the message after its commit. The meter counts it once that is confirmed.
     fn confirm(&self, meter: &Meter) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// A client that consumes.
-pub(super) struct Wire<D> {
+/// A consuming client.
+pub(super) struct Client<D> {
     pub(super) deliveries: BoxStream<'static, Result<D>>,
-    /// What the client does beside the loops; it ends with the last confirmation, or with an error.
-    pub(super) beside: BoxFuture<'static, Result<()>>,
-    /// Ends the client.
+    /// The client's background work. It ends with the last confirmation or an error.
+    pub(super) background: BoxFuture<'static, Result<()>>,
+    /// Closes the client.
     pub(super) closing: BoxFuture<'static, Result<()>>,
 }

@@ -1,5 +1,5 @@
-//! Ours with the meter around it: a decorator of the public contracts, which costs ours a box per
-//! message and the baseline nothing.
+//! A broker decorator that feeds the meter. It costs aftercommit one allocation per message, which the baseline does
+//! not pay.
 
 mod tally;
 
@@ -16,36 +16,36 @@ use crate::meter::Meter;
 use crate::payload::sent_at;
 use tally::Tally;
 
-pub(crate) struct Watched {
+pub(crate) struct Metered {
     pub(crate) inner: Arc<dyn Broker>,
     pub(crate) meter: Arc<Meter>,
-    pub(crate) way: Way,
+    pub(crate) mode: Mode,
 }
 
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// Deliveries until they are confirmed.
-    In,
-    /// Publishes until they have a positive answer.
-    Out,
-    /// Publishes that are answered at once and go nowhere.
-    Nowhere,
+pub(crate) enum Mode {
+    /// Deliveries and their acknowledgements.
+    Consume,
+    /// Publishes and their confirms.
+    Publish,
+    /// Publishes that are discarded and confirmed immediately.
+    Discard,
 }
 
-struct WatchedPublisher {
+struct MeteredPublisher {
     inner: Box<dyn Publisher>,
     meter: Arc<Meter>,
 }
 
-struct Nowhere;
+struct Discard;
 
-struct WatchedSource {
+struct MeteredSource {
     inner: Box<dyn Source>,
     tally: Arc<Tally>,
 }
 
-struct WatchedAcker {
+struct MeteredAcker {
     inner: Box<dyn Acker>,
     tally: Arc<Tally>,
     number: i64,
@@ -53,7 +53,7 @@ struct WatchedAcker {
 }
 
 #[async_trait]
-impl Broker for Watched {
+impl Broker for Metered {
     fn product(&self) -> &'static str {
         self.inner.product()
     }
@@ -69,16 +69,16 @@ impl Broker for Watched {
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.inner.source(subscription).await?;
         let tally = Tally::new(Arc::clone(&self.meter), inner.capabilities().settlement);
-        Ok(Box::new(WatchedSource { inner, tally: Arc::new(tally) }))
+        Ok(Box::new(MeteredSource { inner, tally: Arc::new(tally) }))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
         let inner = self.inner.publisher().await?;
-        Ok(match self.way {
-            Way::In => inner,
-            Way::Out => Box::new(WatchedPublisher { inner, meter: Arc::clone(&self.meter) }),
-            Way::Nowhere => {
-                Box::new(WatchedPublisher { inner: Box::new(Nowhere), meter: Arc::clone(&self.meter) })
+        Ok(match self.mode {
+            Mode::Consume => inner,
+            Mode::Publish => Box::new(MeteredPublisher { inner, meter: Arc::clone(&self.meter) }),
+            Mode::Discard => {
+                Box::new(MeteredPublisher { inner: Box::new(Discard), meter: Arc::clone(&self.meter) })
             }
         })
     }
@@ -97,7 +97,7 @@ impl Broker for Watched {
 }
 
 #[async_trait]
-impl Publisher for WatchedPublisher {
+impl Publisher for MeteredPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         self.meter.received();
         let receipt = self.inner.publish(message).await?;
@@ -107,14 +107,14 @@ impl Publisher for WatchedPublisher {
 }
 
 #[async_trait]
-impl Publisher for Nowhere {
+impl Publisher for Discard {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         Ok(Receipt::new(message.destination, None))
     }
 }
 
 #[async_trait]
-impl Source for WatchedSource {
+impl Source for MeteredSource {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
@@ -126,13 +126,13 @@ impl Source for WatchedSource {
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         let batch = self.inner.recv(max).await?;
         self.tally.received();
-        let watched = batch.into_iter().map(|delivery| {
+        let metered = batch.into_iter().map(|delivery| {
             let tally = Arc::clone(&self.tally);
             let sent_at = sent_at(delivery.message.body.as_deref().unwrap_or_default());
             let number = tally.deliver(sent_at);
-            delivery.map_acker(|inner| Box::new(WatchedAcker { inner, tally, number, sent_at }))
+            delivery.map_acker(|inner| Box::new(MeteredAcker { inner, tally, number, sent_at }))
         });
-        Batch::new(watched.collect()).ok_or(SourceError::Closed)
+        Batch::new(metered.collect()).ok_or(SourceError::Closed)
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
@@ -141,8 +141,8 @@ impl Source for WatchedSource {
 }
 
 #[async_trait]
-impl Acker for WatchedAcker {
-    #[expect(clippy::disallowed_methods, reason = "a decorator passes on what the core was allowed to do")]
+impl Acker for MeteredAcker {
+    #[expect(clippy::disallowed_methods, reason = "a decorator forwards the consumer's own ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let turn = self.tally.turn();
         let settled = self.inner.ack().await?;

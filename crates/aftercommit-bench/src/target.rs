@@ -1,4 +1,4 @@
-//! The servers, and whether they are set up as a promise needs them.
+//! The servers to measure on, and their durability settings.
 
 use std::str::FromStr;
 
@@ -12,19 +12,19 @@ use crate::error::{Error, Result};
 #[serde(rename_all = "lowercase")]
 #[value(rename_all = "lower")]
 pub enum Product {
-    /// A durable quorum queue of RabbitMQ.
+    /// A durable RabbitMQ quorum queue.
     RabbitMq,
-    /// A topic of Kafka with one partition.
+    /// A Kafka topic with one partition.
     Kafka,
-    /// A topic of Pulsar without partitions, and a shared subscription.
+    /// A non-partitioned Pulsar topic with a shared subscription.
     Pulsar,
 }
 
 impl Product {
-    /// All there are.
+    /// All brokers.
     pub const ALL: [Self; 3] = [Self::RabbitMq, Self::Kafka, Self::Pulsar];
 
-    /// As it is written on a command line.
+    /// The name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -45,17 +45,17 @@ impl Product {
 
 /// Where the servers are.
 #[derive(Clone)]
-pub struct Place {
+pub struct Target {
     pub(crate) postgres: PgConnectOptions,
     pub(crate) product: Product,
     pub(crate) url: String,
-    /// How many keys the messages of a product have that has keys; 0: none.
+    /// The number of distinct Kafka keys; 0 for none.
     pub(crate) keys: u32,
     /// Settings of aftercommit's Kafka client, as a URL query.
     pub(crate) kafka_query: &'static str,
 }
 
-/// What was found there, for the report.
+/// The environment of a run, for the report.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Settings {
     pub(crate) postgres: String,
@@ -63,27 +63,26 @@ pub struct Settings {
     pub(crate) synchronous_commit: String,
     pub(crate) shared_buffers: String,
     pub(crate) cpus: usize,
-    /// Different keys of the messages, where the product has keys.
+    /// The number of distinct keys, on Kafka.
     pub(crate) keys: Option<u32>,
 }
 
-impl Place {
-    /// Reads `AFTERCOMMIT_POSTGRES_URL` and the product's own variable. Messages with keys have one of
-    /// `keys`; 0: none has.
+impl Target {
+    /// Reads `AFTERCOMMIT_POSTGRES_URL` and the broker's variable. `keys` is the number of distinct Kafka keys, or 0.
     ///
     /// # Errors
-    /// When one is not set or not understood.
+    /// If a variable is missing or its URL is unsupported.
     pub fn from_env(product: Product, keys: u32) -> Result<Self> {
         let postgres = PgConnectOptions::from_str(&variable("AFTERCOMMIT_POSTGRES_URL")?)
             .map_err(|_| Error::new("AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL"))?;
         let url = variable(product.variable())?;
         if product == Product::Kafka && !is_plain(&url) {
-            // The baseline and the look from outside know nothing else.
-            return Err(Error::new("AFTERCOMMIT_KAFKA_URL: only kafka://HOST:PORT,… can be measured"));
+            // The baseline and the verifying client support no other settings.
+            return Err(Error::new("AFTERCOMMIT_KAFKA_URL must have the form kafka://HOST:PORT,…"));
         }
         if product == Product::Pulsar && pulsar(&url).is_none() {
             return Err(Error::new(
-                "AFTERCOMMIT_PULSAR_URL: only pulsar://HOST:PORT?admin=http://HOST:PORT can be measured",
+                "AFTERCOMMIT_PULSAR_URL must have the form pulsar://HOST:PORT?admin=http://HOST:PORT",
             ));
         }
         Ok(Self { postgres, product, url, keys, kafka_query: "partitions=1" })
@@ -94,24 +93,24 @@ impl Place {
         self.url.trim_start_matches(KAFKA)
     }
 
-    /// Pulsar's URL for its own protocol, and that of its REST API.
+    /// The URLs of Pulsar's binary protocol and of its REST API.
     pub(crate) fn pulsar(&self) -> Result<(&str, &str)> {
-        pulsar(&self.url).ok_or_else(|| Error::new("not Pulsar's URL"))
+        pulsar(&self.url).ok_or_else(|| Error::new("not a Pulsar URL"))
     }
 
-    /// The database with this schema first.
+    /// Connection options with this schema as the search path.
     pub(crate) fn within(&self, schema: &str) -> PgConnectOptions {
         self.postgres.clone().options([("search_path", schema)])
     }
 
     pub(crate) async fn connect(&self) -> Result<PgConnection> {
-        let place = format!("PostgreSQL at {}:{}", self.postgres.get_host(), self.postgres.get_port());
+        let target = format!("PostgreSQL at {}:{}", self.postgres.get_host(), self.postgres.get_port());
         PgConnection::connect_with(&self.postgres).await.map_err(|error| {
-            Error::new(format!("{place}: {error}; start it with `cargo xtask services up postgres`"))
+            Error::new(format!("{target}: {error}; start it with `cargo xtask services up postgres`"))
         })
     }
 
-    /// Reads the settings and refuses those under which a commit costs less than it should.
+    /// Reads the settings, and fails unless commits are durable.
     pub(crate) async fn settings(&self) -> Result<Settings> {
         let mut conn = self.connect().await?;
         let row = sqlx::query(
@@ -132,7 +131,9 @@ impl Place {
             [("fsync", &settings.fsync), ("synchronous_commit", &settings.synchronous_commit)]
         {
             if value != "on" {
-                return Err(Error::new(format!("{name} = {value}: figures need {name} = on")));
+                return Err(Error::new(format!(
+                    "PostgreSQL has {name} = {value}; benchmarks require {name} = on"
+                )));
             }
         }
         Ok(settings)
@@ -159,7 +160,7 @@ fn variable(name: &str) -> Result<String> {
     })
 }
 
-impl std::fmt::Debug for Place {
+impl std::fmt::Debug for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Not the URLs: they hold passwords.
         f.debug_struct("Place").finish_non_exhaustive()
