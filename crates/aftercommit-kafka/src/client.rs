@@ -81,3 +81,8 @@ pub(crate) fn check(config: &Config) -> Result<(), BrokerError> {
     }
     Ok(())
 }
+
+/// Drops a client on its own thread, because that blocks. If no thread can be started, it is dropped here.
+pub(crate) fn drop_in_background(name: &str, client: Option<impl Send + 'static>) {
+    drop(std::thread::Builder::new().name(name.to_owned()).spawn(move || drop(client)));
+}

@@ -1,16 +1,12 @@
 //! Connection, consumer, producer and topic settings.
 
-mod consuming;
 mod options;
-mod publishing;
-mod topics;
 mod url;
-mod validate;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit_core::settings::between;
+use aftercommit_core::settings::{between, most};
 use aftercommit_core::{ConfigError, Secret};
 
 pub use options::{Assignor, Compression, Sasl, Start};
@@ -165,11 +161,228 @@ impl Config {
         Ok(self)
     }
 
+    /// Sets the consumer group (default `<topic>.<consumer>`).
+    ///
+    /// Members of a group share the topic's partitions, so **two different consumers in one group take messages from
+    /// each other**. Use this only to adopt an existing group, on a connection with one subscription. Dead letters are
+    /// always read by a separate group.
+    #[must_use]
+    pub fn with_group(mut self, group: impl Into<String>) -> Self {
+        self.group = Some(group.into());
+        self
+    }
+
+    /// Enables static membership (default off): a restart within the session timeout causes no rebalance. The id must
+    /// be unique among the group's running members.
+    #[must_use]
+    pub fn with_group_instance_id(mut self, instance: impl Into<String>) -> Self {
+        self.instance = Some(instance.into());
+        self
+    }
+
+    /// Sets the partition assignment strategy (default cooperative-sticky).
+    #[must_use]
+    pub const fn with_assignor(mut self, assignor: Assignor) -> Self {
+        self.assignor = assignor;
+        self
+    }
+
+    /// Sets where a new group begins (default earliest). With latest, the end of each partition is committed when it is first
+    /// assigned, and the source is not ready until then. Dead letters and retry tiers are always read from the beginning.
+    #[must_use]
+    pub const fn with_start(mut self, start: Start) -> Self {
+        self.start = start;
+        self
+    }
+
+    /// Sets how long the broker waits for a heartbeat before it removes the member (default 10 s). Must lie between the
+    /// broker's `group.min.session.timeout.ms` (6 s by default) and `group.max.session.timeout.ms`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] below 100 ms or above 1 h.
+    pub fn with_session_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
+        self.session_timeout = between(timeout, "the session timeout in milliseconds", 100, 3_600_000)?;
+        Ok(self)
+    }
+
+    /// Sets `max.poll.interval.ms` (default 5 min), which must exceed the session timeout. The source polls regardless
+    /// of what handlers do, so this limit only affects a hung process.
+    ///
+    /// # Errors
+    /// [`ConfigError`] below 100 ms or above 1 day.
+    pub fn with_max_poll_interval(mut self, interval: Duration) -> Result<Self, ConfigError> {
+        self.max_poll_interval =
+            between(interval, "the maximum poll interval in milliseconds", 100, 86_400_000)?;
+        Ok(self)
+    }
+
+    /// Sets how long a revoked partition waits for in-flight transactions (default 10 s), so that their offsets are
+    /// committed before the next owner starts. Must be shorter than the maximum poll interval.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for 0 or above 1 day.
+    pub fn with_drain(mut self, drain: Duration) -> Result<Self, ConfigError> {
+        self.drain = between(drain, "the drain timeout in milliseconds", 1, 86_400_000)?;
+        Ok(self)
+    }
+
+    /// Sets the timeout for closing a source, including the final offset commit (default 10 s).
+    ///
+    /// # Errors
+    /// [`ConfigError`] for 0 or above 1 day.
+    pub fn with_close_within(mut self, longest: Duration) -> Result<Self, ConfigError> {
+        self.close_within = between(longest, "the close timeout in milliseconds", 1, 86_400_000)?;
+        Ok(self)
+    }
+
+    /// Sets the maximum delay of a delivery released for redelivery (default 10 min). It waits in the client, and later
+    /// offsets of its partition cannot be committed until it is settled.
+    ///
+    /// # Errors
+    /// [`ConfigError::Zero`].
+    pub fn with_longest_hold(mut self, longest: Duration) -> Result<Self, ConfigError> {
+        self.longest_hold = between(longest, "the maximum hold in milliseconds", 1, usize::MAX)?;
+        Ok(self)
+    }
+
+    /// Sets how many messages of a partition may be settled after an unsettled one before the partition pauses (default
+    /// 10,000). A crash redelivers up to this many; the inbox deduplicates them.
+    ///
+    /// # Errors
+    /// [`ConfigError::Zero`].
+    pub fn with_run_ahead(mut self, messages: usize) -> Result<Self, ConfigError> {
+        self.run_ahead = most(messages, "the run-ahead limit", usize::MAX)?;
+        Ok(self)
+    }
+
+    /// Sets how many bytes the client prefetches per partition, including retry tier partitions (default 16 MiB).
+    ///
+    /// # Errors
+    /// [`ConfigError`] below 1 KiB, or at 2 GiB and above.
+    pub fn with_fetch_buffer(mut self, bytes: usize) -> Result<Self, ConfigError> {
+        const WHAT: &str = "the fetch buffer in KiB";
+        most(bytes / 1024, WHAT, 2_097_151)?;
+        self.fetch_buffer = bytes;
+        Ok(self)
+    }
+
+    /// Sets how long a publish waits for the broker's acknowledgement before it fails as `Unknown` (default 10 s).
+    ///
+    /// # Errors
+    /// [`ConfigError`] below 100 ms or above 1 h.
+    pub fn with_publish_deadline(mut self, deadline: Duration) -> Result<Self, ConfigError> {
+        self.publish_deadline = between(deadline, "the publish deadline in milliseconds", 100, 3_600_000)?;
+        Ok(self)
+    }
+
+    /// Sets the maximum size in bytes of key, headers and body (default 1,048,588, Kafka's default
+    /// `message.max.bytes`).
+    ///
+    /// Larger messages are rejected before sending; the broker enforces any lower topic limit. Retries and dead letters
+    /// are limited only by their topic's `max.message.bytes`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] below 1,000 or above 1,000,000,000.
+    pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
+        const WHAT: &str = "the maximum message size in bytes";
+        const LEAST: usize = 1000;
+        self.max_message_size = match most(bytes, WHAT, 1_000_000_000)? {
+            found if found < LEAST => {
+                let because = "the client library";
+                return Err(ConfigError::TooSmall { what: WHAT, found, least: LEAST, because });
+            }
+            bytes => bytes,
+        };
+        Ok(self)
+    }
+
+    /// Sets the compression codec for published records (default none).
+    #[must_use]
+    pub const fn with_compression(mut self, compression: Compression) -> Self {
+        self.compression = compression;
+        self
+    }
+
+    /// Sets the partition count of declared topics (default: the broker's `num.partitions`). Declaring fails if the
+    /// topic exists with a different count. The dead-letter topic always has one partition.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for 0 or above 100,000.
+    pub fn with_partitions(mut self, partitions: u32) -> Result<Self, ConfigError> {
+        self.partitions = Some(count(partitions, "the partition count", 100_000)?);
+        Ok(self)
+    }
+
+    /// Sets the replication factor of declared topics. By default the source topic gets the broker's
+    /// `default.replication.factor`, and retry and dead-letter topics inherit the factor of a replicated source topic.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for 0 or above 32,767.
+    pub fn with_replication(mut self, replicas: u32) -> Result<Self, ConfigError> {
+        self.replication = Some(count(replicas, "the replication factor", 32_767)?);
+        Ok(self)
+    }
+
+    /// Sets the deduplication window that the startup check assumes when no inbox retention is set (default 7 days).
+    /// The check warns if the topic retains records longer, because an offset reset would process them again.
+    ///
+    /// # Errors
+    /// [`ConfigError::Zero`].
+    pub fn with_dedup_window(mut self, window: Duration) -> Result<Self, ConfigError> {
+        self.dedup_window = between(window, "the deduplication window in milliseconds", 1, usize::MAX)?;
+        Ok(self)
+    }
+
     /// Checks combinations of settings. The setters have validated each value.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        validate::timeouts(self)?;
-        validate::access(self)
+        check_timeouts(self)?;
+        check_access(self)
     }
+}
+
+fn count(number: u32, what: &'static str, limit: usize) -> Result<i32, ConfigError> {
+    let found = usize::try_from(number).unwrap_or(usize::MAX);
+    most(found, what, limit)?;
+    i32::try_from(number).map_err(|_| ConfigError::TooLarge { what, found, most: limit })
+}
+
+fn check_timeouts(config: &Config) -> Result<(), ConfigError> {
+    for (shorter, because) in
+        [(config.session_timeout, "the session timeout"), (config.drain, "the drain timeout")]
+    {
+        if shorter >= config.max_poll_interval {
+            return Err(ConfigError::TooSmall {
+                what: "the maximum poll interval in milliseconds",
+                found: millis(config.max_poll_interval),
+                least: millis(shorter).saturating_add(1),
+                because,
+            });
+        }
+    }
+    Ok(())
+}
+
+fn check_access(config: &Config) -> Result<(), ConfigError> {
+    let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
+    if config.user.is_none() && config.sasl.is_some() {
+        return invalid("sasl", "a SASL mechanism requires a user and password");
+    }
+    if config.user.is_some() && config.password.is_none() {
+        return invalid("the user", "a user requires a password");
+    }
+    if !config.tls && (config.authority.is_some() || config.client_certificate.is_some()) {
+        return invalid("the TLS configuration", "certificates require a URL that starts with kafkas://");
+    }
+    for (what, name) in [("the group name", &config.group), ("the group instance id", &config.instance)] {
+        if name.as_ref().is_some_and(String::is_empty) {
+            return Err(ConfigError::Empty { what });
+        }
+    }
+    Ok(())
+}
+
+fn millis(duration: Duration) -> usize {
+    usize::try_from(duration.as_millis()).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -92,17 +92,17 @@ impl KafkaSource {
 
     fn start_rejoin(&mut self, end: End) {
         let (settings, signal) = (self.settings.clone(), self.signal.clone());
-        let previous = std::mem::replace(&mut self.state, State::Ended("the source has stopped".to_owned()));
-        let State::Member(previous) = previous else { return };
+        let old = std::mem::replace(&mut self.state, State::Ended("the source has stopped".to_owned()));
+        let State::Member(old) = old else { return };
         self.state = match (end, settings.config.instance.clone()) {
             (End::Fenced(what), Some(instance)) => State::Rejoining(RejoinTask(tokio::spawn(
-                rejoin::after_fencing(previous, settings, instance, signal, what),
+                rejoin::after_fencing(old, settings, instance, signal, what),
             ))),
             (End::Stuck(_), _) => State::Rejoining(RejoinTask(tokio::spawn(async {
-                Ok(rejoin::replace_client(previous, settings, signal).await)
+                Ok(rejoin::replace_client(old, settings, signal).await)
             }))),
             (End::BrokersLost(_), _) => {
-                previous.forget();
+                old.forget();
                 State::Rejoining(RejoinTask(tokio::spawn(async move {
                     Ok(rejoin::join(&settings, &signal).await)
                 })))

@@ -27,6 +27,14 @@ pub(crate) fn is_topic(name: &str) -> bool {
     (1..=MAX_NAME_LEN).contains(&name.len()) && !matches!(name, "." | "..") && name.bytes().all(is_topic_byte)
 }
 
+fn check_topic_name(name: &str) -> Result<(), BrokerError> {
+    if !is_topic(name) {
+        let reason = "use 1 to 249 of the characters a-z, A-Z, 0-9, . _ -".to_owned();
+        return Err(ConfigError::Invalid { what: "the topic name", reason }.into());
+    }
+    Ok(())
+}
+
 const fn is_topic_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
@@ -43,7 +51,6 @@ pub(crate) fn is_retry_or_dead_letter(topic: &str) -> bool {
     owner.is_some_and(|owner| owner.contains('.'))
 }
 
-/// The consumer group of a subscription.
 pub(crate) fn group(config: &Config, subscription: &Subscription) -> String {
     let own = || format!("{}.{}", subscription.source, subscription.consumer.in_letters());
     config.group.clone().unwrap_or_else(own)
@@ -56,11 +63,8 @@ pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
 
 /// Rejects invalid names and bindings without contacting the broker.
 pub(crate) fn check_names(subscription: &Subscription) -> Result<(), BrokerError> {
+    check_topic_name(&subscription.source)?;
     let dead = dead_letter_topic(subscription);
-    if !is_topic(&subscription.source) {
-        let reason = "use 1 to 249 of the characters a-z, A-Z, 0-9, . _ -".to_owned();
-        return Err(ConfigError::Invalid { what: "the topic name", reason }.into());
-    }
     if dead.len() > MAX_NAME_LEN {
         let what = "the length of the dead-letter topic name";
         return Err(ConfigError::TooLarge { what, found: dead.len(), most: MAX_NAME_LEN }.into());

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::settings::most;
 
 /// Settings of a queue in an SQLite file.
 #[derive(Clone, Debug)]
@@ -107,13 +108,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] for 0 or above 512 MiB.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the maximum message size in bytes";
-        const MAX: usize = 512 << 20;
-        match bytes {
-            0 => return Err(ConfigError::Zero { what: WHAT }),
-            found if found > MAX => return Err(ConfigError::TooLarge { what: WHAT, found, most: MAX }),
-            _ => self.max_message_size = bytes,
-        }
+        self.max_message_size = most(bytes, "the maximum message size in bytes", 512 << 20)?;
         Ok(self)
     }
 }

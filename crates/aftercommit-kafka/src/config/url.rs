@@ -1,10 +1,11 @@
 //! Parses Kafka URLs. Errors never echo the input, which may contain a password.
 
-mod query;
+use std::time::Duration;
 
-use aftercommit_core::{ConfigError, Secret, settings};
+use aftercommit_core::settings::{self, millis, number};
+use aftercommit_core::{ConfigError, Secret};
 
-use super::{Config, validate};
+use super::{Assignor, Compression, Config, Sasl, Start, check_timeouts};
 
 const PORT: u16 = 9092;
 const WHAT: &str = "the Kafka URL";
@@ -44,8 +45,8 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     if let Some(login) = login {
         (config.user, config.password) = credentials(login)?;
     }
-    let config = query::apply(config, query)?;
-    validate::timeouts(&config)?;
+    let config = apply_query(config, query)?;
+    check_timeouts(&config)?;
     Ok(config)
 }
 
@@ -75,4 +76,91 @@ fn bootstrap(hosts: &str) -> Result<String, ConfigError> {
     let hosts = if hosts.is_empty() { "localhost" } else { hosts };
     let hosts = settings::hosts(hosts, PORT).map_err(|reason| invalid(format!("{reason}; {ENCODE}")))?;
     Ok(hosts.join(","))
+}
+
+fn apply_query(mut config: Config, query: &str) -> Result<Config, ConfigError> {
+    let (mut certificate, mut key) = (None, None);
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let value = decoded(value)?;
+        match name {
+            "certfile" => certificate = Some(value),
+            "keyfile" => key = Some(value),
+            name => config = set(config, name, &value)?,
+        }
+    }
+    match (certificate, key) {
+        (Some(certificate), Some(key)) => Ok(config.with_client_certificate(certificate, key)),
+        (None, None) => Ok(config),
+        _ => Err(invalid("certfile and keyfile must be set together")),
+    }
+}
+
+fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
+    Ok(match name {
+        "sasl" => config.with_sasl(sasl(value)?),
+        "cacertfile" => config.with_authority(value),
+        "client_id" => config.with_client_id(value),
+        "group" => config.with_group(value),
+        "group_instance_id" => config.with_group_instance_id(value),
+        "assignor" => config.with_assignor(assignor(value)?),
+        "start" => config.with_start(start(value)?),
+        "compression" => config.with_compression(compression(value)?),
+        "session_timeout" => config.with_session_timeout(millis("session_timeout", value)?)?,
+        "max_poll_interval" => config.with_max_poll_interval(millis("max_poll_interval", value)?)?,
+        "drain" => config.with_drain(millis("drain", value)?)?,
+        "close_within" => config.with_close_within(millis("close_within", value)?)?,
+        "longest_hold" => config.with_longest_hold(millis("longest_hold", value)?)?,
+        "metadata_refresh" => config.with_metadata_refresh(millis("metadata_refresh", value)?)?,
+        "publish_deadline" => config.with_publish_deadline(millis("publish_deadline", value)?)?,
+        "request_timeout" => config.with_request_timeout(millis("request_timeout", value)?)?,
+        "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
+        "run_ahead" => config.with_run_ahead(number("run_ahead", value)?)?,
+        "fetch_buffer" => config.with_fetch_buffer(number("fetch_buffer", value)?)?,
+        "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
+        "partitions" => config.with_partitions(number("partitions", value)?)?,
+        "replication" => config.with_replication(number("replication", value)?)?,
+        // Only the key is shown: a value might contain a password.
+        other => return Err(invalid(format!("unknown query key {other:?}"))),
+    })
+}
+
+fn invalid_value(what: &'static str, reason: &str) -> ConfigError {
+    ConfigError::Invalid { what, reason: reason.to_owned() }
+}
+
+fn sasl(value: &str) -> Result<Sasl, ConfigError> {
+    match value.to_ascii_lowercase().as_str() {
+        "plain" => Ok(Sasl::Plain),
+        "scram-sha-256" => Ok(Sasl::ScramSha256),
+        "scram-sha-512" => Ok(Sasl::ScramSha512),
+        _ => Err(invalid_value("sasl", "expected plain, scram-sha-256 or scram-sha-512")),
+    }
+}
+
+fn assignor(value: &str) -> Result<Assignor, ConfigError> {
+    match value {
+        "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
+        "range" => Ok(Assignor::Range),
+        _ => Err(invalid_value("assignor", "expected cooperative-sticky or range")),
+    }
+}
+
+fn start(value: &str) -> Result<Start, ConfigError> {
+    match value {
+        "earliest" => Ok(Start::Earliest),
+        "latest" => Ok(Start::Latest),
+        _ => Err(invalid_value("start", "expected earliest or latest")),
+    }
+}
+
+fn compression(value: &str) -> Result<Compression, ConfigError> {
+    match value {
+        "none" => Ok(Compression::None),
+        "gzip" => Ok(Compression::Gzip),
+        "snappy" => Ok(Compression::Snappy),
+        "lz4" => Ok(Compression::Lz4),
+        "zstd" => Ok(Compression::Zstd),
+        _ => Err(invalid_value("compression", "expected none, gzip, snappy, lz4 or zstd")),
+    }
 }

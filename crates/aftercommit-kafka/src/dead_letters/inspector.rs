@@ -116,10 +116,6 @@ impl Inspector {
 impl Drop for Inspector {
     /// On its own thread: closing a consumer blocks while the broker is unavailable.
     fn drop(&mut self) {
-        if let Some(client) = self.client.take() {
-            let closing = std::thread::Builder::new().name("kafka inspector close".to_owned());
-            // If no thread can be started, the closure and the client are dropped here.
-            drop(closing.spawn(move || drop(client)));
-        }
+        crate::client::drop_in_background("kafka inspector close", self.client.take());
     }
 }

@@ -2,16 +2,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
-use rdkafka::message::{BorrowedMessage, Message as Record};
+use rdkafka::message::Message as Record;
 use tracing::warn;
 
 use super::{FIRST_TIMESTAMP, UNREADABLE, envelope, native};
 
-pub(crate) fn incoming(record: &BorrowedMessage<'_>) -> Message {
-    from_record(record)
-}
-
-pub(super) fn from_record<R: Record>(record: &R) -> Message {
+pub(crate) fn incoming<R: Record>(record: &R) -> Message {
     let mut message = Message::default();
     message.key = record.key().map(Bytes::copy_from_slice);
     message.body = record.payload().map(Bytes::copy_from_slice);

@@ -31,7 +31,6 @@ pub(crate) enum Unsendable {
     Nul,
 }
 
-/// Maps a message to a record.
 pub(crate) fn prepare(outgoing: &Outgoing) -> Result<Prepared, Unsendable> {
     let (to, message) = (&outgoing.destination, &outgoing.message);
     if !crate::topology::is_topic(&to.name) {

@@ -5,7 +5,6 @@ use rdkafka::Timestamp;
 use rdkafka::message::{Header, OwnedHeaders, OwnedMessage};
 use time::OffsetDateTime;
 
-use super::incoming::from_record;
 use super::*;
 
 fn outgoing(message: Message) -> Outgoing {
@@ -20,7 +19,7 @@ fn over_the_wire(message: &Message) -> Message {
     let vec = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| bytes.to_vec());
     let timestamp = Timestamp::CreateTime(SENT);
     let headers = Some(prepared.headers());
-    from_record(&OwnedMessage::new(
+    incoming(&OwnedMessage::new(
         vec(&prepared.body),
         vec(&prepared.key),
         prepared.topic,
@@ -132,7 +131,7 @@ proptest! {
         let vec = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| bytes.to_vec());
         let record = OwnedMessage::new(
             vec(&body), vec(&key), "orders".to_owned(), Timestamp::CreateTime(millis), 0, 0, Some(owned));
-        let message = from_record(&record);
+        let message = incoming(&record);
         prop_assert_eq!(&message.body, &body);
         prop_assert_eq!(&message.key, &key);
         prop_assert_eq!(message.headers.len(), headers.len());
@@ -191,15 +190,7 @@ fn received(headers: &[(&str, Option<&str>)]) -> Message {
     let owned = headers
         .iter()
         .fold(OwnedHeaders::new(), |owned, (key, value)| owned.insert(Header { key, value: *value }));
-    from_record(&OwnedMessage::new(
-        None,
-        None,
-        "t".to_owned(),
-        Timestamp::LogAppendTime(5),
-        1,
-        2,
-        Some(owned),
-    ))
+    incoming(&OwnedMessage::new(None, None, "t".to_owned(), Timestamp::LogAppendTime(5), 1, 2, Some(owned)))
 }
 
 #[test]

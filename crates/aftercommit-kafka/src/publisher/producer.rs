@@ -58,10 +58,6 @@ impl Producer {
 impl Drop for Producer {
     /// On a separate thread, because joining the client's threads takes half a second or more.
     fn drop(&mut self) {
-        if let Some(client) = self.client.take() {
-            let ending = std::thread::Builder::new().name("kafka producer close".to_owned());
-            // If no thread can be started, the closure and the client are dropped here.
-            drop(ending.spawn(move || drop(client)));
-        }
+        crate::client::drop_in_background("kafka producer close", self.client.take());
     }
 }

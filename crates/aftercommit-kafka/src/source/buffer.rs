@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::partition::assignment::Assignment;
 use super::partition::{Item, PartitionState, PendingCommit};
 use super::topics::Partition;
-use super::unparker::{Unparker, Unparkers};
+use super::unparker::Unparkers;
 use crate::source::partition::offsets::Settling;
 
 const LOST: &str = "the partition is no longer assigned to this member";
@@ -27,10 +27,7 @@ pub(crate) struct DeliveryBuffer {
     state: Mutex<State>,
     /// Wakes `recv`.
     filled: Notify,
-    /// Woken when a slot is freed or a delivery of a revoked partition finishes.
-    poller: Unparker,
-    /// Woken when there is something to commit or load.
-    committer: Unparker,
+    unparkers: Unparkers,
 }
 
 #[derive(Debug, Default)]
@@ -73,15 +70,7 @@ impl DeliveryBuffer {
     ) -> Self {
         // Below the prefetch, lanes would starve behind one slow message.
         let run_ahead = run_ahead.max(prefetch);
-        Self {
-            prefetch,
-            longest_hold,
-            run_ahead,
-            state: Mutex::default(),
-            filled: Notify::new(),
-            poller: unparkers.poller,
-            committer: unparkers.committer,
-        }
+        Self { prefetch, longest_hold, run_ahead, state: Mutex::default(), filled: Notify::new(), unparkers }
     }
 
     /// The maximum redelivery delay.
@@ -112,7 +101,7 @@ impl DeliveryBuffer {
         let tracked = PartitionState::new(Arc::new(Assignment::new(partition)), self.prefetch);
         self.begin(partition, tracked);
         // The commit thread loads the committed offset.
-        self.committer.unpark();
+        self.unparkers.committer.unpark();
     }
 
     fn begin(&self, partition: Partition, tracked: PartitionState) {
@@ -130,13 +119,8 @@ impl DeliveryBuffer {
     }
 
     /// Sets the committed offset and the reservation stored at the broker.
-    pub(crate) fn load(
-        &self,
-        assignment: &Arc<Assignment>,
-        start_offset: Option<i64>,
-        reserved: Option<i64>,
-    ) {
-        self.change(assignment, |tracked| tracked.load(start_offset, reserved));
+    pub(crate) fn load(&self, assignment: &Arc<Assignment>, start: Option<i64>, reserved: Option<i64>) {
+        self.change(assignment, |tracked| tracked.load(start, reserved));
     }
 
     /// Records a confirmed commit.
@@ -185,7 +169,7 @@ impl DeliveryBuffer {
             self.filled.notify_one();
         }
         if needs_reservation {
-            self.committer.unpark();
+            self.unparkers.committer.unpark();
         }
     }
 
@@ -203,7 +187,7 @@ impl DeliveryBuffer {
         let has_uncommitted = tracked.uncommitted().is_some();
         drop(state);
         if has_uncommitted {
-            self.committer.unpark();
+            self.unparkers.committer.unpark();
         }
     }
 
@@ -213,7 +197,7 @@ impl DeliveryBuffer {
         let Some(tracked) = state.active(partition) else { return };
         tracked.skip_to(offset);
         drop(state);
-        self.committer.unpark();
+        self.unparkers.committer.unpark();
     }
 
     pub(crate) fn has_uncommitted_start(&self) -> bool {
@@ -265,10 +249,10 @@ impl DeliveryBuffer {
         let starved = std::mem::take(&mut state.starved);
         drop(state);
         if starved {
-            self.poller.unpark();
+            self.unparkers.poller.unpark();
         }
         if covered {
-            self.committer.unpark();
+            self.unparkers.committer.unpark();
         }
         Ok(covered)
     }
@@ -296,11 +280,10 @@ impl DeliveryBuffer {
     pub(crate) fn returned(&self, assignment: &Assignment) {
         assignment.finish_delivery();
         if assignment.is_revoked() {
-            self.poller.unpark();
+            self.unparkers.poller.unpark();
         }
     }
 
-    /// All assigned partitions.
     pub(crate) fn partitions(&self) -> Vec<Partition> {
         self.lock().partitions.keys().copied().collect()
     }
@@ -362,7 +345,6 @@ impl DeliveryBuffer {
     }
 }
 
-/// Why there is nothing to take.
 enum Empty {
     Until(Option<Instant>),
     For(End),
@@ -404,7 +386,6 @@ impl State {
         }
     }
 
-    /// Ends all assignments.
     fn end(&mut self) {
         for tracked in std::mem::take(&mut self.partitions).into_values() {
             tracked.assignment.end();

@@ -184,11 +184,9 @@ impl PartitionState {
 
     /// Whether there is something to commit.
     pub(super) fn is_due(&self) -> bool {
-        let needs_refresh = || {
-            !self.assignment.partition().is_source()
-                && self.last_commit.elapsed() > REFRESH_INTERVAL
-                && self.has_position()
-        };
+        let is_tier = !self.assignment.partition().is_source();
+        let needs_refresh =
+            || is_tier && self.last_commit.elapsed() > REFRESH_INTERVAL && self.has_position();
         self.is_loaded()
             && (self.uncommitted().is_some()
                 || self.needs_reservation()

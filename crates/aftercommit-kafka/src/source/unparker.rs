@@ -27,6 +27,8 @@ impl Unparker {
 /// The unparkers of a source's two threads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unparkers {
+    /// Woken when the client has events, a slot is freed or a delivery of a revoked partition finishes.
     pub(crate) poller: Unparker,
+    /// Woken when there is something to commit or load.
     pub(crate) committer: Unparker,
 }

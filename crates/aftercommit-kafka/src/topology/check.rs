@@ -71,11 +71,8 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
 }
 
 fn missing(topic: &str, lost: &str) -> Finding {
-    Finding::refuse(
-        place(topic),
-        format!("the topic does not exist: {lost}"),
-        "declare the subscription, or create the topic with your own tooling",
-    )
+    let fix = "declare the subscription, or create the topic with your own tooling";
+    Finding::refuse(place(topic), format!("the topic does not exist: {lost}"), fix)
 }
 
 /// The settings of any one broker. The checked ones are assumed to be the same across the cluster.

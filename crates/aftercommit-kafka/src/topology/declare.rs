@@ -35,11 +35,8 @@ fn create_missing(link: &Link, subscription: &Subscription) -> Result<(), Broker
     let found = if let Some(found) = inspect(link, source)? {
         found
     } else {
-        admin.create(&[NewTopic::new(
-            source,
-            config.partitions.unwrap_or(-1),
-            factor(config.replication),
-        )])?;
+        let topic = NewTopic::new(source, config.partitions.unwrap_or(-1), factor(config.replication));
+        admin.create(&[topic])?;
         wait_for_leaders(link, source)?
     };
     if let Some(partitions) = config.partitions

@@ -16,11 +16,8 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
     let window = millis(window);
     if settings.is_compacted() {
         let what = "the topic is compacted: older messages of a key are deleted, even if unread";
-        found.push(Finding::warn(
-            place,
-            what,
-            "set cleanup.policy=delete, unless only the latest message of each key matters",
-        ));
+        let fix = "set cleanup.policy=delete, unless only the latest message of each key matters";
+        found.push(Finding::warn(place, what, fix));
     }
     if settings.has_policy("delete") {
         let retention = settings.retention();
@@ -121,11 +118,8 @@ pub(super) fn retries(
         let waits = if delay == 0 { "immediately".to_owned() } else { format!("after {}", time(delay)) };
         let what =
             format!("retries are due {waits} and are kept for {}: an outage can lose them", time(kept));
-        found.push(Finding::warn(
-            place,
-            what,
-            "set retention.ms to more than the delay plus the longest outage",
-        ));
+        let fix = "set retention.ms to more than the delay plus the longest outage";
+        found.push(Finding::warn(place, what, fix));
     }
     if let Some(bytes) = settings.retention_bytes() {
         let what = format!("retention.bytes is {bytes}: beyond that, the oldest waiting retries are deleted");

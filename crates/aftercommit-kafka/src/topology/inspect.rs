@@ -1,9 +1,9 @@
-use aftercommit_core::{BrokerError, ConfigError, Subscription};
+use aftercommit_core::{BrokerError, Subscription};
 use rdkafka::error::KafkaError;
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use super::is_topic;
+use super::check_topic_name;
 use super::retries::{Retry, former, retries};
 use crate::client::link::{Link, with_link};
 use crate::config::Config;
@@ -20,10 +20,7 @@ pub(super) struct TopicInfo {
 
 /// Fails with [`BrokerError::Topology`] if the topic is missing. Cancel safe.
 pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerError> {
-    if !is_topic(topic) {
-        let reason = "use 1 to 249 of the characters a-z, A-Z, 0-9, . _ -".to_owned();
-        return Err(ConfigError::Invalid { what: "the topic name", reason }.into());
-    }
+    check_topic_name(topic)?;
     let topic = topic.to_owned();
     with_link(config, move |link| require(link, &topic)).await
 }

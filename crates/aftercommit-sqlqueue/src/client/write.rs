@@ -99,9 +99,7 @@ impl File {
         jobs.retain(|job| job.is_wanted());
         match self.transaction(&mut slot, &mut jobs).await {
             // One job may be too large for the disk or for SQLite. Retry separately, so that the others succeed.
-            Err(failed)
-                if failed.rolled_back && jobs.len() > 1 && failed.error.may_be_caused_by_one_job() =>
-            {
+            Err(failed) if failed.rolled_back && jobs.len() > 1 && failed.error.may_be_job_specific() => {
                 for job in jobs {
                     let mut alone = vec![job];
                     let outcome = self.transaction(&mut slot, &mut alone).await;
@@ -153,7 +151,7 @@ async fn run_jobs(conn: &mut SqliteConnection, jobs: &mut [Box<dyn Job>]) -> Res
 }
 
 impl FileError {
-    const fn may_be_caused_by_one_job(&self) -> bool {
+    const fn may_be_job_specific(&self) -> bool {
         matches!(self.fault, FileFault::Full | FileFault::Other)
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::settings::{millis, number};
 use percent_encoding::percent_decode_str;
 
 use super::Config;
@@ -32,21 +33,15 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
 fn set(config: Config, key: &str, value: &str) -> Result<Config, ConfigError> {
     match key {
         "visibility" => config.with_visibility(Duration::from_secs(number("visibility", value)?)),
-        "poll" => config.with_poll(Duration::from_millis(number("poll", value)?)),
-        "busy_timeout" => config.with_busy_timeout(Duration::from_millis(number("busy_timeout", value)?)),
-        "publish_deadline" => {
-            config.with_publish_deadline(Duration::from_millis(number("publish_deadline", value)?))
-        }
+        "poll" => config.with_poll(millis("poll", value)?),
+        "busy_timeout" => config.with_busy_timeout(millis("busy_timeout", value)?),
+        "publish_deadline" => config.with_publish_deadline(millis("publish_deadline", value)?),
         "max_message_size" => {
-            let bytes = usize::try_from(number("max_message_size", value)?).unwrap_or(usize::MAX);
+            let bytes = usize::try_from(number::<u64>("max_message_size", value)?).unwrap_or(usize::MAX);
             config.with_max_message_size(bytes)
         }
         other => Err(invalid(format!("unknown query key {other:?}"))),
     }
-}
-
-fn number(what: &'static str, value: &str) -> Result<u64, ConfigError> {
-    value.parse().map_err(|_| ConfigError::Invalid { what, reason: "expected a whole number".to_owned() })
 }
 
 fn decoded(text: &str) -> Result<String, ConfigError> {

@@ -78,19 +78,19 @@ impl Leases {
 
     pub(super) fn to_renew(&self) -> Vec<Lease> {
         let in_flight = self.lock();
-        let active = in_flight.iter().filter(|(_, in_flight)| in_flight.ends.is_none());
-        active.map(|(&position, in_flight)| Lease { position, token: in_flight.token }).collect()
+        let active = in_flight.iter().filter(|(_, entry)| entry.ends.is_none());
+        active.map(|(&position, entry)| Lease { position, token: entry.token }).collect()
     }
 
     /// All unsettled leases, including abandoned ones.
     pub(super) fn all(&self) -> Vec<Lease> {
-        self.lock().iter().map(|(&position, in_flight)| Lease { position, token: in_flight.token }).collect()
+        self.lock().iter().map(|(&position, entry)| Lease { position, token: entry.token }).collect()
     }
 
     /// Removes these leases and marks them as lost.
     pub(super) fn lose(&self, lost: &[Lease]) {
         for lease in lost {
-            self.remove_with(*lease, |in_flight| in_flight.lost.store(true, Ordering::Relaxed));
+            self.remove_with(*lease, |entry| entry.lost.store(true, Ordering::Relaxed));
         }
     }
 
@@ -100,7 +100,7 @@ impl Leases {
 
     fn remove_with(&self, lease: Lease, last: impl FnOnce(&InFlight)) {
         let mut in_flight = self.lock();
-        if in_flight.get(&lease.position).is_some_and(|in_flight| in_flight.token == lease.token)
+        if in_flight.get(&lease.position).is_some_and(|entry| entry.token == lease.token)
             && let Some(taken) = in_flight.remove(&lease.position)
         {
             last(&taken);
@@ -111,10 +111,8 @@ impl Leases {
     /// Stops renewing a lease whose acker was dropped.
     pub(crate) fn abandon(&self, lease: Lease) {
         let mut in_flight = self.lock();
-        if let Some(in_flight) =
-            in_flight.get_mut(&lease.position).filter(|in_flight| in_flight.token == lease.token)
-        {
-            in_flight.ends = Some(Instant::now() + self.visibility);
+        if let Some(entry) = in_flight.get_mut(&lease.position).filter(|entry| entry.token == lease.token) {
+            entry.ends = Some(Instant::now() + self.visibility);
         }
     }
 
@@ -123,7 +121,7 @@ impl Leases {
         let now = Instant::now();
         let mut in_flight = self.lock();
         let before = in_flight.len();
-        in_flight.retain(|_, in_flight| in_flight.ends.is_none_or(|ends| ends > now));
+        in_flight.retain(|_, entry| entry.ends.is_none_or(|ends| ends > now));
         if in_flight.len() < before {
             self.free_slots.notify_one();
         }

@@ -108,8 +108,8 @@ impl World {
     fn begin(&mut self, number: i32, before: i64) -> &mut ModelPartition {
         self.serials += 1;
         let (serial, committed, granted) = (self.serials, i64::MIN, before);
-        let tracked = ModelPartition { serial, committed, before, granted, ..ModelPartition::default() };
-        self.partitions.insert(number, tracked);
+        let model = ModelPartition { serial, committed, before, granted, ..ModelPartition::default() };
+        self.partitions.insert(number, model);
         self.partitions.get_mut(&number).expect("it was inserted")
     }
 
@@ -120,21 +120,19 @@ impl World {
             return;
         }
         self.buffer.put(partition, offset, Message::new(format!("{number}/{offset}")));
-        let tracked = match self.partitions.get_mut(&number) {
-            Some(tracked) if offset < tracked.next => {
-                let before = tracked.before.max(tracked.granted);
+        let model = match self.partitions.get_mut(&number) {
+            Some(model) if offset < model.next => {
+                let before = model.before.max(model.granted);
                 self.begin(number, before)
             }
-            Some(tracked) => tracked,
+            Some(model) => model,
             None => unreachable!("what is not assigned may not run"),
         };
-        if tracked.messages.is_empty() {
-            tracked.committed = offset;
+        if model.messages.is_empty() {
+            model.committed = offset;
         }
-        tracked
-            .messages
-            .insert(offset, if offset < tracked.granted { Status::Ready } else { Status::Waiting });
-        tracked.next = offset + 1;
+        model.messages.insert(offset, if offset < model.granted { Status::Ready } else { Status::Waiting });
+        model.next = offset + 1;
     }
 
     fn take(&mut self, max: usize) -> Result<(), TestCaseError> {
@@ -145,7 +143,7 @@ impl World {
         let waiting = self
             .partitions
             .values()
-            .flat_map(|tracked| tracked.messages.values())
+            .flat_map(|model| model.messages.values())
             .filter(|status| due(status))
             .count();
         let Some(taken) = self.buffer.take(max).now_or_never() else {
@@ -159,24 +157,24 @@ impl World {
                 String::from_utf8(delivery.message.body.clone().expect("a body").to_vec()).expect("text");
             let (number, offset) = body.split_once('/').expect("a place");
             let (number, offset) = (number.parse().expect("a number"), offset.parse().expect("an offset"));
-            let tracked = self.partitions.get_mut(&number);
-            let Some(tracked) = tracked.filter(|tracked| !tracked.revoked) else {
+            let model = self.partitions.get_mut(&number);
+            let Some(model) = model.filter(|model| !model.revoked) else {
                 return Err(TestCaseError::fail(format!("{body} of a partition that is leaving")));
             };
-            let earlier = tracked.messages.range(..offset).any(|(_, status)| *status == Status::Ready);
-            let status = tracked.messages.get_mut(&offset).expect("it was put");
+            let earlier = model.messages.range(..offset).any(|(_, status)| *status == Status::Ready);
+            let status = model.messages.get_mut(&offset).expect("it was put");
             prop_assert!(due(status), "{} is handed out and was {:?}", body, status);
             prop_assert!(*status != Status::Ready || !earlier, "{} before an earlier one", body);
             let expected = match *status {
                 Status::Held(_) => Redelivered::Yes,
-                _ if offset < tracked.before => Redelivered::Unknown,
+                _ if offset < model.before => Redelivered::Unknown,
                 _ => Redelivered::No,
             };
             prop_assert_eq!(delivery.redelivered, expected, "of {}", body);
             let is_first = self.delivered.insert((number, offset));
             prop_assert!(expected != Redelivered::No || is_first, "{} had been handed out before", body);
             *status = Status::InFlight;
-            let serial = tracked.serial;
+            let serial = model.serial;
             self.in_flight.push(InFlight { number, serial, offset, acker: delivery.into_acker() });
         }
         Ok(())
@@ -184,7 +182,7 @@ impl World {
 
     /// The partition of a delivery, if its assignment is still current.
     fn current(&mut self, number: i32, serial: u64) -> Option<&mut ModelPartition> {
-        self.partitions.get_mut(&number).filter(|tracked| tracked.serial == serial)
+        self.partitions.get_mut(&number).filter(|model| model.serial == serial)
     }
 
     fn pick(&mut self, at: Index) -> Option<InFlight> {
@@ -195,12 +193,12 @@ impl World {
     fn ack(&mut self, in_flight: InFlight) -> Result<(), TestCaseError> {
         let InFlight { number, serial, offset, acker } = in_flight;
         let answer = acker.ack().now_or_never();
-        let Some(tracked) = self.current(number, serial) else {
+        let Some(model) = self.current(number, serial) else {
             prop_assert!(matches!(answer, Some(Err(SettleError::Lost { .. }))), "{:?}", answer);
             return Ok(());
         };
-        let is_lowest = tracked.lowest_open() == Some(offset);
-        tracked.messages.insert(offset, Status::Settled);
+        let is_lowest = model.lowest_open() == Some(offset);
+        model.messages.insert(offset, Status::Settled);
         match answer {
             None => prop_assert!(is_lowest, "it waits for a commit that does not cover it"),
             Some(answer) => prop_assert!(!is_lowest && matches!(answer, Ok(Settled::Staged)), "{:?}", answer),
@@ -213,14 +211,14 @@ impl World {
         let delay = Duration::from_secs(seconds);
         let answer = acker.give_back(Redelivery::After(delay)).now_or_never().expect("it does not wait");
         match self.current(number, serial) {
-            Some(tracked) if !tracked.revoked => {
+            Some(model) if !model.revoked => {
                 prop_assert!(matches!(answer, Ok(Settled::Staged)), "{:?}", answer);
-                tracked.messages.insert(offset, Status::Held(Instant::now() + delay));
+                model.messages.insert(offset, Status::Held(Instant::now() + delay));
             }
-            tracked => {
+            model => {
                 prop_assert!(matches!(answer, Err(SettleError::Lost { .. })), "{:?}", answer);
-                tracked.into_iter().for_each(|tracked| {
-                    tracked.messages.insert(offset, Status::Gone);
+                model.into_iter().for_each(|model| {
+                    model.messages.insert(offset, Status::Gone);
                 });
             }
         }
@@ -229,14 +227,14 @@ impl World {
 
     fn revoke(&mut self, number: i32) {
         let left = self.buffer.revoke(&[Partition::source(number)]);
-        if let Some(tracked) = self.partitions.get_mut(&number) {
-            tracked.revoked = true;
-            let back = tracked.messages.iter().filter(|(_, status)| matches!(status, Status::Held(_)));
+        if let Some(model) = self.partitions.get_mut(&number) {
+            model.revoked = true;
+            let back = model.messages.iter().filter(|(_, status)| matches!(status, Status::Held(_)));
             for (offset, _) in back {
                 self.delivered.remove(&(number, *offset));
             }
-            tracked.drop_buffered();
-            let serial = tracked.serial;
+            model.drop_buffered();
+            let serial = model.serial;
             self.revoked.extend(left.into_iter().map(|assignment| (number, serial, assignment)));
         }
     }
@@ -245,9 +243,9 @@ impl World {
     fn clear(&mut self, number: i32, serial: u64, assignment: &Arc<Assignment>) -> Result<(), TestCaseError> {
         self.buffer.clear(std::slice::from_ref(assignment));
         if assignment.in_flight() == 0
-            && let Some(tracked) = self.partitions.get(&number).filter(|tracked| tracked.serial == serial)
+            && let Some(model) = self.partitions.get(&number).filter(|model| model.serial == serial)
         {
-            let back = tracked.messages.iter().filter(|(_, status)| **status == Status::Gone);
+            let back = model.messages.iter().filter(|(_, status)| **status == Status::Gone);
             for (offset, _) in back {
                 self.delivered.remove(&(number, *offset));
             }
@@ -275,10 +273,10 @@ impl World {
             self.buffer.committed(&due);
             let number = due.assignment.partition().number;
             self.reservations.insert(number, due.reserved.max(due.position));
-            let tracked = self.partitions.get_mut(&number).expect("it is assigned");
-            prop_assert!(tracked.revoked || due.reserved >= tracked.next, "some still wait");
-            tracked.committed = due.position.max(tracked.committed);
-            tracked.grant(due.reserved);
+            let model = self.partitions.get_mut(&number).expect("it is assigned");
+            prop_assert!(model.revoked || due.reserved >= model.next, "some still wait");
+            model.committed = due.position.max(model.committed);
+            model.grant(due.reserved);
         }
         Ok(())
     }
@@ -287,21 +285,19 @@ impl World {
         match step {
             Step::Assign(number) => self.assign(number),
             Step::Put { number, gap } => {
-                let next = self.partitions.get(&number).map(|tracked| tracked.next);
+                let next = self.partitions.get(&number).map(|model| model.next);
                 self.put(number, next.unwrap_or_default() + gap);
             }
             Step::Rewind { number, back } => {
-                let next = self.partitions.get(&number).map(|tracked| tracked.next);
+                let next = self.partitions.get(&number).map(|model| model.next);
                 self.put(number, (next.unwrap_or_default() - back).max(0));
             }
             Step::Pass { number, gap } => {
-                let tracked = self.partitions.get_mut(&number);
-                let position = tracked.as_ref().map_or(0, |tracked| tracked.next) + gap;
+                let model = self.partitions.get_mut(&number);
+                let position = model.as_ref().map_or(0, |model| model.next) + gap;
                 self.buffer.pass(Partition::source(number), position);
-                if let Some(tracked) =
-                    tracked.filter(|tracked| !tracked.revoked && !tracked.messages.is_empty())
-                {
-                    tracked.next = position;
+                if let Some(model) = model.filter(|model| !model.revoked && !model.messages.is_empty()) {
+                    model.next = position;
                 }
             }
             Step::Take(max) => self.take(max)?,
@@ -317,9 +313,9 @@ impl World {
             }
             Step::Forget(at) => {
                 if let Some(in_flight) = self.pick(at)
-                    && let Some(tracked) = self.current(in_flight.number, in_flight.serial)
+                    && let Some(model) = self.current(in_flight.number, in_flight.serial)
                 {
-                    tracked.messages.insert(in_flight.offset, Status::Gone);
+                    model.messages.insert(in_flight.offset, Status::Gone);
                 }
             }
             Step::Wait(seconds) => tokio::time::advance(Duration::from_secs(seconds)).await,
@@ -337,8 +333,8 @@ impl World {
             .into_iter()
             .map(|(assignment, position)| (assignment.partition().number, position))
             .collect();
-        let positions = self.partitions.iter().filter(|(_, tracked)| !tracked.messages.is_empty());
-        let positions = positions.map(|(number, tracked)| (*number, tracked.position(), tracked.committed));
+        let positions = self.partitions.iter().filter(|(_, model)| !model.messages.is_empty());
+        let positions = positions.map(|(number, model)| (*number, model.position(), model.committed));
         let wanted: BTreeMap<_, _> = positions
             .filter(|(_, position, committed)| position > committed)
             .map(|(number, position, _)| (number, position))
@@ -348,8 +344,8 @@ impl World {
         prop_assert!(open <= PREFETCH, "{} are open", open);
         prop_assert_eq!(self.buffer.free_slots(), PREFETCH - open);
         for number in 0..3 {
-            let tracked = self.partitions.get(&number);
-            let may = tracked.is_some_and(|tracked| !tracked.revoked && tracked.ahead() < AHEAD);
+            let model = self.partitions.get(&number);
+            let may = model.is_some_and(|model| !model.revoked && model.ahead() < AHEAD);
             prop_assert_eq!(
                 self.buffer.may_read(Partition::source(number)),
                 may,
@@ -358,16 +354,13 @@ impl World {
             );
         }
         for in_flight in &self.in_flight {
-            let tracked =
-                self.partitions.get(&in_flight.number).filter(|tracked| tracked.serial == in_flight.serial);
-            prop_assert_eq!(in_flight.acker.is_lost(), tracked.is_none_or(|tracked| tracked.revoked));
+            let model =
+                self.partitions.get(&in_flight.number).filter(|model| model.serial == in_flight.serial);
+            prop_assert_eq!(in_flight.acker.is_lost(), model.is_none_or(|model| model.revoked));
         }
         for (number, serial, assignment) in &self.revoked {
-            let in_flight = self
-                .in_flight
-                .iter()
-                .filter(|in_flight| (in_flight.number, in_flight.serial) == (*number, *serial))
-                .count();
+            let in_flight =
+                self.in_flight.iter().filter(|one| (one.number, one.serial) == (*number, *serial)).count();
             prop_assert_eq!(assignment.in_flight(), in_flight, "deliveries in flight");
         }
         Ok(())

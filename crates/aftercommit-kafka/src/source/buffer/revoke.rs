@@ -8,7 +8,6 @@ use crate::source::partition::{Item, PartitionState};
 use crate::source::topics::Partition;
 
 impl DeliveryBuffer {
-    /// The assignments of these partitions.
     pub(crate) fn assignments(&self, partitions: &[Partition]) -> Vec<Arc<Assignment>> {
         let state = self.lock();
         let known = partitions.iter().filter_map(|partition| state.partitions.get(partition));
@@ -33,7 +32,7 @@ impl DeliveryBuffer {
         state.discard(Assignment::is_revoked);
         drop(state);
         // The commit thread releases the unused reservation.
-        self.committer.unpark();
+        self.unparkers.committer.unpark();
         revoked
     }
 
@@ -44,7 +43,7 @@ impl DeliveryBuffer {
             |tracked: &&mut PartitionState| revoked.iter().any(|one| Arc::ptr_eq(one, &tracked.assignment));
         state.partitions.values_mut().filter(known).for_each(PartitionState::clear);
         drop(state);
-        self.committer.unpark();
+        self.unparkers.committer.unpark();
     }
 
     /// Whether these assignments have no delivery in flight.

@@ -52,6 +52,12 @@ fn commit(buffer: &DeliveryBuffer) -> Vec<(i32, i64)> {
     committed
 }
 
+async fn until_settled(buffer: &DeliveryBuffer) {
+    while buffer.uncommitted().is_empty() {
+        tokio::task::yield_now().await;
+    }
+}
+
 fn reserve(buffer: &DeliveryBuffer) {
     let uncommitted = commit(buffer);
     assert!(uncommitted.is_empty(), "{uncommitted:?} was settled");
@@ -86,16 +92,12 @@ async fn an_ack_waits_for_its_commit_and_one_behind_does_not() {
     assert_eq!(ack(last).await.unwrap(), Settled::Staged);
     assert!(commit(&buffer).is_empty(), "the lowest is open");
     let first = tokio::spawn(ack(in_flight.remove(0)));
-    while buffer.uncommitted().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until_settled(&buffer).await;
     assert!(!first.is_finished());
     assert_eq!(commit(&buffer), [(0, 8)]);
     assert_eq!(first.await.unwrap().unwrap(), Settled::Confirmed);
     let second = tokio::spawn(ack(in_flight.remove(0)));
-    while buffer.uncommitted().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until_settled(&buffer).await;
     assert_eq!(commit(&buffer), [(0, 10)]);
     assert_eq!(second.await.unwrap().unwrap(), Settled::Confirmed);
 }
@@ -169,9 +171,7 @@ async fn what_is_settled_too_late_is_lost_and_moves_nothing() {
     put(&buffer, ZERO, [0, 1, 2]);
     let mut in_flight = take(&buffer, 3).await;
     let waiting = tokio::spawn(ack(in_flight.remove(0)));
-    while buffer.uncommitted().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until_settled(&buffer).await;
     buffer.end(&buffer.revoke(&[ZERO]));
     assert!(matches!(waiting.await.unwrap(), Err(SettleError::Lost { .. })), "its commit was never answered");
     // The same partition comes back, and is read from where it was committed.
@@ -195,9 +195,7 @@ async fn a_partition_that_is_read_anew_begins_a_new_account() {
         assert!(matches!(ack(acker).await, Err(SettleError::Lost { .. })));
     }
     let acked = tokio::spawn(ack(fresh.remove(0)));
-    while buffer.uncommitted().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until_settled(&buffer).await;
     assert_eq!(commit(&buffer), [(0, 1)]);
     assert_eq!(acked.await.unwrap().unwrap(), Settled::Confirmed);
 }
@@ -243,9 +241,7 @@ async fn settled() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Se
     put(&buffer, ZERO, [0, 1, 2]);
     let mut in_flight = take(&buffer, 2).await;
     let waiting = tokio::spawn(ack(in_flight.remove(0)));
-    while buffer.uncommitted().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until_settled(&buffer).await;
     (buffer, in_flight.remove(0), waiting)
 }
 
@@ -253,7 +249,7 @@ async fn settled() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Se
 #[tokio::test(start_paused = true)]
 async fn nobody_waits_for_the_answers_of_a_mute_client() {
     let (buffer, open, waiting) = settled().await;
-    buffer.fail(End::BrokersLost("it speaks to nobody".to_owned()));
+    buffer.fail(End::BrokersLost("no brokers".to_owned()));
     let answer = tokio::time::timeout(LONGEST, waiting).await.expect("it waits for good").unwrap();
     assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
     assert!(matches!(ack(open).await, Err(SettleError::Lost { .. })));
@@ -264,7 +260,7 @@ async fn nobody_waits_for_the_answers_of_a_mute_client() {
 async fn a_client_that_falls_mute_while_it_is_closed_keeps_what_the_broker_is_asked_for() {
     let (buffer, _open, waiting) = settled().await;
     buffer.close();
-    buffer.fail(End::BrokersLost("it speaks to nobody".to_owned()));
+    buffer.fail(End::BrokersLost("no brokers".to_owned()));
     assert_eq!(commit(&buffer), [(0, 1)]);
     assert_eq!(waiting.await.unwrap().unwrap(), Settled::Confirmed);
 }

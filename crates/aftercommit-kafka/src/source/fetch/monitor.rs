@@ -7,7 +7,6 @@ use metrics::{Counter, counter};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::statistics::Statistics;
 
-use super::observed::{failure, retry};
 use super::queues::Queues;
 use crate::error::PRODUCT;
 use crate::source::buffer::DeliveryBuffer;
@@ -58,10 +57,10 @@ impl Monitor {
                     // Committed, so that the next owner does not count it again.
                     buffer.skip_to(partition, early.map_or(range.end, |early| early.min(range.end)));
                 }
-                retry(client, &settings.topics, partition, observed, fetcher);
+                observed.retry(client, &settings.topics, partition, fetcher);
                 is_abandoned |= observed.fetch_state.is_abandoned(fetcher);
             }
-            let failure = failure(partition, observed, fetcher, statistics, Instant::now());
+            let failure = observed.failure(partition, fetcher, statistics, Instant::now());
             match (&failure, std::mem::replace(&mut observed.is_failing, failure.is_some())) {
                 (Some(error), false) => {
                     tracing::error!(topic, partition = partition.number, error, "partition cannot be read");
@@ -72,9 +71,8 @@ impl Monitor {
                 _ => {}
             }
             let number = partition.number;
-            failures.extend(
-                failure.map(|reason| format!("partition {number} of {topic} cannot be read: {reason}")),
-            );
+            let describe = |reason| format!("partition {number} of {topic} cannot be read: {reason}");
+            failures.extend(failure.map(describe));
         });
         let failure = match failures.as_slice() {
             [] | [_] => failures.pop(),

@@ -42,40 +42,41 @@ impl Observed {
     pub(super) fn is_stopped(&self) -> bool {
         self.corrupt.as_ref().is_some_and(Corrupt::is_stopped)
     }
-}
 
-/// Fetches a corrupt batch again, and forgets it once nothing is left to read.
-pub(super) fn retry(
-    client: &BaseConsumer<impl ConsumerContext>,
-    topics: &Topics,
-    partition: Partition,
-    observed: &mut Observed,
-    fetcher: Option<&Fetcher>,
-) {
-    let Some(corrupt) = &mut observed.corrupt else { return };
-    let next = observed.gaps.next();
-    let is_at_end =
-        |fetcher: &Fetcher| fetcher.ls_offset >= 0 && fetcher.ls_offset <= next.unwrap_or(fetcher.lo_offset);
-    if !corrupt.is_stopped() && fetcher.is_some_and(is_at_end) {
-        observed.corrupt = None;
-    } else if let Err(error) = corrupt.retry(client, topics, partition, next) {
-        tracing::debug!(?partition, error = %reason(&error), "failed to refetch a corrupt batch");
+    /// Fetches a corrupt batch again, and forgets it once nothing is left to read.
+    pub(super) fn retry(
+        &mut self,
+        client: &BaseConsumer<impl ConsumerContext>,
+        topics: &Topics,
+        partition: Partition,
+        fetcher: Option<&Fetcher>,
+    ) {
+        let Some(corrupt) = &mut self.corrupt else { return };
+        let next = self.gaps.next();
+        let is_at_end = |fetcher: &Fetcher| {
+            fetcher.ls_offset >= 0 && fetcher.ls_offset <= next.unwrap_or(fetcher.lo_offset)
+        };
+        if !corrupt.is_stopped() && fetcher.is_some_and(is_at_end) {
+            self.corrupt = None;
+        } else if let Err(error) = corrupt.retry(client, topics, partition, next) {
+            tracing::debug!(?partition, error = %reason(&error), "failed to refetch a corrupt batch");
+        }
     }
-}
 
-/// Why the partition cannot be read, if so.
-pub(super) fn failure(
-    partition: Partition,
-    observed: &mut Observed,
-    fetcher: Option<&Fetcher>,
-    statistics: &Statistics,
-    now: Instant,
-) -> Option<String> {
-    // A retry tier may have fewer partitions than the topic, and a deleted one is reported by the topology check.
-    let is_absent = !partition.is_source() && fetcher.is_none_or(|fetcher| fetcher.unknown);
-    let fault = fault(fetcher, statistics).filter(|_| !is_absent || observed.fetch_state.has_error());
-    let unavailable = observed.fetch_state.observe(fault, now);
-    observed.corrupt.as_ref().map(|corrupt| corrupt.describe(observed.gaps.next())).or(unavailable)
+    /// Why the partition cannot be read, if so.
+    pub(super) fn failure(
+        &mut self,
+        partition: Partition,
+        fetcher: Option<&Fetcher>,
+        statistics: &Statistics,
+        now: Instant,
+    ) -> Option<String> {
+        // A retry tier may have fewer partitions than the topic, and a deleted one is reported by the topology check.
+        let is_absent = !partition.is_source() && fetcher.is_none_or(|fetcher| fetcher.unknown);
+        let fault = fault(fetcher, statistics).filter(|_| !is_absent || self.fetch_state.has_error());
+        let unavailable = self.fetch_state.observe(fault, now);
+        self.corrupt.as_ref().map(|corrupt| corrupt.describe(self.gaps.next())).or(unavailable)
+    }
 }
 
 #[cfg(test)]
@@ -89,8 +90,8 @@ mod tests {
         let after_a_minute = |partition| {
             let (mut observed, statistics, now) =
                 (Observed::default(), Statistics::default(), Instant::now());
-            failure(partition, &mut observed, None, &statistics, now);
-            failure(partition, &mut observed, None, &statistics, now + Duration::from_secs(60))
+            observed.failure(partition, None, &statistics, now);
+            observed.failure(partition, None, &statistics, now + Duration::from_secs(60))
         };
         assert!(after_a_minute(Partition::source(3)).is_some());
         assert_eq!(after_a_minute(Partition { topic: 1, number: 3 }), None);

@@ -48,12 +48,9 @@ impl Membership {
         let topic = topics.source();
         let unparkers = Unparkers::default();
         let unparker = unparkers.poller.clone();
-        let buffer = Arc::new(DeliveryBuffer::new(
-            (*prefetch).into(),
-            config.longest_hold,
-            config.run_ahead,
-            unparkers.clone(),
-        ));
+        let buffer =
+            DeliveryBuffer::new((*prefetch).into(), config.longest_hold, config.run_ahead, unparkers.clone());
+        let buffer = Arc::new(buffer);
         let stop_signal = StopSignal::default();
         let health = SourceHealth::new(signal);
         let context = Context::new(
@@ -72,8 +69,8 @@ impl Membership {
         client.context().set_client(&client);
         client.subscribe(&[topic]).map_err(failed)?;
         let close_within = config.close_within;
-        let stop = Stop { stop_signal: stop_signal.clone(), within: close_within, unparker };
-        let poller = Poller { client, unparkers, stop: stop_signal, settings: settings.clone() };
+        let stop = Stop { stop_signal, within: close_within, unparker };
+        let poller = Poller { client, unparkers };
         let closing = poller.start(topic).map_err(|source| BrokerError::Backend {
             product: PRODUCT,
             action: "start the source's threads",

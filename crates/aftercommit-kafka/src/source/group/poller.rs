@@ -12,10 +12,9 @@ use tokio::sync::oneshot;
 
 use super::commits::Uncommitted;
 use super::committed::verify;
-use super::context::{Context, RELEASE_TIMEOUT, StopSignal};
+use super::context::{Context, RELEASE_TIMEOUT};
 use crate::source::buffer::DeliveryBuffer;
 use crate::source::health::Aspect;
-use crate::source::settings::SourceSettings;
 use crate::source::unparker::{Unparker, Unparkers};
 
 /// How long an idle thread parks.
@@ -39,8 +38,6 @@ const MIN_SETTLEMENTS: usize = 5;
 pub(crate) struct Poller {
     pub(crate) client: Arc<BaseConsumer<Context>>,
     pub(crate) unparkers: Unparkers,
-    pub(crate) stop: StopSignal,
-    pub(crate) settings: SourceSettings,
 }
 
 /// The threads' notifications to a closing source.
@@ -94,7 +91,7 @@ impl Poller {
         self.unparkers.poller.register();
         let context = self.client.context();
         let deadline = loop {
-            if let Some(deadline) = self.stop.deadline() {
+            if let Some(deadline) = context.stop_signal.deadline() {
                 break deadline;
             }
             let due = context.poll_once(&self.client);
@@ -121,9 +118,7 @@ impl Poller {
             context.poll_once(&self.client);
             Unparker::park(Duration::from_millis(20));
             // Kept in case the session ends before the response: the commit may have been applied anyway.
-            pending = Some(context.unflushed(&revoked))
-                .filter(|uncommitted| !uncommitted.is_empty())
-                .unwrap_or(pending);
+            pending = Some(context.unflushed(&revoked)).filter(|now| !now.is_empty()).unwrap_or(pending);
         }
         let flushed = context.is_flushed(&revoked) || self.is_stored(&pending, is_late, is_awaited);
         let why = context.diagnose(&pending);
@@ -131,7 +126,7 @@ impl Poller {
         if flushed {
             return Ok(());
         }
-        let within = self.settings.config.close_within;
+        let within = context.settings.config.close_within;
         let what = format!("settled offsets could not be committed within {within:?}: {why}");
         Err(SourceError::Backend { what, source: None })
     }
@@ -144,21 +139,22 @@ impl Poller {
         is_late: impl Fn() -> bool,
         is_awaited: impl Fn() -> bool,
     ) -> bool {
+        let context = self.client.context();
         let is_committed =
             || pending.iter().all(|(assignment, position)| assignment.committed() >= *position);
         while !is_committed() && is_awaited() {
-            match verify(&self.settings, pending, VERIFY_TIMEOUT) {
+            match verify(&context.settings, pending, VERIFY_TIMEOUT) {
                 Ok(is_stored) => return is_stored,
                 Err(_) if is_late() => break,
                 Err(error) => {
                     tracing::debug!(
-                        topic = self.settings.topics.source(),
+                        topic = context.settings.topics.source(),
                         error,
                         "failed to verify the committed offsets; retrying"
                     );
                 }
             }
-            self.client.context().poll_once(&self.client);
+            context.poll_once(&self.client);
             thread::sleep(BACKOFF);
         }
         is_committed()

@@ -34,13 +34,13 @@ const SUFFIX_LEN: usize = 37;
 
 /// Rejoins as soon as the instance id is free, or fails if another process holds it. Cancel safe.
 pub(crate) async fn after_fencing(
-    previous: Membership,
+    old: Membership,
     settings: SourceSettings,
     instance: String,
     signal: Signal,
     reason: String,
 ) -> Result<Membership, String> {
-    previous.abandon().await;
+    old.abandon().await;
     signal.set_down(format!("{reason}; rejoining if the id is not in use"));
     let timeout = settings.config.session_timeout + SESSION_MARGIN;
     let mut held_since = None;
@@ -74,12 +74,8 @@ pub(crate) async fn after_fencing(
 }
 
 /// Closes a stuck client and joins with a new one. Cancel safe.
-pub(crate) async fn replace_client(
-    previous: Membership,
-    settings: SourceSettings,
-    signal: Signal,
-) -> Membership {
-    if let Err(error) = previous.close().await {
+pub(crate) async fn replace_client(old: Membership, settings: SourceSettings, signal: Signal) -> Membership {
+    if let Err(error) = old.close().await {
         tracing::debug!(%error, "failed to close the replaced client");
     }
     join(&settings, &signal).await

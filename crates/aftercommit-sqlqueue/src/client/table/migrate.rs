@@ -14,9 +14,9 @@ const VERSIONS: &str = "CREATE TABLE aftercommit_queue_versions (version INTEGER
 
 /// The schema version, or `None` if the tables do not exist.
 pub(crate) async fn version(conn: &mut SqliteConnection) -> Result<Option<i64>, sqlx::Error> {
-    const THERE: &str =
+    const EXISTS: &str =
         "SELECT count(*) > 0 FROM sqlite_schema WHERE type = 'table' AND name = 'aftercommit_queue_versions'";
-    let exists: bool = sqlx::query_scalar(THERE).fetch_one(&mut *conn).await?;
+    let exists: bool = sqlx::query_scalar(EXISTS).fetch_one(&mut *conn).await?;
     if !exists {
         return Ok(None);
     }

@@ -57,11 +57,9 @@ impl ModelPartition {
     }
 
     pub(super) fn drop_buffered(&mut self) {
-        for status in self
-            .messages
-            .values_mut()
-            .filter(|status| matches!(status, Status::Waiting | Status::Ready | Status::Held(_)))
-        {
+        let is_buffered =
+            |status: &&mut Status| matches!(status, Status::Waiting | Status::Ready | Status::Held(_));
+        for status in self.messages.values_mut().filter(is_buffered) {
             *status = Status::Gone;
         }
     }

@@ -17,11 +17,7 @@ fn fresh() -> Reservation {
 #[test]
 fn the_first_message_waits_for_a_commit_and_those_after_it_do_not() {
     let mut reservation = Reservation::new(PREFETCH);
-    assert_eq!(
-        (reservation.redelivered(7), reservation.is_due(8)),
-        (None, false),
-        "the broker is asked first"
-    );
+    assert_eq!((reservation.redelivered(7), reservation.is_due(8)), (None, false), "not loaded yet");
     reservation.load(None);
     assert_eq!((reservation.redelivered(7), reservation.is_due(8)), (None, true));
     let reserved = reservation.request(8);
@@ -44,11 +40,7 @@ fn what_an_earlier_owner_may_have_had_is_unknown_and_waits_for_nothing() {
     assert_eq!(reservation.redelivered(99), Some(Redelivered::Unknown));
     assert_eq!(reservation.redelivered(100), Some(Redelivered::No));
     let rewound = reservation.rewound();
-    assert_eq!(
-        rewound.redelivered(129),
-        Some(Redelivered::Unknown),
-        "read anew, it may have been handed out here"
-    );
+    assert_eq!(rewound.redelivered(129), Some(Redelivered::Unknown), "may have been delivered");
     assert_eq!(rewound.redelivered(130), None);
 }
 
