@@ -228,7 +228,7 @@ async fn a_damaged_file_and_a_restored_one() {
     fs::write(world.inbox(), damaged).unwrap();
     let running = world.start(world.store(1 << 30)).await;
     world.publish().await;
-    says(&running, &["inbox.db", "damaged", "restore a copy"]).await;
+    says(&running, &["inbox.db", "corrupt", "restore a backup"]).await;
     running.shut_down();
     running.ended().await.unwrap();
     assert_eq!(world.left().await, u64::try_from(MESSAGES).unwrap());
