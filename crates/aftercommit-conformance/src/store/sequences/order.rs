@@ -59,7 +59,10 @@ async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: Seque
     for (event, expected) in [
         (event("a", "K", 3), Expected::Failed("invariant: event 3 of \"K\" is ahead: event 1 is missing")),
         (Message::new("").with_id("b"), Expected::Failed(nameless)),
-        (event("c", "K", 0), Expected::Failed("poison: the header aggregateSequence is not a positive integer")),
+        (
+            event("c", "K", 0),
+            Expected::Failed("poison: the header aggregateSequence is not a positive integer"),
+        ),
         (too_long, Expected::Failed("poison: the aggregate id must have 1 to 255 bytes, none of them NUL")),
     ] {
         ctx.expect(&handler, &event, expected).await?;
