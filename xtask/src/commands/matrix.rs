@@ -1,4 +1,4 @@
-//! `cargo xtask matrix`: every promise of docs/guarantees.md on every product with every database.
+//! `cargo xtask matrix`: tests docs/guarantees.md on every broker with every database.
 
 mod guarantees;
 mod page;
@@ -12,29 +12,40 @@ use xtask::{Error, Result};
 
 use super::cargo::{cargo, output, root};
 use super::{servers, setup};
-use results::Results;
+use results::{Outcome, Results};
 
-/// Columns, in the order of the table.
-const PRODUCTS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar"];
+/// The columns of each table, in order.
+const BROKERS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar"];
 const DATABASES: &[&str] = &["sqlite", "postgres"];
-/// Products that processes of their own can share, which the crash lab needs.
-const IN_THE_LAB: &[&str] = &["sqlqueue", "rabbitmq", "kafka", "pulsar"];
+/// The crash lab needs a broker that several processes can share.
+const LAB_BROKERS: &[&str] = &["sqlqueue", "rabbitmq", "kafka", "pulsar"];
 
 const GUARANTEES: &str = "docs/guarantees.md";
 const MATRIX: &str = "docs/matrix.md";
 
-/// What was found out.
+/// A broker and a database.
+type Pair = (&'static str, &'static str);
+
 #[derive(Debug, Default)]
-struct Found {
+struct Report {
+    /// The broker suite, by broker.
     brokers: BTreeMap<&'static str, Results>,
+    /// The store and outbox suites, by database.
     stores: BTreeMap<&'static str, Results>,
-    pairs: BTreeMap<(&'static str, &'static str), Results>,
-    /// The lab's figures, or why there are none.
-    crashes: BTreeMap<(&'static str, &'static str), Result<String>>,
+    /// The inbox and relay suites.
+    pairs: BTreeMap<Pair, Results>,
+    /// The crash lab's figures.
+    crashes: BTreeMap<Pair, Result<String>>,
 }
 
-/// Runs the suites and the crash lab, and writes docs/matrix.md. It is written whatever came out; a failure fails the
-/// command.
+impl Report {
+    fn outcome(&self, test: &str, pair: Pair) -> Option<&Outcome> {
+        let suites = [self.pairs.get(&pair), self.brokers.get(pair.0), self.stores.get(pair.1)];
+        suites.into_iter().flatten().find_map(|suite| suite.get(test))
+    }
+}
+
+/// Runs the suites and the crash lab, and writes docs/matrix.md even if tests fail. Returns whether all passed.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     if !args.is_empty() {
         return Err(Error::new("usage: cargo xtask matrix"));
@@ -42,68 +53,68 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     setup::run(&[])?;
     let file = root().join(GUARANTEES);
     let text = fs::read_to_string(&file).map_err(|e| Error::new(format!("reading {GUARANTEES}: {e}")))?;
-    let promises = guarantees::read(&text);
-    if promises.is_empty() {
-        return Err(Error::new(format!("{GUARANTEES} has no table of promises with trials")));
+    let groups = guarantees::read(&text);
+    if groups.is_empty() {
+        return Err(Error::new(format!("{GUARANTEES} has no ### section that cites tests")));
     }
-    let found = find_out()?;
-    let (page, good) = page::write(&promises, &found);
+    let report = run_all()?;
+    for error in report.crashes.values().filter_map(|crash| crash.as_ref().err()) {
+        println!("matrix: the lab failed: {error}");
+    }
+    let (page, passed) = page::render(&groups, &report);
     fs::write(root().join(MATRIX), page).map_err(|e| Error::new(format!("writing {MATRIX}: {e}")))?;
-    println!(
-        "matrix: {MATRIX} is written; {}",
-        if good { "everything holds" } else { "SOMETHING FAILED: see there" }
-    );
-    Ok(good)
+    println!("matrix: wrote {MATRIX}; {}", if passed { "all tests passed" } else { "it lists FAILURES" });
+    Ok(passed)
 }
 
-fn find_out() -> Result<Found> {
-    let mut found = Found::default();
-    for &product in PRODUCTS {
-        found.brokers.insert(product, suite(&format!("aftercommit-{product}"), "conformance", "")?);
+fn run_all() -> Result<Report> {
+    let mut report = Report::default();
+    for &broker in BROKERS {
+        report.brokers.insert(broker, suite(&format!("aftercommit-{broker}"), "conformance", "")?);
     }
     for &database in DATABASES {
-        found.stores.insert(database, suite("aftercommit-sql", "conformance", &format!("{database}::"))?);
+        report.stores.insert(database, suite("aftercommit-sql", "conformance", &format!("{database}::"))?);
     }
-    for &product in PRODUCTS {
+    for &broker in BROKERS {
         for &database in DATABASES {
-            let only = format!("on_{product}::{database}::");
-            found.pairs.insert((product, database), suite("aftercommit-integration-tests", "suites", &only)?);
-            if IN_THE_LAB.contains(&product) {
-                found.crashes.insert((product, database), crash(product, database));
+            let only = format!("on_{broker}::{database}::");
+            report.pairs.insert((broker, database), suite("aftercommit-integration-tests", "suites", &only)?);
+            if LAB_BROKERS.contains(&broker) {
+                report.crashes.insert((broker, database), crash(broker, database));
             }
         }
     }
-    Ok(found)
+    Ok(report)
 }
 
-/// Runs the trials of a suite whose names contain `only`.
+/// Runs the tests of a suite whose names contain `only`.
 fn suite(package: &str, test: &str, only: &str) -> Result<Results> {
     println!("matrix: {package}, {test} {only}");
     let mut command = cargo(&["test", "--quiet", "--all-features", "--package", package, "--test", test]);
     command.args(["--", only]);
     servers::provide(&mut command)?;
-    // Its exit code says what the lines say one by one.
+    // Ignore the exit status: the output has the result of each test.
     let ran = command.stderr(Stdio::inherit()).output();
     let ran = ran.map_err(|e| Error::new(format!("starting the tests of {package}: {e}")))?;
     let results = Results::read(&String::from_utf8_lossy(&ran.stdout));
     if results.is_empty() {
-        return Err(Error::new(format!("{package}, {test}: no trial ran")));
+        return Err(Error::new(format!("{package}, {test}: no test ran")));
     }
     Ok(results)
 }
 
-/// The reference experiment of the crash lab, by the program itself.
-fn crash(product: &str, database: &str) -> Result<String> {
-    println!("matrix: lab {product} consumer-crash with {database}");
+/// Runs the lab's consumer-crash experiment through the CLI.
+fn crash(broker: &str, database: &str) -> Result<String> {
+    println!("matrix: lab {broker} consumer-crash with {database}");
     let mut lab = cargo(&["run", "--quiet", "--package", "aftercommit-cli", "--all-features", "--", "lab"]);
-    lab.args([product, "consumer-crash", "--json"]);
+    lab.args([broker, "consumer-crash", "--json"]);
     servers::provide(&mut lab)?;
     let urls = urls(&lab);
     let mut pass = |option: &str, variable: &str| {
         let url = urls.get(variable).cloned();
         lab.args(url.iter().flat_map(|url| [option, url.as_str()]));
     };
-    match product {
+    match broker {
         "rabbitmq" => pass("--broker", "AFTERCOMMIT_RABBITMQ_URL"),
         "kafka" => pass("--broker", "AFTERCOMMIT_KAFKA_URL"),
         "pulsar" => pass("--broker", "AFTERCOMMIT_PULSAR_URL"),

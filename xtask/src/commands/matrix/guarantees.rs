@@ -1,29 +1,29 @@
-//! The promises, as docs/guarantees.md lists them.
+//! Reads the groups of guarantees and the tests they cite from docs/guarantees.md.
 
-/// A promise and the trials that show it.
+/// A `###` section that cites conformance tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Promise {
-    pub(super) what: String,
-    pub(super) trials: Vec<String>,
+pub(super) struct Group {
+    pub(super) title: String,
+    pub(super) tests: Vec<String>,
 }
 
-/// The rows of tables whose last cell names trials, such as `` `once::applied_once_and_confirmed` ``. Rows that are shown
-/// by something else are left out.
-pub(super) fn read(page: &str) -> Vec<Promise> {
-    page.lines().filter_map(row).collect()
+/// A test is cited as a code span of the form `topic::test`. Sections that cite none are left out.
+pub(super) fn read(page: &str) -> Vec<Group> {
+    page.split("\n#").filter_map(group).collect()
 }
 
-fn row(line: &str) -> Option<Promise> {
-    let (what, shown_by) = line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | ")?;
-    let trials: Vec<_> = shown_by.split('`').skip(1).step_by(2).filter(|name| is_trial(name)).collect();
-    let trials: Vec<_> = trials.into_iter().map(str::to_owned).collect();
-    (!trials.is_empty()).then(|| Promise { what: what.to_owned(), trials })
+/// `section` starts after the first `#` of its heading.
+fn group(section: &str) -> Option<Group> {
+    let (title, body) = section.strip_prefix("## ")?.split_once('\n')?;
+    let spans = body.split('`').skip(1).step_by(2);
+    let tests: Vec<_> = spans.filter(|span| is_test(span)).map(str::to_owned).collect();
+    (!tests.is_empty()).then(|| Group { title: title.to_owned(), tests })
 }
 
-fn is_trial(name: &str) -> bool {
-    let ours = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    let part = |part: &str| !part.is_empty() && part.chars().all(ours);
-    name.split_once("::").is_some_and(|(topic, trial)| part(topic) && part(trial))
+fn is_test(name: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    let part = |part: &str| !part.is_empty() && part.chars().all(allowed);
+    name.split_once("::").is_some_and(|(topic, test)| part(topic) && part(test))
 }
 
 #[cfg(test)]
@@ -31,11 +31,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_with_trials_are_promises() {
-        let page = "# Title\n\n| promise | shown by |\n|---|---|\n| It holds | `a::b_c`, `d::e2` |\n\
-                    | By a command | `cargo xtask test -- a::` |\n| word | meaning |\ntext `a::b` |\n| a setting | `Config::with_it` |\n";
-        let promise =
-            Promise { what: "It holds".to_owned(), trials: vec!["a::b_c".to_owned(), "d::e2".to_owned()] };
-        assert_eq!(read(page), [promise]);
+    fn sections_that_cite_tests_are_groups() {
+        let page = "# Title\n\n### Tested\n\n- It holds: `a::b_c`,\n  `d::e2`.\n- `Config::with_it`\n\n\
+                    ### By a command\n\n`cargo xtask test -- a::`\n\n## Other\n\n`a::b`\n";
+        let group =
+            Group { title: "Tested".to_owned(), tests: vec!["a::b_c".to_owned(), "d::e2".to_owned()] };
+        assert_eq!(read(page), [group]);
     }
 }

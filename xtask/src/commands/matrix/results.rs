@@ -1,17 +1,17 @@
-//! What a suite printed.
+//! Parses a suite's output.
 
 use std::collections::BTreeMap;
 
-/// What came of a trial, over all variants that the suite ran it in.
+/// The worst result of a test over all its variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Passed,
-    /// The product declares that it lacks what the trial is about.
+    /// Skipped in every variant, with the absent ability and the reason.
     Absent(String),
     Failed,
 }
 
-/// The outcomes of one suite by `topic::trial`.
+/// The outcomes of one suite by `topic::test`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Results(BTreeMap<String, Outcome>);
 
@@ -29,8 +29,8 @@ impl Results {
         results
     }
 
-    pub(super) fn get(&self, trial: &str) -> Option<&Outcome> {
-        self.0.get(trial)
+    pub(super) fn get(&self, test: &str) -> Option<&Outcome> {
+        self.0.get(test)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -44,17 +44,9 @@ impl Results {
     pub(super) fn passed(&self) -> usize {
         self.0.values().filter(|outcome| **outcome == Outcome::Passed).count()
     }
-
-    /// Each reason once.
-    pub(super) fn reasons(&self) -> impl Iterator<Item = &str> {
-        self.0.values().filter_map(|outcome| match outcome {
-            Outcome::Absent(reason) => Some(reason.as_str()),
-            Outcome::Passed | Outcome::Failed => None,
-        })
-    }
 }
 
-/// `test [absent: what, reason] variant::topic::trial   ... ok`
+/// `test [absent: what, reason] variant::topic::test   ... ok`
 fn line(line: &str) -> Option<(String, Outcome)> {
     let (head, end) = line.strip_prefix("test ")?.rsplit_once(" ... ")?;
     let (kind, name) = match head.strip_prefix('[') {
@@ -89,7 +81,7 @@ mod tests {
         assert_eq!(results.get("once::twice"), Some(&Outcome::Failed));
         assert_eq!(results.get("outage::cut"), Some(&Outcome::Passed));
         assert_eq!(results.get("outage::away"), Some(&Outcome::Absent("Cut, no [wire]".to_owned())));
-        assert_eq!((results.failed().count(), results.passed(), results.reasons().count()), (1, 1, 1));
+        assert_eq!((results.failed().count(), results.passed(), results.0.len()), (1, 1, 3));
     }
 
     #[test]
