@@ -65,7 +65,7 @@ fn commit() -> Pattern {
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "these tests are about the answer, not about a handler")]
+#[expect(clippy::disallowed_methods, reason = "these tests check the result of settling directly")]
 fn ack(delivery: Delivery) -> Answer {
     tokio::spawn(async { delivery.into_acker().ack().await })
 }

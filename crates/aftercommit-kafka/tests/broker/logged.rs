@@ -31,7 +31,7 @@ impl Write for Listener {
 /// Call before anything relevant is logged.
 pub(crate) fn listen() {
     let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::WARN);
-    // Another test may have done it.
+    // Another test may have installed the subscriber.
     let _ = tracing::subscriber::set_global_default(log.with_writer(|| Listener).finish());
 }
 

@@ -1,4 +1,4 @@
-//! Produce requests byte by byte, for what the client library would not send.
+//! Hand-encoded produce requests, for records that the client library refuses to send.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -105,7 +105,7 @@ async fn deleted_records_are_counted_and_holes_left_by_transactions_are_not() {
     consume(&mut source, "committed").await;
     consume(&mut source, "committed").await;
     logged::until_said(&[&subscription.source, "before they were consumed", "first=1 last=9 count=9"]).await;
-    // The last marker is passed by the same statistics that the holes are compared with.
+    // The statistics that advance the commit past the last marker also drive the check for deleted records.
     until_committed(&subscription, 16).await;
     source.close().await.unwrap();
     assert_eq!(deleted.count(), 9);

@@ -47,7 +47,7 @@ async fn consume(source: &mut Box<dyn Source>, count: usize) -> Vec<String> {
 async fn start_positions_are_committed_before_the_source_is_ready_and_survive_a_restart() {
     let (broker, subscription) = topic(3).await;
     let source = ready(&*broker, &subscription).await;
-    // Checked while it runs: a crash from here on loses nothing either.
+    // Checked while the source runs, so a crash from here on loses nothing either.
     let name = subscription.source.clone();
     let committed = operate(move |operator| operator.committed(&format!("{name}.tester"), &name)).await;
     assert_eq!(committed, BTreeMap::from([(0, 1), (1, 1), (2, 1)]));

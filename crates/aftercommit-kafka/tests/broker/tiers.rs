@@ -241,7 +241,7 @@ async fn made_again(assignor: Assignor) {
     source.close().await.unwrap();
 }
 
-/// Messages may still wait where an earlier policy sent them.
+/// A retry tier of an earlier policy may still hold messages.
 #[tokio::test]
 async fn a_tier_that_the_policy_has_no_more_is_emptied() {
     let broker = broker(config().with_partitions(1).unwrap()).await;

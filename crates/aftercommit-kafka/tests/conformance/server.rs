@@ -1,5 +1,5 @@
 //! Kafka nodes: one shared by a binary's tests, and a private one for each test that disrupts its broker.
-#![allow(dead_code, reason = "included by binaries of which none needs all of it")]
+#![allow(dead_code, reason = "shared by binaries that each use only a part")]
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -20,7 +20,7 @@ fn trials(fixture: stage::Fixture) -> Vec<Trial> {
     broker::trials(&fixture)
 }
 
-/// The trials that fail, each with its reason.
+/// The failing tests, each with its reason.
 fn red(fixture: stage::Fixture) -> BTreeMap<String, String> {
     let mut red = BTreeMap::new();
     for trial in trials(fixture) {
@@ -33,7 +33,7 @@ fn red(fixture: stage::Fixture) -> BTreeMap<String, String> {
     red
 }
 
-/// Each switch's trials: `Switch`, or `Switch: all but`, then the trials' names, indented.
+/// Parses the expected failures: `Switch` or `Switch: all but`, followed by indented test names.
 fn table(all: &Names) -> BTreeMap<String, Names> {
     let mut table = BTreeMap::new();
     for block in include_str!("switches.txt").split("\n\n").map(str::trim).filter(|block| !block.is_empty()) {

@@ -1,4 +1,4 @@
-//! What other clients see of what we publish.
+//! Published messages as other clients see them.
 
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_pulsar::Compression;

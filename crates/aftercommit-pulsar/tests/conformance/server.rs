@@ -1,5 +1,5 @@
 //! Pulsar nodes: one that the tests of a binary share, and one for each test that disrupts its node.
-#![allow(dead_code, reason = "included by binaries of which none needs all of it")]
+#![allow(dead_code, reason = "shared by binaries that each use only a part")]
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -127,7 +127,7 @@ fn warm(node: &Node) -> Result<(), BoxError> {
     runtime.block_on(async { tokio::time::timeout(PATIENCE, there_and_back).await? })
 }
 
-/// A listener of the node and the REST API, with a proxy before each.
+/// A node's listener and its REST API, each behind a proxy.
 pub(crate) struct Way {
     server: Arc<Server>,
     listener: Proxied,
@@ -139,7 +139,7 @@ impl Way {
         self.proxies.as_ref().expect("they are there until this is dropped")
     }
 
-    /// Ends the proxies, so that the caller can put its own before the listener.
+    /// Stops the proxies, so that the caller can put its own in front of the listener.
     pub(crate) fn vacate(&mut self) -> Proxied {
         self.proxies = None;
         self.listener

@@ -1,6 +1,6 @@
 //! Tests against the shared RabbitMQ server.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
-#![allow(clippy::disallowed_methods, reason = "these tests settle by themselves")]
+#![allow(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 
 mod delivery_limit;
 mod faults;

@@ -35,7 +35,7 @@ fn odd_ones(queue: &str) -> Vec<RawMessage> {
     ]
 }
 
-/// H19: headers that end the connection, or the process, of a client that trusts them.
+/// H19: headers that would disconnect or crash a client that does not validate them.
 #[tokio::test]
 async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
     for queue in [Queue::new("odd").await, Queue::classic("odd").await] {

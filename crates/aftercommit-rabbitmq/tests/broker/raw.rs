@@ -1,4 +1,4 @@
-//! A publisher that writes its own frames, for what no client library would send.
+//! A publisher with hand-encoded frames, for messages that client libraries refuse to send.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

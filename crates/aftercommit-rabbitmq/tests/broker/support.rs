@@ -70,7 +70,7 @@ impl Queue {
         Self { broker, subscription }
     }
 
-    /// For a source that the test made itself.
+    /// For a source that the test declared itself.
     pub(crate) fn of(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
         Self { broker, subscription }
     }

@@ -15,7 +15,7 @@ async fn lock(world: &World) -> sqlx::sqlite::SqliteConnection {
     holder
 }
 
-/// H09, on the queue's own file: a foreign transaction of three seconds costs three seconds.
+/// H09 on the queue's file: another process's three-second transaction only delays the queue by three seconds.
 #[tokio::test]
 async fn h09_a_foreign_write_is_waited_for() {
     // On a busy machine three seconds may become ten.

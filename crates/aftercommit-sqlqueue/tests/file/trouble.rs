@@ -32,7 +32,7 @@ const TABLES: &str =
     CREATE TRIGGER another AFTER UPDATE ON inbox_attempts WHEN new.failures > old.failures
         BEGIN INSERT INTO spent VALUES (new.message_id); END";
 
-/// So large that a disk which has room for the inbox's rows has none for the handler's.
+/// Writes rows so large that the disk has room for the inbox's rows but not for the handler's.
 #[derive(Clone, Default)]
 struct Business {
     /// How often the first message was handled.
@@ -74,7 +74,7 @@ impl World {
         self.folder.path().join("inbox.db")
     }
 
-    /// On a disk with so many pages.
+    /// A store whose file is limited to `pages` pages.
     fn store(&self, pages: u64) -> SqliteInbox {
         let file = SqliteConnectOptions::new()
             .filename(self.inbox())

@@ -1,5 +1,4 @@
-//! Disks that are full or read-only: small file systems in memory, in a mount namespace of their own that ends with the
-//! process, by `unshare` of util-linux.
+//! Full and read-only disks: small in-memory file systems in a private mount namespace (util-linux's `unshare`).
 
 use std::fs;
 use std::path::Path;

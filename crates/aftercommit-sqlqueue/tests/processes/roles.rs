@@ -1,4 +1,4 @@
-//! What the processes do.
+//! The roles that child processes run.
 
 use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use crate::world::{BUSY, config, subscription};
 /// The variable that names the role.
 pub(crate) const ROLE: &str = "AFTERCOMMIT_SQLQUEUE_ROLE";
 
-/// Plays a role, and panics where it cannot.
+/// Runs a role; panics on failure.
 pub(crate) fn play(role: &str, arguments: &[String]) {
     let paths: Vec<PathBuf> = arguments.iter().map(PathBuf::from).collect();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -170,7 +170,7 @@ async fn holder(file: PathBuf) {
     while !delivery.is_lost() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    #[expect(clippy::disallowed_methods, reason = "this is what must not settle anything")]
+    #[expect(clippy::disallowed_methods, reason = "tests an ack after the lease is lost")]
     let answer = delivery.into_acker().ack().await;
     assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
     println!("lost");
@@ -183,7 +183,7 @@ async fn maker(file: PathBuf) {
     println!("made");
 }
 
-/// Waits for a line.
+/// Waits for a line on standard input.
 async fn told() {
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lock().lines().next());
     line.await.unwrap().expect("a line").unwrap();

@@ -39,7 +39,7 @@ pub(crate) async fn killed_anywhere() -> Done {
     let mut producers = vec![world.start("producer"), world.start("producer")];
     for round in 1..=6 {
         let mut producer = producers.remove(0);
-        // Some of them, so that the kill falls anywhere in a round of ten.
+        // A varying number of confirms, so that the kill hits different points in a round of ten.
         for _ in 0..(17 * round) {
             answered.push(producer.line().await);
         }
@@ -128,7 +128,7 @@ pub(crate) async fn h09() -> Done {
         calls += worker.number("calls").await;
     }
     assert_eq!(calls, 5000, "handlers were called again after a conflict");
-    // Not more: on a busy machine it rarely gets the lock between the two.
+    // A low threshold: on a busy machine the pruner rarely gets the lock between the two workers.
     assert!(pruner.number("rounds").await > pruned + 20, "it was not pruned all the time");
     Ok(())
 }

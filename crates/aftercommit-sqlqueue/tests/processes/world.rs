@@ -109,7 +109,7 @@ impl World {
         ids.fetch_all(&mut *self.looking.lock().await).await.unwrap()
     }
 
-    /// No attempt, and no dead letter.
+    /// Asserts that there are no failed attempts and no dead letters.
     pub(crate) async fn nothing_is_spent(&self) {
         assert_eq!(self.number("SELECT count(*) FROM spent").await, 0, "attempts");
         assert_eq!(self.queue.depth("orders.billing.dead").await.unwrap().total(), 0, "dead letters");
@@ -136,7 +136,7 @@ impl World {
     }
 }
 
-/// A process in a role. Killed when it is dropped.
+/// A child process running a role. Killed on drop.
 pub(crate) struct Process {
     pub(crate) child: Child,
     said: Lines<BufReader<ChildStdout>>,
@@ -190,7 +190,7 @@ impl Process {
         kill_process(self.pid(), signal).unwrap();
     }
 
-    /// Stops it, and waits until its last thread has noticed.
+    /// Suspends the process and waits until all its threads have stopped.
     fn stand_still(&self) {
         self.signal(Signal::STOP);
         let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -201,7 +201,6 @@ impl Process {
         Pid::from_raw(i32::try_from(self.child.id().unwrap()).unwrap()).unwrap()
     }
 
-    /// The next line.
     pub(crate) async fn line(&mut self) -> String {
         let line = timeout(PATIENCE, self.said.next_line()).await.expect("a line in time");
         line.unwrap().expect("it ended")

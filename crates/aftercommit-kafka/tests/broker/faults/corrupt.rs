@@ -52,7 +52,7 @@ async fn a_corrupt_record_stops_its_partition_until_it_is_intact_again() {
     assert!(source.recv(1).now_or_never().is_none(), "nothing behind it is delivered");
     source.close().await.unwrap();
 
-    // Nothing behind it was committed either.
+    // No later offset was committed either.
     let mut source = broker.source(&subscription).await.unwrap();
     until_not_ready(&source.health(), &stopped).await;
     // An eager rebalance revokes the stopped partition and returns it.

@@ -1,4 +1,4 @@
-//! Where the dead-letter topic ends, and what becomes of settled records.
+//! Detecting the end of the dead-letter topic, and deleting settled records.
 
 use std::sync::Arc;
 

@@ -108,7 +108,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
     until_down(&other.source.health()).await;
     let again = one.take().await;
     assert!(kept.is_lost());
-    // Tokens count in seconds.
+    // Token expiry has a resolution of one second.
     assert!(SystemTime::now() + Duration::from_secs(1) >= end, "it was lost before the token's end");
     assert_eq!(number(&again), 1);
     assert_eq!(ack(again).await.unwrap(), Settled::Confirmed);

@@ -109,7 +109,7 @@ impl Write for Log {
     }
 }
 
-/// The library does not pass on which members are acknowledged. When it does, 40 are to be delivered.
+/// The client library does not expose which batch members are acknowledged. Once it does, expect 40 deliveries.
 #[tokio::test]
 async fn a_partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
     let log = Log::default();

@@ -1,4 +1,4 @@
-//! The end of the dead letters comes from the broker.
+//! The broker determines where the dead-letter topic ends.
 
 use aftercommit_core::{Backlog, Broker as _, Message, Outgoing, Redelivery};
 use aftercommit_pulsar::Pulsar;
@@ -27,7 +27,7 @@ async fn letters_that_the_broker_has_not_delivered_remain() {
     let (topic, broker) = with_letters("remaining", 3).await;
     let mut holder = broker.dead_letters(&topic.subscription(50)).await.unwrap();
     let _held = many(&mut holder, 3).await;
-    // To this reader the broker is idle, as a throttled one is.
+    // A throttled broker looks idle to this reader.
     let mut letters = broker.dead_letters(&topic.subscription(50)).await.unwrap();
     assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
     holder.close().await.unwrap();

@@ -1,4 +1,4 @@
-//! What other clients write that this one cannot read.
+//! Messages from other clients that this client cannot decode.
 
 use std::path::Path;
 use std::process::Stdio;

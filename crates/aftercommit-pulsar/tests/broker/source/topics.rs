@@ -1,4 +1,4 @@
-//! Topics that change under a source.
+//! Topics that change while a source is consuming.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
