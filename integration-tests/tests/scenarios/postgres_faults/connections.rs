@@ -162,7 +162,7 @@ async fn h16_four_lanes_on_a_pool_of_four_are_refused() {
     let error = started.unwrap_err();
     assert!(!error.is_retryable());
     let text = error.to_string();
-    assert!(text.contains("lanes") && text.contains("is 4") && text.contains("most is 2"), "{text}");
+    assert!(text.contains("lanes") && text.contains("is 4") && text.contains("maximum is 2"), "{text}");
 }
 
 /// However many messages wait, no more handlers run than there are lanes, and the pool has room for its owner.
