@@ -1,4 +1,4 @@
-//! Metrics of this process, kept so that a test can read them by consumer.
+//! Records this process's metrics, so that tests can read them by consumer.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,11 +13,7 @@ use metrics::{
 pub struct Counted(Arc<Mutex<HashMap<Key, Arc<AtomicU64>>>>);
 
 impl Counted {
-    /// Makes this process count; consumers that were started before are not seen.
-    ///
-    /// # Panics
-    ///
-    /// When another recorder is installed.
+    /// Installs the recorder. Consumers that were started earlier are not recorded.
     pub fn install() -> Self {
         static ONE: OnceLock<Counted> = OnceLock::new();
         let install = || {
@@ -39,7 +35,7 @@ impl Counted {
         found.map(|(_, counter)| counter.load(Ordering::SeqCst)).sum()
     }
 
-    /// Every metric that there is, with its labels.
+    /// All metrics with their labels.
     #[must_use]
     pub fn series(&self) -> BTreeSet<String> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! A schema of its own with an inbox and an effects table, looked at over a connection of its own.
+//! A test's own schema, with an inbox and an effects table. Assertions use separate connections.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -12,18 +12,17 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 
 use crate::until::{PATIENCE, until};
 
-/// The effects table has no unique key: it would hide an inbox that does not work.
+/// The effects table has no unique key, which would hide duplicate effects.
 const EFFECTS: &str = "CREATE TABLE effects (message_id text COLLATE \"C\" NOT NULL, note text, \
     at timestamptz NOT NULL DEFAULT clock_timestamp())";
 
-/// How long the pools here wait for a connection: a busy server takes its time to open one.
+/// The pools' acquire timeout. A busy server is slow to open connections.
 const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(30);
 
 /// How long an [impatient pool](Database::impatient_pool) waits for one.
 pub const SHORT_WAIT: Duration = Duration::from_secs(3);
 
-/// One test's part of a PostgreSQL server. All its sessions carry the schema's name as application name and find its
-/// tables without a schema.
+/// One test's schema on a PostgreSQL server. Its name is also the application name and the search path of all sessions.
 #[derive(Clone, Debug)]
 pub struct Database {
     server: PgConnectOptions,
@@ -31,15 +30,7 @@ pub struct Database {
 }
 
 impl Database {
-    /// Makes schema, inbox and effects table.
-    ///
-    /// # Panics
-    ///
-    /// When the server does not let it; the text names the command that starts the shared one.
-    ///
-    /// # Cancel safety
-    ///
-    /// A part of it may have been made.
+    /// Creates the schema, the inbox and the effects table.
     pub async fn create(url: &str, name: &str) -> Self {
         let schema = format!("{name}_{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
         let database = Self::existing(url, schema);
@@ -55,11 +46,7 @@ impl Database {
         database
     }
 
-    /// One that another process has made.
-    ///
-    /// # Panics
-    ///
-    /// When the URL is not understood.
+    /// A schema that another process has created.
     pub fn existing(url: &str, schema: impl Into<String>) -> Self {
         let schema = schema.into();
         let server = PgConnectOptions::from_str(url).expect("a PostgreSQL URL");
@@ -91,7 +78,7 @@ impl Database {
         self.pool_that_waits(size, WAIT_FOR_CONNECTION)
     }
 
-    /// The same for those who are to find out soon that there is no connection.
+    /// A pool with a short acquire timeout.
     #[must_use]
     pub fn impatient_pool(&self, size: u32) -> PgPool {
         self.pool_that_waits(size, SHORT_WAIT)
@@ -102,8 +89,7 @@ impl Database {
         options.connect_lazy_with(self.server.clone())
     }
 
-    /// Options of an inbox in this schema. Whoever waits for somebody else's claim does not take a slow commit for a
-    /// conflict.
+    /// Options for an inbox in this schema, with timeouts long enough that waiting for a slow commit is not a conflict.
     #[must_use]
     pub fn options(&self) -> PgInboxOptions {
         let options = PgInboxOptions::default().schema(&*self.schema).expect("a plain name");
@@ -118,21 +104,13 @@ impl Database {
         PgInbox::with_options(self.pool(6), self.options())
     }
 
-    /// How to connect from outside: told from the consumer's sessions by its name.
+    /// Connection options for the test's own queries, with a different application name from the consumer's.
     #[must_use]
     pub fn outside(&self) -> PgConnectOptions {
         self.server.clone().application_name("outside")
     }
 
-    /// A connection from outside.
-    ///
-    /// # Panics
-    ///
-    /// When there is none within the usual time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// A connection for the test's own queries.
     pub async fn connect(&self) -> PgConnection {
         let outside = self.outside();
         until("a connection from outside", PATIENCE, || async {
@@ -141,44 +119,20 @@ impl Database {
         .await
     }
 
-    /// Runs statements from outside.
-    ///
-    /// # Panics
-    ///
-    /// When one fails.
-    ///
-    /// # Cancel safety
-    ///
-    /// The statements may have run.
+    /// Runs statements.
     pub async fn run(&self, sql: &str) {
         let mut conn = self.connect().await;
         conn.execute(AssertSqlSafe(sql.to_owned())).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
 
-    /// One number, seen from outside.
-    ///
-    /// # Panics
-    ///
-    /// When the query fails.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Queries one number.
     pub async fn number(&self, sql: &str) -> i64 {
         let mut conn = self.connect().await;
         let query = sqlx::query_scalar(AssertSqlSafe(sql.to_owned()));
         query.fetch_one(&mut conn).await.unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
-    /// How many effects each message has, seen from outside.
-    ///
-    /// # Panics
-    ///
-    /// When the query fails.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// The number of effects of each message.
     pub async fn effects(&self) -> BTreeMap<String, i64> {
         let mut conn = self.connect().await;
         let sql = "SELECT message_id, count(*) FROM effects GROUP BY message_id";
@@ -186,30 +140,14 @@ impl Database {
         rows.into_iter().collect()
     }
 
-    /// What is noted with the effect of a message.
-    ///
-    /// # Panics
-    ///
-    /// When it has none.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// The note stored with a message's effect.
     pub async fn note(&self, id: &str) -> String {
         let mut conn = self.connect().await;
         let sql = "SELECT coalesce(note, '') FROM effects WHERE message_id = $1 LIMIT 1";
         sqlx::query_scalar(sql).bind(id).fetch_one(&mut conn).await.expect("an effect")
     }
 
-    /// What is noted with the effects of these messages, and when they were written.
-    ///
-    /// # Panics
-    ///
-    /// When the query fails.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// The notes and times of these messages' effects.
     pub async fn places<const N: usize>(&self, ids: [String; N]) -> String {
         let mut conn = self.connect().await;
         let sql = "SELECT message_id || ' from ' || coalesce(note, '') || ' at ' || at FROM effects \
@@ -219,15 +157,8 @@ impl Database {
         rows.join(", ")
     }
 
-    /// Waits until these messages, and no others, have one effect each and the inbox knows them.
-    ///
-    /// # Panics
-    ///
-    /// When that is not so in time, or as soon as a message has two effects.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Waits until exactly these messages have one effect and an inbox record each. Panics as soon as one has two
+    /// effects.
     pub async fn has_one_effect_each(&self, ids: &[String], limit: Duration) {
         let wanted: BTreeMap<String, i64> = ids.iter().map(|id| (id.clone(), 1)).collect();
         until("one effect each", limit, || async {
@@ -235,7 +166,7 @@ impl Database {
             let twice: Vec<_> = found.iter().filter(|(_, count)| **count != 1).collect();
             assert!(twice.is_empty(), "more than one effect: {twice:?}");
             let strange: Vec<_> = found.keys().filter(|id| !wanted.contains_key(*id)).collect();
-            assert!(strange.is_empty(), "nobody sent these: {strange:?}");
+            assert!(strange.is_empty(), "effects of unpublished messages: {strange:?}");
             let missing: Vec<_> = wanted.keys().filter(|id| !found.contains_key(*id)).take(5).collect();
             if missing.is_empty() {
                 Ok(())
@@ -251,14 +182,6 @@ impl Database {
     }
 
     /// Asserts that no attempt was spent.
-    ///
-    /// # Panics
-    ///
-    /// When one was.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
     pub async fn no_attempt_was_spent(&self) {
         let mut conn = self.connect().await;
         let sql = "SELECT message_id, failures, last_error FROM inbox_attempts WHERE failures > 0";
@@ -267,17 +190,9 @@ impl Database {
         assert!(rows.is_empty(), "attempts were spent: {rows:?}");
     }
 
-    /// Asserts that no session stays inside a transaction without doing anything for more than a second.
-    ///
-    /// # Panics
-    ///
-    /// When one does.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Asserts that no session stays idle in a transaction for more than a second.
     pub async fn nothing_is_idle_in_a_transaction(&self) {
-        /// Each takes a new process of the server's: whoever was only held up has had his turn meanwhile.
+        /// Each check starts a server process, which gives a merely delayed session time to proceed.
         const LOOKS: usize = 10;
         let sessions = format!(
             "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND state LIKE 'idle in transaction%'",
@@ -285,7 +200,7 @@ impl Database {
         );
         let old = format!("{sessions} AND clock_timestamp() - state_change > interval '1 second'");
         let in_a_row = AtomicUsize::new(0);
-        // One that has just begun is not known to stay: look until it is older than that, or gone.
+        // A transaction that has just begun may still end, so poll until it is gone or too old.
         until("sessions out of their transactions", Duration::from_secs(30), || async {
             match self.number(&old).await {
                 0 => in_a_row.store(0, Ordering::Relaxed),
@@ -303,15 +218,7 @@ impl Database {
     }
 }
 
-/// The effect that most tests want: one row.
-///
-/// # Errors
-///
-/// The database's.
-///
-/// # Cancel safety
-///
-/// Not cancel safe: inside a transaction.
+/// The usual effect: inserts one row.
 pub async fn effect(db: &mut PgConnection, id: &str, note: &str) -> Result<(), Failure> {
     sqlx::query("INSERT INTO effects (message_id, note) VALUES ($1, $2)")
         .bind(id)

@@ -1,4 +1,4 @@
-//! Events in a database's outbox, written as a service does it and looked at from outside.
+//! Writes and counts events in a test's outbox.
 
 use aftercommit_outbox::{Event, OutboxStore as _};
 
@@ -7,14 +7,6 @@ use crate::until::{PATIENCE, until};
 
 impl Database {
     /// Commits events.
-    ///
-    /// # Panics
-    ///
-    /// When that fails.
-    ///
-    /// # Cancel safety
-    ///
-    /// They may have been committed.
     pub async fn append(&self, events: &[Event]) {
         let inbox = self.inbox();
         let mut transaction = inbox.pool().begin().await.expect("a transaction");
@@ -22,15 +14,7 @@ impl Database {
         transaction.commit().await.expect("a commit");
     }
 
-    /// Waits until as many events are so, as SQL says it.
-    ///
-    /// # Panics
-    ///
-    /// When that is not so in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Waits until exactly `wanted` events match the SQL condition `so`.
     pub async fn has_events(&self, wanted: usize, so: &str) {
         let sql = format!("SELECT count(*) FROM outbox_events WHERE {so}");
         until(&format!("{wanted} events with {so}"), PATIENCE, || async {

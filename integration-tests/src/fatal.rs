@@ -1,18 +1,14 @@
-//! What a test and the program that it starts agree on: see `bin/fatal.rs`.
+//! Settings shared between `bin/fatal.rs` and its tests.
 
 use aftercommit_core::{RetryPolicy, Subscription};
 
-/// The message that ends its process.
+/// The message that aborts the process.
 pub const ID: &str = "fatal";
 
-/// How often it may begin beyond the first time.
+/// How often its handler may start again after the first time.
 pub const STARTS: u32 = 2;
 
-/// The subscription to a source, for a consumer of the same name, with room for twenty messages.
-///
-/// # Panics
-///
-/// When the name is none.
+/// The subscription to a source, for a consumer of the same name, with a prefetch of twenty.
 #[must_use]
 pub fn subscription(source: &str) -> Subscription {
     let retry = RetryPolicy::new([]).and_then(|policy| policy.with_starts(STARTS)).expect("more than none");

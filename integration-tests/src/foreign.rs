@@ -1,4 +1,4 @@
-//! The Python programs in `foreign/`, which know nothing of this project.
+//! Runs the Python programs in `foreign/`, which are independent of aftercommit.
 
 use std::path::Path;
 use std::process::{self, Stdio};
@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// A program at work. Dropping it ends it.
+/// A running program. Dropping it kills it.
 #[derive(Debug)]
 pub struct Script {
     name: String,
@@ -18,21 +18,13 @@ pub struct Script {
 
 impl Script {
     /// Starts `foreign/NAME`.
-    ///
-    /// # Panics
-    ///
-    /// When there is no Python with pika; the text names the command that installs it.
     #[must_use]
     pub fn start(name: &str, args: &[&str]) -> Self {
         let python = xtask::python::with_pika().unwrap_or_else(|error| panic!("{error}"));
         Self::start_with(process::Command::new(python), name, args)
     }
 
-    /// The same with a Python that has another client: see [`xtask::python`].
-    ///
-    /// # Panics
-    ///
-    /// When it cannot be started.
+    /// Like [`Self::start`], with another interpreter from [`xtask::python`].
     #[must_use]
     pub fn start_with(python: process::Command, name: &str, args: &[&str]) -> Self {
         let mut child = Command::from(python)
@@ -48,15 +40,7 @@ impl Script {
         Self { name: name.to_owned(), child, lines }
     }
 
-    /// Reads lines until one is as wanted.
-    ///
-    /// # Panics
-    ///
-    /// When none comes in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Lines that were read are gone.
+    /// Reads lines until one matches.
     pub async fn says(&mut self, what: &str, limit: Duration, wanted: impl Fn(&str) -> bool) -> String {
         let reading = async {
             while let Some(line) = self.lines.next_line().await.expect("UTF-8") {
@@ -71,15 +55,7 @@ impl Script {
             .unwrap_or_else(|_| panic!("{}: {what}: not within {limit:?}", self.name))
     }
 
-    /// Reads to the end, which must be a success.
-    ///
-    /// # Panics
-    ///
-    /// When it is none, or none in time, with the last lines.
-    ///
-    /// # Cancel safety
-    ///
-    /// Lines that were read are gone.
+    /// Reads all output and asserts that the program succeeds.
     pub async fn ends_well(mut self, limit: Duration) -> Vec<String> {
         let mut all = Vec::new();
         let reading = async {

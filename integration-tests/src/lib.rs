@@ -1,5 +1,8 @@
-//! What the tests across crates share: databases and queues of their own, private servers, counters read from
-//! outside, foreign publishers, the soak and the outage.
+//! Support for the tests across crates: databases, queues, private servers, recorded metrics, independent clients, the
+//! soak and the outage test.
+//!
+//! Functions here panic when an operation fails or times out. Their futures are not cancel safe: a dropped one may
+//! leave its work partly done.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 pub mod books;

@@ -1,4 +1,4 @@
-//! Private servers, started and hurt off the async threads.
+//! Starts and controls private servers on blocking threads.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -26,15 +26,7 @@ impl<N> Deref for Private<N> {
 }
 
 impl<N: Send + Sync + 'static> Private<N> {
-    /// Does something to the server that may take seconds.
-    ///
-    /// # Panics
-    ///
-    /// When that fails, with its error.
-    ///
-    /// # Cancel safety
-    ///
-    /// What was begun goes on.
+    /// Runs a blocking operation on the server.
     pub async fn does<T: Send + 'static>(
         &self,
         what: impl FnOnce(&N) -> xtask::Result<T> + Send + 'static,
@@ -45,46 +37,18 @@ impl<N: Send + Sync + 'static> Private<N> {
 }
 
 impl Private<rabbitmq::Node> {
-    /// Messages of a queue right now, unsettled ones with them; `None` when it cannot be told.
-    ///
-    /// # Panics
-    ///
-    /// When there is no Erlang.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// The number of ready and unsettled messages in a queue; `None` if it cannot be read.
     pub async fn depth(&self, queue: &str) -> Option<u64> {
         let queue = queue.to_owned();
         self.does(move |node| Ok(node.depths()?.of(&queue).ok())).await.map(rabbitmq::Depth::total)
     }
 
-    /// Waits until nothing is left in a queue, unsettled messages with it.
-    ///
-    /// # Panics
-    ///
-    /// When that is not so in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Waits until a queue has no ready or unsettled messages.
     pub async fn empties(&self, queue: &str) {
         until(&format!("{queue} is empty"), PATIENCE, || self.is_empty(queue)).await;
     }
 
-    /// Whether nothing is left in a queue, unsettled messages with it; else what is.
-    ///
-    /// # Errors
-    ///
-    /// How many there are.
-    ///
-    /// # Panics
-    ///
-    /// As [`depth`](Self::depth).
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Checks that a queue has no ready or unsettled messages. The error gives their number.
     pub async fn is_empty(&self, queue: &str) -> Result<(), String> {
         match self.depth(queue).await {
             Some(0) => Ok(()),
@@ -98,20 +62,11 @@ async fn blocking<T: Send + 'static>(what: impl FnOnce() -> xtask::Result<T> + S
     done.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// What every private PostgreSQL has besides: deadlocks are found soon, and each line of the log tells SQLSTATE and
-/// application.
+/// Settings for every private PostgreSQL: fast deadlock detection, and SQLSTATE and application name in the log.
 const POSTGRES: &str =
     "deadlock_timeout = 50ms\nlog_error_verbosity = verbose\nlog_line_prefix = '%m [%p] %a '\n";
 
 /// Starts a PostgreSQL for one test.
-///
-/// # Panics
-///
-/// When it cannot be started.
-///
-/// # Cancel safety
-///
-/// A server that was started is removed again.
 pub async fn postgres(extra_config: &str) -> Private<postgres::Node> {
     let config = format!("{POSTGRES}{extra_config}");
     let start = move || postgres::Node::start(postgres::NodeOptions { extra_config: &config });
@@ -119,16 +74,8 @@ pub async fn postgres(extra_config: &str) -> Private<postgres::Node> {
 }
 
 /// The PostgreSQL of this test binary, for tests that do not restart it.
-///
-/// # Panics
-///
-/// When it cannot be started.
-///
-/// # Cancel safety
-///
-/// The start goes on.
 pub async fn common_postgres() -> &'static postgres::Node {
-    // Its keeper removes it when this process ends, however it ends.
+    // Its cleanup process removes it when this process exits or is killed.
     static NODE: OnceLock<postgres::Node> = OnceLock::new();
     blocking(|| {
         let start = || postgres::Node::start(postgres::NodeOptions { extra_config: POSTGRES });
@@ -138,14 +85,6 @@ pub async fn common_postgres() -> &'static postgres::Node {
 }
 
 /// Starts a RabbitMQ for one test.
-///
-/// # Panics
-///
-/// When it cannot be started.
-///
-/// # Cancel safety
-///
-/// A server that was started is removed again.
 pub async fn rabbitmq(extra_config: &str) -> Private<rabbitmq::Node> {
     let config = extra_config.to_owned();
     let start = move || rabbitmq::Node::start(rabbitmq::NodeOptions { extra_config: &config });
@@ -153,14 +92,6 @@ pub async fn rabbitmq(extra_config: &str) -> Private<rabbitmq::Node> {
 }
 
 /// Starts a Kafka for one test, with one listener for a proxy.
-///
-/// # Panics
-///
-/// When it cannot be started.
-///
-/// # Cancel safety
-///
-/// A server that was started is removed again.
 pub async fn kafka(extra_config: &str) -> Private<kafka::Node> {
     let config = extra_config.to_owned();
     let start = move || {
@@ -171,14 +102,6 @@ pub async fn kafka(extra_config: &str) -> Private<kafka::Node> {
 }
 
 /// Starts a Pulsar for one test, with one listener for a proxy.
-///
-/// # Panics
-///
-/// When it cannot be started.
-///
-/// # Cancel safety
-///
-/// A server that was started is removed again.
 pub async fn pulsar(extra_config: &str) -> Private<pulsar::Node> {
     let config = extra_config.to_owned();
     let start = move || {

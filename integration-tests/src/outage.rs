@@ -1,7 +1,7 @@
-//! The database is away for a while under load: consumption pauses, no attempt is spent, nothing spins, and everything is
-//! applied once it is back.
+//! A database outage under load: consumption pauses, no attempt is spent, nothing busy-loops, and everything is applied
+//! after recovery.
 //!
-//! One body for every product and for any time: seconds among the tests, two minutes in `cargo xtask soak --outage`.
+//! It runs on every broker, for seconds in the tests and for two minutes in `cargo xtask soak --outage`.
 
 pub mod consumer;
 mod load;
@@ -18,31 +18,23 @@ use crate::until::PATIENCE;
 use consumer::{LANES, PREFETCH, Status};
 use load::Load;
 use process::Process;
-use server::{Door, Server};
+use server::{Phase, Server};
 
-/// From here on the use of a processor says something about the consumer, not about what else a machine does.
+/// CPU use is checked only for outages of at least this length, where other load averages out.
 const LONG: Duration = Duration::from_secs(60);
 
-/// What an outage is tried with.
+/// The parameters of an outage test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The product whose messages are consumed: one of the servers that all tests share.
+    /// The broker to consume from, on its shared server.
     pub product: Product,
-    /// How long the database is away at least. However short, it is long enough for all there is to see.
+    /// The minimum length of the outage. It also lasts until all checks are done.
     pub away: Duration,
     /// The program whose `outage-consumer` mode is the consumer process.
     pub program: PathBuf,
 }
 
-/// Runs an outage from the first message before it to the last one after it.
-///
-/// # Panics
-///
-/// When a promise was broken, or a server is missing or cannot be started.
-///
-/// # Cancel safety
-///
-/// Dropping the future ends the database and the consumer.
+/// Runs an outage test.
 pub async fn run(plan: Plan) {
     let name = format!("outage-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
     let (url, subscription) = (plan.product.url(&name), consumer::subscription(&name));
@@ -56,54 +48,57 @@ pub async fn run(plan: Plan) {
     let mut consumer = Process::start(&plan.program, [&server.url(), server.db.schema(), &url, &name]);
 
     let outage = async {
-        goes_by(&plan, &load, &server, &mut consumer).await;
+        run_phases(&plan, &load, &server, &mut consumer).await;
         load.stop();
     };
     tokio::join!(load.publish(), outage);
     server.db.has_one_effect_each(&load.ids(), PATIENCE).await;
     server.db.no_attempt_was_spent().await;
-    consumer.look().await;
-    // The same process all the while.
+    consumer.status().await;
+    // Checks that the same process ran throughout.
     consumer.stop().await;
 }
 
-async fn goes_by(plan: &Plan, load: &Load, server: &Server, consumer: &mut Process) {
+async fn run_phases(plan: &Plan, load: &Load, server: &Server, consumer: &mut Process) {
     consumer.until("messages are applied", |now| now.begun > 0 && now.not_ready.is_empty()).await;
     server.kill().await;
-    let (since, tries, killed) = (Instant::now(), server.tries(), consumer.look().await);
+    let (since, tries, killed) = (Instant::now(), server.tries(), consumer.status().await);
     let paused = consumer.until("consumption pauses", Status::is_paused).await;
-    for door in Door::ALL {
-        server.shows(door).await;
+    for phase in Phase::ALL {
+        server.enter(phase).await;
         let end = Instant::now() + plan.away / 3;
         let (published, tried) = (load.published(), server.tries());
         let is_seen = || {
-            let is_tried = !door.is_watched() || server.tries() >= tried + 3;
+            let is_tried = !phase.is_watched() || server.tries() >= tried + 3;
             Instant::now() >= end && load.published() >= published + 50 && is_tried
         };
         let patience = Instant::now() + plan.away + PATIENCE;
         while !is_seen() {
-            assert!(Instant::now() < patience, "{door:?}: nobody publishes or tries to connect any more");
-            let now = consumer.look().await;
-            assert!(now.is_paused(), "{door:?}: it says that the database is there: {now:?}");
+            assert!(Instant::now() < patience, "{phase:?}: publishing or reconnecting has stopped");
+            let now = consumer.status().await;
+            assert!(now.is_paused(), "{phase:?}: the consumer reports the database as available: {now:?}");
             // A lane may have been between its claim and its handler.
-            assert!(now.begun <= killed.begun + LANES, "{door:?}: handlers start: {killed:?}, {now:?}");
-            // What is in the client leaves it when a connection to the broker ends, which on a busy machine may happen twice.
-            // Whoever sends back what he cannot handle does so all the while.
+            assert!(now.begun <= killed.begun + LANES, "{phase:?}: handlers start: {killed:?}, {now:?}");
+            // Prefetched deliveries are lost when the broker connection ends, which may happen twice on a busy machine.
+            // A consumer that kept releasing them for redelivery would exceed this bound.
             let gone = now.gone - paused.gone;
-            assert!(gone <= 3 * u64::from(PREFETCH), "{door:?}: deliveries go round: {paused:?}, {now:?}");
+            assert!(
+                gone <= 3 * u64::from(PREFETCH),
+                "{phase:?}: deliveries are being redelivered in a loop: {paused:?}, {now:?}"
+            );
         }
     }
-    let (took, tries, last) = (since.elapsed(), server.tries() - tries, consumer.look().await);
-    server.is_back().await;
+    let (took, tries, last) = (since.elapsed(), server.tries() - tries, consumer.status().await);
+    server.recover().await;
     let used = last.cpu - killed.cpu;
     println!(
-        "outage: {}: {took:.1?}, {} published, {tries} tries to connect, {used:.1?} of a processor",
+        "outage: {}: {took:.1?}, {} published, {tries} connection attempts, {used:.1?} of CPU time",
         plan.product.name(),
         load.published()
     );
-    // Ten of a lane while its pauses grow, then one in 2.5 s at most; twice that.
+    // Per lane, ten attempts while the backoff grows and then at most one in 2.5 s, doubled for margin.
     let most = LANES * (20 + took.as_secs());
-    assert!(tries <= most, "{tries} tries to connect within {took:?}, not {most}");
-    assert!(took < LONG || used < took / 10, "{used:?} of a processor within {took:?}");
+    assert!(tries <= most, "{tries} connection attempts within {took:?}; the limit is {most}");
+    assert!(took < LONG || used < took / 10, "{used:?} of CPU time within {took:?}");
     consumer.until("it is ready again", |now| now.not_ready.is_empty()).await;
 }

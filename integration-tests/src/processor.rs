@@ -1,14 +1,10 @@
-//! What a process costs.
+//! The CPU use of a process.
 
 use std::time::Duration;
 
 use rustix::param::clock_ticks_per_second;
 
-/// The time of a processor that a process has used.
-///
-/// # Panics
-///
-/// When there is no such process.
+/// The CPU time that a process has used.
 #[must_use]
 pub fn used_by(process: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("a process");

@@ -1,4 +1,4 @@
-//! Every product by its URL, so that one body of tests runs on each of them, also from another process.
+//! Connects to any broker by URL, so that one test can run on each, also from another process.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 
 use crate::until::PATIENCE;
 
-/// A product as a test reaches it: the servers that `cargo xtask services up` starts, or a file.
+/// A broker under test: a shared server, or a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
     /// A queue in an SQLite file of the test's own.
@@ -44,10 +44,6 @@ impl Product {
     }
 
     /// The URL for a test of this name.
-    ///
-    /// # Panics
-    ///
-    /// When `AFTERCOMMIT_PORT_BASE` is no number.
     #[must_use]
     pub fn url(self, test: &str) -> String {
         let known = |url: xtask::Result<String>| url.expect("AFTERCOMMIT_PORT_BASE");
@@ -60,7 +56,7 @@ impl Product {
         }
     }
 
-    /// Where messages for a subscription's source are published to. Products with routes have a way straight to a queue.
+    /// The destination that reaches a subscription's source directly.
     #[must_use]
     pub fn destination(self, subscription: &Subscription) -> Destination {
         match self {
@@ -72,11 +68,7 @@ impl Product {
     }
 }
 
-/// A proxy before the RabbitMQ that all tests share, and the URL that leads through it.
-///
-/// # Panics
-///
-/// When `AFTERCOMMIT_PORT_BASE` is no number, or there is no port.
+/// A proxy for the shared RabbitMQ, and the URL through it.
 #[must_use]
 pub fn rabbitmq_by_proxy() -> (Proxy, String) {
     let url = Product::RabbitMq.url("");
@@ -94,32 +86,16 @@ fn file(test: &str) -> PathBuf {
 /// How long a publish may take on a busy server.
 const PUBLISH_WITHIN: Duration = Duration::from_secs(40);
 
-/// Connects by URL, and waits long for a busy server.
-///
-/// # Errors
-///
-/// As the product's own `connect`.
-///
-/// # Cancel safety
-///
-/// As the product's own `connect`.
+/// Connects by URL, with timeouts long enough for a busy server.
 pub async fn connect(url: &str) -> Result<Arc<dyn Broker>, BrokerError> {
     connect_with(url, PUBLISH_WITHIN).await
 }
 
-/// The same with another deadline for publishes, for those whose broker goes away now and then.
-///
-/// # Errors
-///
-/// As [`connect`].
-///
-/// # Cancel safety
-///
-/// As [`connect`].
+/// Like [`connect`], with another publish deadline.
 pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn Broker>, BrokerError> {
     match url.split(':').next() {
         Some("sqlqueue") => {
-            // The longest there is.
+            // The maximum allowed.
             let busy = Duration::from_secs(60);
             let config = aftercommit_sqlqueue::Config::new(url)?.with_busy_timeout(busy)?;
             aftercommit_sqlqueue::connect(config.with_publish_deadline(PATIENCE)?).await
@@ -140,15 +116,7 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
     }
 }
 
-/// Publishes these messages, many at a time, and waits for the answers.
-///
-/// # Panics
-///
-/// When one is not positive.
-///
-/// # Cancel safety
-///
-/// Some may have been sent.
+/// Publishes these messages concurrently and asserts that all are confirmed.
 pub async fn publish(
     publisher: &dyn Publisher,
     to: &Destination,
@@ -156,5 +124,5 @@ pub async fn publish(
 ) {
     let sends = messages.into_iter().map(|message| publisher.publish(Outgoing::new(to.clone(), message)));
     let answers: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
-    answers.into_iter().for_each(|answer| drop(answer.expect("a positive answer")));
+    answers.into_iter().for_each(|answer| drop(answer.expect("a confirmed publish")));
 }

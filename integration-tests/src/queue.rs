@@ -1,4 +1,4 @@
-//! A queue of its own on RabbitMQ, and what is published to it.
+//! A test's own queue on RabbitMQ.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -30,30 +30,14 @@ impl std::fmt::Debug for Queue {
 
 impl Queue {
     /// A queue on the server that all tests share, for a consumer of the same name.
-    ///
-    /// # Panics
-    ///
-    /// When the server is not there; the text names the command that starts it.
-    ///
-    /// # Cancel safety
-    ///
-    /// The queue may have been declared.
     pub async fn shared(name: &str) -> Self {
         Self::on(&xtask::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"), name, name).await
     }
 
     /// A queue on another server, for a consumer of this name.
-    ///
-    /// # Panics
-    ///
-    /// As [`shared`](Self::shared).
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`shared`](Self::shared).
     pub async fn on(url: &str, consumer: &str, queue: &str) -> Self {
         let config = Config::new(url).and_then(|config| config.with_connect_timeout(PATIENCE));
-        // An answer that comes late is one, too.
+        // A busy server may confirm late.
         let config = config.and_then(|config| config.with_publish_deadline(PATIENCE));
         let broker = aftercommit_rabbitmq::connect(config.expect("a RabbitMQ URL")).await;
         let broker = broker.unwrap_or_else(|error| {
@@ -77,27 +61,11 @@ impl Queue {
     }
 
     /// A publisher.
-    ///
-    /// # Panics
-    ///
-    /// When it cannot be opened.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
     pub async fn publisher(&self) -> Box<dyn Publisher> {
         self.broker.publisher().await.expect("a publisher")
     }
 
-    /// Publishes a message per id, the id as its body, and waits for all answers.
-    ///
-    /// # Panics
-    ///
-    /// When one is not positive.
-    ///
-    /// # Cancel safety
-    ///
-    /// Some may have been sent.
+    /// Publishes one message per id, with the id as its body, and asserts that all are confirmed.
     pub async fn publish<I: AsRef<str>>(&self, ids: impl IntoIterator<Item = I>) {
         let publisher = self.publisher().await;
         let sends = ids.into_iter().map(|id| {
@@ -105,7 +73,7 @@ impl Queue {
             publisher.publish(Outgoing::new(self.destination(), Message::new(id.clone()).with_id(id)))
         });
         let answers: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
-        answers.into_iter().for_each(|answer| drop(answer.expect("a positive answer")));
+        answers.into_iter().for_each(|answer| drop(answer.expect("a confirmed publish")));
     }
 
     async fn has(&self, queue: &str, wanted: RangeInclusive<u32>) {
@@ -119,48 +87,24 @@ impl Queue {
         .await;
     }
 
-    /// Waits until nothing is left to hand out. What is out to consumers is not counted: ask when none is there.
-    ///
-    /// # Panics
-    ///
-    /// When that is not so in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Waits until no message is ready. Unsettled messages are not counted, so stop the consumers first.
     pub async fn is_empty(&self) {
         self.has(&self.subscription.source, 0..=0).await;
     }
 
-    /// Waits until the dead letters are as many.
-    ///
-    /// # Panics
-    ///
-    /// When that is not so in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Waits until there are exactly `count` dead letters.
     pub async fn has_dead_letters(&self, count: u32) {
         self.has(&self.broker.dead_letter(&self.subscription).routing_key, count..=count).await;
     }
 
-    /// Waits until there is a dead letter, or a copy of it beside it, as one is left by a process that dies between its
-    /// confirmation and that of the original.
-    ///
-    /// # Panics
-    ///
-    /// When that is not so in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
+    /// Waits for one dead letter, or two copies of it: a process may die between publishing it and acknowledging the
+    /// original.
     pub async fn has_a_dead_letter_or_two(&self) {
         self.has(&self.broker.dead_letter(&self.subscription).routing_key, 1..=2).await;
     }
 }
 
-/// How many messages a queue has to hand out, asked over a connection of its own.
+/// The number of ready messages, read over a separate connection.
 async fn depth(url: &str, queue: &str) -> lapin::Result<u32> {
     let connection = Connection::connect(url, ConnectionProperties::default()).await?;
     let channel = connection.create_channel().await?;

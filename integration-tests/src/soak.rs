@@ -1,11 +1,11 @@
 //! Minutes of random kills and outages under load.
 //!
-//! A publisher publishes to a product what consumer processes handle, each behind a proxy before the broker and one before
-//! PostgreSQL. All the while processes are killed and frozen, connections cut, servers restarted and killed. In the end
-//! everything is drained, and every published id has exactly one effect or is a dead letter. What the product promises
-//! besides is in a file of its own: `rabbitmq.rs`, `kafka.rs`, `pulsar.rs`.
+//! Consumer processes handle a stream of messages, through one proxy to the broker and another to PostgreSQL. Meanwhile
+//! processes are killed and frozen, connections cut, and servers restarted and killed. After draining, every published
+//! id must have exactly one effect or be a dead letter. `rabbitmq.rs`, `kafka.rs` and `pulsar.rs` add each broker's own
+//! guarantees.
 //!
-//! The seed determines what is done in which order, not what the machine makes of it.
+//! The seed determines the sequence of faults, but not their timing relative to the consumers.
 
 mod chaos;
 pub mod consumer;
@@ -38,10 +38,10 @@ use world::World;
 
 /// The consumer's name.
 const CONSUMER: &str = "soak";
-/// Faults that take a minute are for those who have so much time.
+/// Only soaks of at least this length include faults that take a minute.
 const LONG: Duration = Duration::from_secs(120);
 
-/// What can be soaked.
+/// The brokers that the soak supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
     /// Queues with an acknowledgement for each message.
@@ -53,7 +53,7 @@ pub enum Product {
 }
 
 impl Product {
-    /// All there are.
+    /// All brokers.
     pub const ALL: [Self; 3] = [Self::RabbitMq, Self::Kafka, Self::Pulsar];
 
     /// Its name on a command line.
@@ -75,16 +75,16 @@ impl Product {
     }
 }
 
-/// What a soak does.
+/// The parameters of a soak.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The product whose messages are consumed.
+    /// The broker to consume from.
     pub product: Product,
-    /// How long faults go on, at least until there was one of each kind; starting and draining come on top.
+    /// The minimum duration of the faults, excluding start and drain. They also continue until each kind has occurred.
     pub faults: Duration,
-    /// How many messages are published at least, or orders made, if that takes longer.
+    /// The minimum number of messages or orders.
     pub messages: usize,
-    /// Determines the faults, and settings that a product is tried with in turn.
+    /// Determines the faults and some broker settings.
     pub seed: u64,
     /// The program whose modes are the processes: `consumer` and `service`.
     pub program: PathBuf,
@@ -97,15 +97,7 @@ impl Plan {
     }
 }
 
-/// Runs a soak to its end.
-///
-/// # Panics
-///
-/// When a promise was broken, or a server cannot be started.
-///
-/// # Cancel safety
-///
-/// Dropping the future ends the servers and the processes.
+/// Runs a soak, and panics if a guarantee is violated.
 pub async fn run(plan: Plan) {
     println!("soak: {}, seed {}, faults for {:?}", plan.product.name(), plan.seed, plan.faults);
     let world = Arc::new(World::start(plan.product.start(&plan)).await);
@@ -115,11 +107,11 @@ pub async fn run(plan: Plan) {
 
     let mut watching = tokio::spawn(watch(Arc::clone(&world), unwatched.clone()));
     let publishing = tokio::spawn(load::publish(Arc::clone(&load), Arc::clone(&world), stop.clone()));
-    let (weather, servers) = (world.subject.weather(), Arc::clone(&world.servers));
-    let chaos = Chaos::new(plan.seed, weather, servers, Arc::clone(&fleet), stop.clone());
+    let (schedule, servers) = (world.subject.schedule(), Arc::clone(&world.servers));
+    let chaos = Chaos::new(plan.seed, schedule, servers, Arc::clone(&fleet), stop.clone());
     let is_enough = || async {
         if publishing.is_finished() {
-            // Nobody told it to end: it says below why it did.
+            // The publisher has failed; awaiting it below reports why.
             stop.cancel();
         }
         let applied = world.applied().await;
@@ -129,13 +121,13 @@ pub async fn run(plan: Plan) {
         load.published() >= plan.messages
     };
     tokio::select! {
-        () = chaos.rages(plan.faults, is_enough) => {}
+        () = chaos.inject(plan.faults, is_enough) => {}
         seen = &mut watching => panic!("the watcher ended: {seen:?}"),
     }
     publishing.await.expect("publishing goes on until all is confirmed");
     println!("soak: faults end ({chaos}), {} published; draining", load.published());
     tokio::select! {
-        () = verdict::holds(&world, &fleet, &load) => {}
+        () = verdict::check(&world, &fleet, &load) => {}
         seen = &mut watching => panic!("the watcher ended: {seen:?}"),
     }
     unwatched.cancel();

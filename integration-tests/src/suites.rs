@@ -1,4 +1,4 @@
-//! The suites that take a product and a database. They are compiled here: once, and not again for each product.
+//! The suites that combine a broker and a database, compiled here once instead of for each broker.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub fn trials(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn Brok
     trials
 }
 
-/// The relay suite on SQLite, if asked for with an outbox that breaks a promise.
+/// The relay suite on SQLite, optionally with an outbox that violates a guarantee.
 #[must_use]
 pub fn relay_on_sqlite(broker: &Arc<dyn BrokerFixture>, broken: Option<Broken>) -> Vec<Trial> {
     let sqlite = database::sqlite::outbox::Fixture(std::env::temp_dir());

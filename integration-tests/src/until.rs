@@ -8,15 +8,7 @@ use tokio::time::Instant;
 /// How long anything may take before a test fails.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Asks again and again until the answer is `Ok`; after `limit` the last `Err` is the panic's text.
-///
-/// # Panics
-///
-/// When the limit has passed.
-///
-/// # Cancel safety
-///
-/// As that of `ask`.
+/// Polls `ask` until it returns `Ok`. After `limit`, panics with the last error.
 pub async fn until<T, F: Future<Output = Result<T, String>>>(
     what: &str,
     limit: Duration,
@@ -33,15 +25,7 @@ pub async fn until<T, F: Future<Output = Result<T, String>>>(
     }
 }
 
-/// As [`until`], for a plain yes or no.
-///
-/// # Panics
-///
-/// When the limit has passed.
-///
-/// # Cancel safety
-///
-/// Cancel safe.
+/// Like [`until`], for a boolean condition.
 pub async fn until_true(what: &str, limit: Duration, mut ask: impl FnMut() -> bool) {
     until(what, limit, || std::future::ready(if ask() { Ok(()) } else { Err("no".to_owned()) })).await;
 }

@@ -1,6 +1,7 @@
-//! A real consumer that dies of one of its messages: a test starts it, and starts it again.
+//! A consumer that aborts on one of its messages, for a test to restart.
 //!
-//! `fatal BROKER-URL SOURCE POSTGRES-URL SCHEMA`. It says `parked CLASS` for each dead letter and never ends by itself.
+//! `fatal BROKER-URL SOURCE POSTGRES-URL SCHEMA`. It prints `parked CLASS` for each dead letter and never exits
+//! normally.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -30,7 +31,7 @@ async fn main() {
         .lanes(4)
         .max_batch(5)
         .on_parked(|parked| {
-            // Written at once, since this process may die of the next message.
+            // Flush, because the next message may abort this process.
             let mut out = std::io::stdout().lock();
             writeln!(out, "parked {}", parked.class).and_then(|()| out.flush()).unwrap();
         });

@@ -1,7 +1,7 @@
-//! A real relay that is killed or frozen at a step: a test starts it, and others after it.
+//! A relay that kills or freezes itself at a given step.
 //!
-//! `mortal POSTGRES-URL SCHEMA BROKER-URL killed|frozen STEP`. Frozen, it goes on when it gets a SIGCONT, finishes what it
-//! holds and ends well. `mortal POSTGRES-URL SCHEMA BROKER-URL` is at work until somebody ends it.
+//! `mortal POSTGRES-URL SCHEMA BROKER-URL [killed|frozen STEP]`. A frozen relay resumes on SIGCONT, finishes its batch
+//! and exits successfully. Without a step it runs until it is killed.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -18,7 +18,7 @@ use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_integration_tests::{mortal, products};
 use rustix::process::{Signal, getpid, kill_process};
 
-/// The first claim, its second publish while the others are under way, or its mark.
+/// The step is the first claim, its second publish (with others in flight), or its status update.
 fn at(step: &str, fault: Fault) -> Script {
     let (seam, side, nth) = match step {
         "claimed" => (Seam::Claim, Side::After, 0),
@@ -45,14 +45,14 @@ async fn main() {
     let outbox = FaultyOutbox::new(Database::existing(postgres, schema).inbox().outbox(), script.clone());
     let (relay, broker) = (mortal::relay(outbox), Arc::new(broker));
     if end.is_empty() {
-        // As often as by default: it is looked at what that costs.
+        // The default interval, because the test measures the cost of polling.
         let running = relay.poll_every(Duration::from_millis(250)).start(broker).await.unwrap();
         return running.ended().await.unwrap();
     }
     let running = relay.start(broker).await.unwrap();
     if is_killed {
         script.crashed().await;
-        // As the kernel's OOM killer does: nothing is flushed, closed or said.
+        // Like the OOM killer: nothing is flushed, closed or logged.
         kill_process(getpid(), Signal::KILL).unwrap();
     }
     script.delayed().await;

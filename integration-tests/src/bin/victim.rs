@@ -1,6 +1,6 @@
-//! A real consumer, RabbitMQ into PostgreSQL, that is killed at a seam: a test starts it, and starts it again.
+//! A consumer from RabbitMQ into PostgreSQL that kills itself at a seam, for a test to restart.
 //!
-//! `victim AMQP-URL QUEUE POSTGRES-URL SCHEMA SEAM`, with a seam of [`seam`] or `none`. It never ends by itself.
+//! `victim AMQP-URL QUEUE POSTGRES-URL SCHEMA SEAM`, with a seam of [`seam`] or `none`. It never exits normally.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -20,7 +20,7 @@ use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-/// The points at which it can be killed; the second claim and so on, so that something was done before.
+/// The crash points. Most use the second occurrence, so that some work precedes the crash.
 fn seam(name: &str) -> Script {
     let (seam, side) = match name {
         "none" => return Script::record(),
@@ -57,7 +57,7 @@ async fn main() {
         _ = script.crashed() => {}
         ended = running.ended() => panic!("the consumer ended: {ended:?}"),
     }
-    // As the kernel's OOM killer does: nothing is flushed, closed or said.
+    // Like the OOM killer: nothing is flushed, closed or logged.
     rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL).unwrap();
     std::future::pending::<()>().await;
 }

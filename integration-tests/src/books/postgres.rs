@@ -1,4 +1,4 @@
-//! PostgreSQL: a schema for each trial on the server that all tests share.
+//! PostgreSQL, with a schema for each test.
 
 use std::str::FromStr as _;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use aftercommit_sql::{PgInbox, PgInboxOptions};
 use async_trait::async_trait;
 use tokio::sync::Mutex;
 
-/// The shared server (`AFTERCOMMIT_POSTGRES_URL`, or the one of `cargo xtask services up`), with a
-/// new schema for each trial, dropped at its end.
+/// The shared server, with a new schema for each test that is dropped at its end.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PostgresBooks;
 
@@ -54,7 +53,7 @@ struct PgLedger {
 
 impl PgLedger {
     fn pool(&self) -> PgPool {
-        // Handlers find their own tables by the schema.
+        // Handlers use unqualified table names.
         let server = self.server.clone().options([("search_path", self.schema.as_str())]);
         PgPoolOptions::new().max_connections(6).connect_lazy_with(server)
     }
@@ -67,7 +66,7 @@ impl PgLedger {
 #[async_trait]
 impl Ledger<PgInbox> for PgLedger {
     async fn store(&self) -> Result<PgInbox, BoxError> {
-        // Some handlers wait until a whole story has happened around them, and others wait for a slow commit.
+        // Some handlers block for a whole scenario, and others wait for a slow commit.
         let options = PgInboxOptions::default()
             .schema(self.schema.clone())?
             .idle_in_transaction_timeout(Duration::from_secs(600))?

@@ -1,4 +1,4 @@
-//! SQLite: a file for each trial.
+//! SQLite, with a file for each test.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use aftercommit_sql::sqlx::{self, ConnectOptions as _};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use async_trait::async_trait;
 
-/// A new file for each trial, removed at its end.
+/// A new file for each test, removed at its end.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SqliteBooks;
 
@@ -57,7 +57,7 @@ impl SqliteLedger {
 #[async_trait]
 impl Ledger<SqliteInbox> for SqliteLedger {
     async fn store(&self) -> Result<SqliteInbox, BoxError> {
-        // A slow commit of another instance is no conflict.
+        // Another instance's slow commit must not count as a conflict.
         let options = SqliteInboxOptions::default().busy_timeout(Duration::from_secs(60));
         Ok(SqliteInbox::open(self.file(), options).await?)
     }
@@ -72,7 +72,7 @@ impl Ledger<SqliteInbox> for SqliteLedger {
         Ok(())
     }
 
-    /// A conflict that SQLite answers by rolling the transaction back.
+    /// Causes a conflict that makes SQLite roll back the transaction.
     async fn stumble(&self, db: &mut SqliteConnection) -> Result<(), Failure> {
         sqlx::raw_sql("INSERT OR ROLLBACK INTO taken VALUES (1)").execute(db).await?;
         Ok(())

@@ -1,4 +1,4 @@
-//! The consumer process, and what it says about itself.
+//! The consumer process and its status report.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -21,26 +21,26 @@ use crate::products;
 pub(super) const LANES: u64 = 4;
 pub(super) const PREFETCH: u16 = 100;
 
-/// The subscription to a source, for a consumer of the same name. One spent attempt would make a dead letter.
+/// The subscription to a source, for a consumer of the same name. A single failed attempt dead-letters a message.
 pub(super) fn subscription(name: &str) -> Subscription {
     let subscription = Subscription::new(name, name).expect("plain names");
     let retry = RetryPolicy::new([]).expect("no delay that is wrong");
     subscription.with_retry(retry).with_prefetch(PREFETCH).expect("not zero")
 }
 
-/// How the consumer is, since its start.
+/// The consumer's state, and its counts since it started.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Status {
     /// Handlers that were called.
     pub(super) begun: u64,
-    /// Deliveries that were settled in whichever way, or lost.
+    /// Deliveries that were settled or lost.
     pub(super) gone: u64,
-    /// Messages that were given back, sent to a tier or parked.
+    /// Messages that were retried or dead-lettered.
     pub(super) failed: u64,
     /// The parts that keep it from being ready.
     pub(super) not_ready: Vec<String>,
     pub(super) alive: bool,
-    /// What this process has used of a processor.
+    /// The process's CPU time.
     pub(super) cpu: Duration,
 }
 
@@ -50,16 +50,8 @@ impl Status {
     }
 }
 
-/// Consumes until its input ends: `DATABASE-URL SCHEMA BROKER-URL NAME`. It answers each line with how it is, as JSON. `RUST_LOG`
-/// says what is logged, errors by default.
-///
-/// # Panics
-///
-/// When the arguments are wrong, or it cannot start.
-///
-/// # Cancel safety
-///
-/// Dropping the future begins a graceful shutdown.
+/// Consumes until its input closes, and answers each input line with its status as JSON. The arguments are
+/// `DATABASE-URL SCHEMA BROKER-URL NAME`. `RUST_LOG` sets the log filter, which defaults to errors.
 pub async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, name] = args else { panic!("four arguments, not {args:?}") };
     let logged = EnvFilter::from_default_env();

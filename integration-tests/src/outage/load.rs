@@ -1,4 +1,4 @@
-//! What is published, at a steady pace.
+//! Publishes at a steady rate.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Load {
         Self { publisher, to, published: AtomicUsize::new(0), stop: CancellationToken::new() }
     }
 
-    /// Publishes until told to stop; what was begun is finished.
+    /// Publishes until stopped, finishing the current batch.
     pub(super) async fn publish(&self) {
         let mut every = interval(EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,4 +1,4 @@
-//! The consumer process from outside.
+//! The parent's handle of the consumer process.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::consumer::Status;
 use crate::until::PATIENCE;
 
-/// Asking costs the consumer something, too.
+/// Each status request costs the consumer CPU time.
 const EVERY: Duration = Duration::from_millis(200);
 
 pub(super) struct Process {
@@ -34,14 +34,14 @@ impl Process {
         Self { child, asks, answers: BufReader::new(answers).lines() }
     }
 
-    /// How it is, in a moment. Whatever happens, it lives and no message fails.
-    pub(super) async fn look(&mut self) -> Status {
+    /// Waits briefly and requests the status. Asserts that the consumer is alive and that no message has failed.
+    pub(super) async fn status(&mut self) -> Status {
         sleep(EVERY).await;
         self.asks.write_all(b"\n").await.expect("the consumer has not ended");
         let answer = timeout(PATIENCE, self.answers.next_line()).await.expect("an answer");
         let answer = answer.expect("a pipe").expect("the consumer has not ended");
         let status: Status = serde_json::from_str(&answer).expect("a status");
-        assert!(status.alive, "it wants to be restarted: {status:?}");
+        assert!(status.alive, "the consumer is not alive: {status:?}");
         assert!(status.failed == 0, "messages fail: {status:?}");
         status
     }
@@ -49,7 +49,7 @@ impl Process {
     pub(super) async fn until(&mut self, what: &str, is_so: impl Fn(&Status) -> bool) -> Status {
         let end = Instant::now() + PATIENCE;
         loop {
-            let status = self.look().await;
+            let status = self.status().await;
             if is_so(&status) {
                 return status;
             }
@@ -57,7 +57,7 @@ impl Process {
         }
     }
 
-    /// Ends its input and waits for its good end.
+    /// Closes its input and asserts that it exits successfully.
     pub(super) async fn stop(self) {
         let Self { mut child, asks, answers } = self;
         drop(asks);

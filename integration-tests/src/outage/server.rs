@@ -1,4 +1,4 @@
-//! The database that goes away, and what its clients meet meanwhile.
+//! The database server and the phases of its outage.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -8,22 +8,22 @@ use xtask::services::postgres;
 use crate::database::Database;
 use crate::node::{self, Private};
 
-/// What a client meets that wants a connection.
+/// How a connection attempt fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Door {
-    /// The server is dead. Something before it, such as a load balancer, takes connections and drops them.
+pub(super) enum Phase {
+    /// The server is down, and something like a load balancer accepts connections and drops them.
     Dropped,
-    /// Nobody listens any more.
+    /// The port is closed.
     Refused,
-    /// The server runs again, and takes no connections yet.
+    /// The server is running again but rejects connections.
     Denied,
 }
 
-impl Door {
-    /// In the order in which an outage has them.
+impl Phase {
+    /// The phases in order.
     pub(super) const ALL: [Self; 3] = [Self::Dropped, Self::Refused, Self::Denied];
 
-    /// Whether [`Server::tries`] sees who comes.
+    /// Whether [`Server::tries`] counts connection attempts in this phase.
     pub(super) fn is_watched(self) -> bool {
         self != Self::Refused
     }
@@ -32,7 +32,7 @@ impl Door {
 pub(super) struct Server {
     node: Private<postgres::Node>,
     proxy: Proxy,
-    /// Directly, for looking.
+    /// Bypasses the proxy, for assertions.
     pub(super) db: Database,
 }
 
@@ -44,7 +44,7 @@ impl Server {
         Self { node, proxy, db }
     }
 
-    /// As the consumer reaches it: through the proxy.
+    /// The consumer's URL, through the proxy.
     pub(super) fn url(&self) -> String {
         self.db.with(|server| server.port(self.proxy.addr().port())).url()
     }
@@ -54,16 +54,15 @@ impl Server {
         self.proxy.counts().connections
     }
 
-    /// As a power cut.
     pub(super) async fn kill(&self) {
         self.node.does(|node| node.kill()).await;
     }
 
-    pub(super) async fn shows(&self, door: Door) {
-        match door {
-            Door::Dropped => {}
-            Door::Refused => self.proxy.refuse(),
-            Door::Denied => {
+    pub(super) async fn enter(&self, phase: Phase) {
+        match phase {
+            Phase::Dropped => {}
+            Phase::Refused => self.proxy.refuse(),
+            Phase::Denied => {
                 self.node.does(|node| node.start_again()).await;
                 self.takes_connections(false).await;
                 self.proxy.accept().expect("the port is still ours");
@@ -71,13 +70,13 @@ impl Server {
         }
     }
 
-    pub(super) async fn is_back(&self) {
+    pub(super) async fn recover(&self) {
         self.takes_connections(true).await;
     }
 
     async fn takes_connections(&self, yes: bool) {
-        // From next door, since one's own database cannot be closed.
-        let next_door = self.db.with(|server| server.database("postgres"));
-        next_door.run(&format!("ALTER DATABASE aftercommit ALLOW_CONNECTIONS {yes}")).await;
+        // A session cannot disallow connections to its own database.
+        let admin = self.db.with(|server| server.database("postgres"));
+        admin.run(&format!("ALTER DATABASE aftercommit ALLOW_CONNECTIONS {yes}")).await;
     }
 }

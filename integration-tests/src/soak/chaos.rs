@@ -1,4 +1,4 @@
-//! What is done to processes, connections and servers.
+//! Injects faults into processes, connections and servers.
 
 use std::fmt;
 use std::ops::Range;
@@ -16,16 +16,16 @@ use xtask::services::postgres::Shutdown;
 
 use super::fleet::Fleet;
 use super::servers::Servers;
-use super::subject::Weather;
+use super::subject::FaultSchedule;
 
-/// One thing that goes wrong, or changes.
+/// A fault or a topology change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Kill,
     Freeze,
-    /// A process is frozen for longer than it may hold anything.
-    Standstill,
-    /// The guest among the consumers leaves in good order, or comes.
+    /// A process is frozen for longer than any lease.
+    LongFreeze,
+    /// The optional consumer shuts down gracefully, or starts.
     Guest,
     CutBroker,
     CutPostgres,
@@ -35,11 +35,11 @@ pub(super) enum Fault {
     KillPostgres,
     StopBroker,
     KillBroker,
-    /// The broker moves a topic away and back: all its producers and consumers are sent off.
+    /// The broker unloads the topic, which disconnects its producers and consumers.
     Unload,
-    /// The broker is away for longer than any deadline.
+    /// The broker is down for longer than any deadline.
     Outage,
-    /// The topic has one more partition: keys move.
+    /// A partition is added, which moves keys.
     Partition,
 }
 
@@ -47,32 +47,32 @@ const KINDS: usize = 13;
 
 /// How long an [`Outage`](Fault::Outage) takes.
 const OUTAGE: Duration = Duration::from_secs(60);
-/// How long a [`Standstill`](Fault::Standstill) takes.
-pub(super) const STANDSTILL: Duration = Duration::from_secs(15);
-/// From one sign of life to the next.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(3);
+/// How long a [`LongFreeze`](Fault::Standstill) takes.
+pub(super) const LONG_FREEZE: Duration = Duration::from_secs(15);
+/// The interval between progress reports.
+const REPORT_EVERY: Duration = Duration::from_secs(3);
 
-/// All but those that only look.
+/// Terminates all sessions except the soak's own.
 const END_BACKENDS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
     WHERE backend_type = 'client backend' AND application_name <> 'outside' AND pid <> pg_backend_pid()";
 
 impl Fault {
-    /// Restarts of a server are of one kind, however it ended.
+    /// All restarts of a server count as one kind.
     const fn kind(self) -> (usize, &'static str) {
         match self {
             Self::Kill => (0, "kills"),
             Self::Freeze => (1, "freezes"),
-            Self::Guest => (2, "comings and goings"),
+            Self::Guest => (2, "joins and leaves"),
             Self::CutBroker => (3, "cut from the broker"),
             Self::CutPostgres => (4, "cut from PostgreSQL"),
             Self::EndBackends => (5, "ended backends"),
-            Self::Silence => (6, "silences"),
+            Self::Silence => (6, "network stalls"),
             Self::StopPostgres(_) | Self::KillPostgres => (7, "PostgreSQL restarts"),
             Self::StopBroker | Self::KillBroker => (8, "broker restarts"),
             Self::Unload => (9, "unloaded topics"),
             Self::Outage => (10, "outages"),
             Self::Partition => (11, "added partitions"),
-            Self::Standstill => (12, "standstills"),
+            Self::LongFreeze => (12, "long freezes"),
         }
     }
 }
@@ -80,7 +80,7 @@ impl Fault {
 #[derive(Clone)]
 pub(super) struct Chaos {
     seed: u64,
-    weather: Weather,
+    schedule: FaultSchedule,
     servers: Arc<Servers>,
     fleet: Arc<Fleet>,
     stop: CancellationToken,
@@ -90,29 +90,28 @@ pub(super) struct Chaos {
 impl Chaos {
     pub(super) fn new(
         seed: u64,
-        weather: Weather,
+        schedule: FaultSchedule,
         servers: Arc<Servers>,
         fleet: Arc<Fleet>,
         stop: CancellationToken,
     ) -> Self {
-        Self { seed, weather, servers, fleet, stop, done: Arc::default() }
+        Self { seed, schedule, servers, fleet, stop, done: Arc::default() }
     }
 
-    /// Lets things go wrong for at least this time, until each kind of fault was there and `is_enough`, which is asked every
-    /// 3 s.
-    pub(super) async fn rages<F: Future<Output = bool>>(
+    /// Injects faults for at least `time`, until each kind has occurred and `is_enough`, which is polled every 3 s.
+    pub(super) async fn inject<F: Future<Output = bool>>(
         &self,
         time: Duration,
         mut is_enough: impl FnMut() -> F,
     ) {
         let tracks = [tokio::spawn(self.clone().small()), tokio::spawn(self.clone().large())];
         let end = Instant::now() + time;
-        let mut every = interval(SIGN_OF_LIFE);
+        let mut every = interval(REPORT_EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
             let is_over = is_enough().await && Instant::now() >= end && self.has_done_everything();
-            // Nobody told a track to end: it says below why it did.
+            // A track ends early only by panicking, which the await below reports.
             if is_over || tracks.iter().any(JoinHandle::is_finished) {
                 break;
             }
@@ -124,23 +123,23 @@ impl Chaos {
     }
 
     async fn small(self) {
-        let (deck, pauses) = (self.weather.small, self.weather.pauses.clone());
+        let (deck, pauses) = (self.schedule.small, self.schedule.pauses.clone());
         let rng = StdRng::seed_from_u64(self.seed);
-        self.deals(deck, pauses, rng).await;
+        self.run_track(deck, pauses, rng).await;
     }
 
     async fn large(self) {
-        let (deck, calm) = (self.weather.large, self.weather.calm.clone());
+        let (deck, calm) = (self.schedule.large, self.schedule.calm.clone());
         let rng = StdRng::seed_from_u64(self.seed.wrapping_add(1));
-        self.deals(deck, calm, rng).await;
+        self.run_track(deck, calm, rng).await;
     }
 
-    /// Each fault of the deck in a random order, again and again.
-    async fn deals(self, whole: &[Fault], pause: Range<u64>, mut rng: StdRng) {
+    /// Injects the faults of `whole` repeatedly, shuffled each time.
+    async fn run_track(self, whole: &[Fault], pause: Range<u64>, mut rng: StdRng) {
         let mut deck = Vec::new();
         while self.waits(rng.random_range(pause.clone())).await {
             if deck.is_empty() {
-                // It takes so long, or cannot be undone, so that once is enough.
+                // These are slow or irreversible, so they happen only once.
                 let is_single = |fault: Fault| matches!(fault, Fault::Outage | Fault::Partition);
                 let again = |fault: &&Fault| !is_single(**fault) || !self.was_done(**fault);
                 deck.extend(whole.iter().filter(again));
@@ -149,7 +148,7 @@ impl Chaos {
             let fault = deck.pop().expect("it was filled");
             self.does(fault, &mut rng).await;
             self.done[fault.kind().0].fetch_add(1, Ordering::SeqCst);
-            self.fleet.look().await;
+            self.fleet.check_running().await;
         }
     }
 
@@ -157,7 +156,7 @@ impl Chaos {
         self.done[fault.kind().0].load(Ordering::SeqCst) > 0
     }
 
-    /// `false`: it is over.
+    /// Returns `false` once the soak is stopping.
     async fn waits(&self, milliseconds: u64) -> bool {
         self.stop.run_until_cancelled(sleep(Duration::from_millis(milliseconds))).await.is_some()
     }
@@ -165,16 +164,16 @@ impl Chaos {
     async fn does(&self, fault: Fault, rng: &mut StdRng) {
         // Drawn for every fault, so that the same seed means the same times.
         let number = rng.random_range(0..self.fleet.len());
-        let frozen = Duration::from_millis(rng.random_range(self.weather.frozen.clone()));
+        let frozen = Duration::from_millis(rng.random_range(self.schedule.frozen.clone()));
         let away = Duration::from_millis(rng.random_range(0..3000));
         let (broker, postgres) = (&self.servers.broker, &self.servers.postgres);
         match fault {
             Fault::Kill => self.fleet.kill(number).await,
             Fault::Freeze => self.fleet.freeze(number, frozen).await,
-            Fault::Standstill => self.fleet.freeze(number, STANDSTILL).await,
+            Fault::LongFreeze => self.fleet.freeze(number, LONG_FREEZE).await,
             Fault::Guest => self.fleet.guest().await,
             Fault::CutBroker => broker.proxies().iter().for_each(|proxy| proxy.cut()),
-            Fault::CutPostgres => self.servers.before_postgres.cut(),
+            Fault::CutPostgres => self.servers.postgres_proxy.cut(),
             Fault::EndBackends => self.end_backends().await,
             Fault::Silence => self.silence(frozen / 2).await,
             Fault::StopPostgres(how) => postgres.does(move |node| node.stop(how)).await,
@@ -204,13 +203,13 @@ impl Chaos {
 
     async fn end_backends(&self) {
         let node = self.servers.postgres.clone();
-        // Refused while the server is away, which is as good.
+        // This fails harmlessly while the server is down.
         let _ = tokio::task::spawn_blocking(move || node.sql(END_BACKENDS)).await;
     }
 
     async fn silence(&self, time: Duration) {
         let mut proxies = self.servers.broker.proxies();
-        proxies.push(&self.servers.before_postgres);
+        proxies.push(&self.servers.postgres_proxy);
         proxies.iter().for_each(|proxy| proxy.blackhole());
         sleep(time).await;
         for proxy in proxies {
@@ -219,10 +218,10 @@ impl Chaos {
         }
     }
 
-    /// The kinds that there are here, and how often each was.
+    /// The kinds of fault in this soak, and how often each has occurred.
     fn counts(&self) -> impl Iterator<Item = (&'static str, usize)> {
         let mut kinds: Vec<_> =
-            self.weather.small.iter().chain(self.weather.large).map(|fault| fault.kind()).collect();
+            self.schedule.small.iter().chain(self.schedule.large).map(|fault| fault.kind()).collect();
         kinds.sort_unstable();
         kinds.dedup();
         kinds.into_iter().map(|(kind, name)| (name, self.done[kind].load(Ordering::SeqCst)))

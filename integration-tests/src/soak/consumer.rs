@@ -13,19 +13,10 @@ use super::process;
 use crate::database::{Database, effect};
 use crate::products::connect_with;
 
-/// How long a publish may take here: the broker is often away, and one without an answer is made again.
+/// The publish deadline. It is short because the broker is often down, and publishes that time out are retried.
 pub(super) const PUBLISH_WITHIN: Duration = Duration::from_secs(10);
 
-/// Consumes until SIGTERM: `DATABASE-URL SCHEMA BROKER-URL CONSUMER SOURCE`. `RUST_LOG` says what is
-/// logged instead of warnings.
-///
-/// # Panics
-///
-/// When the arguments are wrong.
-///
-/// # Cancel safety
-///
-/// Dropping the future begins a graceful shutdown.
+/// Consumes until SIGTERM. The arguments are `DATABASE-URL SCHEMA BROKER-URL CONSUMER SOURCE`.
 pub async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, consumer, source] = args else { panic!("five arguments, not {args:?}") };
     let db = Database::existing(database, schema);
@@ -34,7 +25,7 @@ pub async fn main(args: &[String]) -> ExitCode {
     process::runs(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }
 
-/// Starts a consumer that bears what is done to it.
+/// Starts a consumer that is configured to survive the faults.
 pub(super) async fn start(
     db: &Database,
     url: &str,
@@ -43,13 +34,13 @@ pub(super) async fn start(
 ) -> Result<Running, ConsumerError> {
     let broker = connect_with(url, PUBLISH_WITHIN).await?;
     let inbox = inbox(db)?;
-    // Many, because a process that was frozen in its handler has failed.
+    // Many retries, because being frozen in the handler spends an attempt.
     let retry = RetryPolicy::new(vec![Duration::from_millis(200); 50])?.blocking_keys();
     let consumer = Consumer::new(inbox, handler).lanes(3).max_batch(20);
     consumer.start(broker, subscription.clone().with_retry(retry)).await
 }
 
-/// An inbox, or the outbox beside it, where frozen processes lose their claims soon.
+/// An inbox with a short idle timeout, so that frozen processes soon lose their claims.
 pub(super) fn inbox(db: &Database) -> Result<PgInbox, ConfigError> {
     let options = db.options().idle_in_transaction_timeout(Duration::from_secs(2))?;
     Ok(PgInbox::with_options(db.impatient_pool(5), options))
@@ -66,10 +57,10 @@ fn handler() -> impl Handler<PgInbox> {
                 }
                 Kind::Flaky | Kind::Plain | Kind::Broken => {}
             }
-            // Who had it and where it lay: the evidence when a key's messages are not in order.
+            // The process and the position help to explain ordering violations.
             let position = message.origin.position.as_deref().unwrap_or_default();
             effect(db, id, &format!("{} {position}", std::process::id())).await?;
-            // Time to be killed and frozen in, inside the transaction.
+            // Widens the window for a kill or freeze inside the transaction.
             sqlx::query("SELECT pg_sleep(0.001)").execute(db).await?;
             Ok(Handled::Applied)
         })

@@ -1,4 +1,4 @@
-//! The processes: started, hurt, started again.
+//! Starts, kills, freezes and restarts the child processes.
 
 use std::fs::File;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::processor::used_by;
 
-/// For a graceful end, whatever the servers do.
+/// The timeout of a graceful shutdown, even while servers are down.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Fleet {
@@ -21,7 +21,7 @@ pub(super) struct Fleet {
     logs: PathBuf,
 }
 
-/// What a process is called, and what the program is told.
+/// A process's name and arguments.
 #[derive(Clone, Debug)]
 pub(super) struct Role {
     pub(super) name: String,
@@ -33,7 +33,7 @@ struct Slot {
     command: Vec<String>,
     program: PathBuf,
     log: PathBuf,
-    /// `None` while the guest is away.
+    /// `None` while it is stopped.
     child: Option<Child>,
 }
 
@@ -55,24 +55,24 @@ impl Fleet {
     /// Kills a process and starts its successor.
     pub(super) async fn kill(&self, number: usize) {
         let mut slot = self.slots[number].lock().await;
-        slot.look();
+        slot.check_running();
         let Some(child) = &mut slot.child else { return };
         child.kill().await.expect("a child of ours");
         slot.start_again();
     }
 
-    /// Asks the last process to stop, or starts it when it is away.
+    /// Stops the last process gracefully, or starts it if it is stopped.
     pub(super) async fn guest(&self) {
         let mut slot = self.slots.last().expect("a guest").lock().await;
         if slot.child.is_none() {
             return slot.start_again();
         }
-        // How it ends depends on which servers are there to say goodbye to; that it ends does not.
+        // It must exit, but its status depends on which servers are available.
         slot.stop().await;
         slot.child = None;
     }
 
-    /// Freezes a process for a while. It is not waited for by others that are to be hurt.
+    /// Freezes a process for a while, without blocking faults in other processes.
     pub(super) async fn freeze(&self, number: usize, time: Duration) {
         let slot = self.slots[number].lock().await;
         if slot.signal(Signal::STOP) {
@@ -81,7 +81,7 @@ impl Fleet {
         }
     }
 
-    /// The time of a processor that those with this word in their names have used.
+    /// The total CPU time of the processes whose names contain `word`.
     pub(super) async fn used(&self, word: &str) -> Duration {
         let mut used = Duration::ZERO;
         for slot in &self.slots {
@@ -93,21 +93,21 @@ impl Fleet {
         used
     }
 
-    /// Looks whether one has ended by itself.
-    pub(super) async fn look(&self) {
+    /// Panics if a process has exited unexpectedly.
+    pub(super) async fn check_running(&self) {
         for slot in &self.slots {
-            // One that is being hurt is looked after by who does it.
+            // A locked slot is checked by the fault that holds it.
             let Ok(mut slot) = slot.try_lock() else { continue };
-            slot.look();
+            slot.check_running();
         }
     }
 
-    /// Asks all to stop; each must end well.
+    /// Stops all processes, and asserts that each exits successfully.
     pub(super) async fn stop(&self) {
         self.stop_some(0..self.len()).await;
     }
 
-    /// Asks some to stop; each must end well, and does not come back.
+    /// Stops these processes permanently, and asserts that each exits successfully.
     pub(super) async fn stop_some(&self, numbers: Range<usize>) {
         for slot in &self.slots[numbers] {
             let mut slot = slot.lock().await;
@@ -124,18 +124,18 @@ impl Fleet {
         &self.logs
     }
 
-    /// Nobody needs them after a success.
+    /// Removes the logs after a successful run.
     pub(super) fn forget_logs(&self) {
-        // What stays is a few files in the temporary folder.
+        // A failure only leaves a few temporary files.
         let _ = std::fs::remove_dir_all(&self.logs);
     }
 }
 
 impl Slot {
-    fn look(&mut self) {
+    fn check_running(&mut self) {
         let Some(child) = &mut self.child else { return };
         let Some(status) = child.try_wait().expect("a child of ours") else { return };
-        panic!("{} ended by itself: {status}\n{}", self.name, self.tail());
+        panic!("{} exited unexpectedly: {status}\n{}", self.name, self.tail());
     }
 
     fn start_again(&mut self) {
@@ -144,7 +144,7 @@ impl Slot {
 
     async fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        let child = self.child.as_mut().expect("it is not away");
+        let child = self.child.as_mut().expect("a running process");
         let ended = timeout(PATIENCE, child.wait()).await;
         let Ok(status) = ended else {
             panic!("{} does not stop within {PATIENCE:?}\n{}", self.name, self.tail())
@@ -163,7 +163,7 @@ impl Slot {
     }
 
     fn used(&self) -> Duration {
-        used_by(self.child.as_ref().and_then(Child::id).expect("it is not away"))
+        used_by(self.child.as_ref().and_then(Child::id).expect("a running process"))
     }
 
     fn tail(&self) -> String {
@@ -181,7 +181,7 @@ fn launch(program: &Path, command: &[String], log: &Path) -> Child {
         .stdout(Stdio::null())
         .stderr(log)
         .kill_on_drop(true)
-        // When the shell that began the soak ends, whoever is frozen in its group would be hung up on.
+        // When the soak's shell exits, a frozen process in its group would get SIGHUP.
         .process_group(0)
         .spawn()
         .expect("the soak's own program")

@@ -1,4 +1,4 @@
-//! A foreign client that publishes what it is handed, and reports.
+//! Publishes through an independent Python client.
 
 use std::path::Path;
 use std::process::{self, Stdio};
@@ -10,10 +10,10 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// A program of `foreign/` at work: lines in, a report of each out. Dropping it ends it.
+/// A program from `foreign/` that reads one message per line and reports each delivery. Dropping it kills it.
 pub(super) struct Producer {
     running: Mutex<Option<Running>>,
-    /// For what is on its way when the last message was handed over, a restart of the broker with it.
+    /// The flush timeout, which allows for a broker restart.
     patience: Duration,
 }
 
@@ -50,14 +50,14 @@ impl Producer {
         Self { running: Mutex::new(Some(Running { child, lines, reports })), patience }
     }
 
-    /// Hands over `ID <tab> KEY <tab> VALUE` lines.
+    /// Sends `ID <tab> KEY <tab> VALUE` lines.
     pub(super) async fn send(&self, lines: &str) {
         let mut running = self.running.lock().await;
         let running = running.as_mut().expect("not flushed yet");
         running.lines.write_all(lines.as_bytes()).await.expect("the foreign producer runs");
     }
 
-    /// Waits until all is reported. Nothing can be sent after that.
+    /// Waits for all delivery reports. Nothing can be sent afterwards.
     pub(super) async fn flush(&self) {
         let Running { mut child, lines, reports } = self.running.lock().await.take().expect("flushed once");
         drop(lines);

@@ -1,24 +1,24 @@
-//! What the effects tell, in the order in which they were written: a pure judgement.
+//! Pure checks of the effects, in the order in which they were written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
     /// It was published and has no effect.
     Lost(usize),
     /// It has more than one effect.
     Doubled(usize),
-    /// Nobody published it, or it should be a dead letter.
+    /// It has an effect, but was never published or should be a dead letter.
     Strange(usize),
-    /// Of one line, the later message has the earlier effect.
+    /// Two messages of one ordered sequence were applied out of order.
     Swapped { line: String, first: usize, then: usize },
     /// A message below the committed offset has no effect.
     Ahead { number: usize, partition: i32, offset: i64, committed: i64 },
     /// A committed offset became smaller.
     WentBack { partition: i32, from: i64, to: i64 },
-    /// Nothing told where it lies, or nobody looked.
+    /// Its position was never reported or never checked.
     Unjudged(usize),
 }
 
@@ -39,12 +39,12 @@ impl fmt::Display for Finding {
             Self::WentBack { partition, from, to } => {
                 write!(f, "the committed offset of partition {partition} went from {from} back to {to}")
             }
-            Self::Unjudged(number) => write!(f, "nobody knows where message {number} lies"),
+            Self::Unjudged(number) => write!(f, "the position of message {number} is unknown"),
         }
     }
 }
 
-/// How many there are, and the first of them.
+/// The number of findings, and the first few.
 pub(super) fn listed(findings: &[Finding]) -> String {
     let first: Vec<_> = findings.iter().take(8).map(ToString::to_string).collect();
     format!("{} findings: {}", findings.len(), first.join("; "))
@@ -64,7 +64,7 @@ pub(super) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> 
     lost.chain(doubled).chain(strange).collect()
 }
 
-/// Of the messages with their lines, those of each line are in the order of their numbers.
+/// Checks that the messages of each sequence are in ascending order.
 pub(super) fn in_order(effects: impl IntoIterator<Item = (usize, String)>) -> Vec<Finding> {
     let mut last: BTreeMap<String, usize> = BTreeMap::new();
     let mut findings = Vec::new();

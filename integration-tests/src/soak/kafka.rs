@@ -1,15 +1,13 @@
-//! Kafka: a group of two members and a guest on six partitions, fed by a foreign client.
+//! Kafka: a group of two permanent members and an optional one on six partitions, fed by an independent client.
 //!
-//! What is asked of the **order**: of one key, effects are in the order of the messages, strictly and over all changes of
-//! members, in the order in which the database wrote them. Within a member a key is one lane's, and a lane goes on when
-//! its transaction has ended. Over a change of hands it holds because each member begins at a committed offset, below
-//! which everything is applied, and comes to a message only after it has claimed every one of the key before it. A claim
-//! waits for whoever holds it: a member that was taken for dead and still runs has either committed its message, or rolled
-//! it back and left it to the successor, who has it before its next. What may change the order is a message that fails
-//! and is tried later; those here have keys of their own.
+//! **Order.** The effects of each key are written in message order, across all membership changes. Within a member, one
+//! lane handles a key, one transaction at a time. After a rebalance, the new owner starts at a committed offset, below
+//! which everything is applied, and claims each of a key's messages before the next. A claim waits for its holder, so
+//! an evicted member that is still running either commits its message or rolls it back for the new owner. Only retried
+//! messages may be overtaken, so they have unique keys here.
 //!
-//! What is asked of the **committed offset**: every message below it has an effect, at any time, seen from outside. It
-//! never goes back, and in the end it is at the end.
+//! **Committed offset.** At all times, every message below it has an effect. It never decreases, and finally reaches
+//! the end.
 
 mod account;
 mod commits;
@@ -33,7 +31,7 @@ use super::chaos::Fault;
 use super::foreign::Producer;
 use super::history::{self, Finding};
 use super::servers::Server;
-use super::subject::{Member, Pace, Subject, Weather};
+use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, letters, load, verdict};
 use crate::database::Database;
 use crate::until::{PATIENCE, until};
@@ -41,11 +39,11 @@ use account::Account;
 use server::KafkaServer;
 
 const TOPIC: &str = "soak.orders";
-/// As the product names it.
+/// The group that aftercommit derives from topic and consumer.
 const GROUP: &str = "soak.orders.soak";
 const PARTITIONS: usize = 6;
 
-/// Shorter than a process is frozen, so that its partitions move meanwhile.
+/// Shorter than a freeze, so that a frozen member's partitions are reassigned.
 const SESSION: Duration = Duration::from_millis(1500);
 
 const SMALL: [Fault; 12] = [
@@ -79,7 +77,7 @@ impl Kafka {
         let server = Arc::new(KafkaServer::start().await);
         let bootstrap = server.node.bootstrap();
         let url = format!("kafka://{bootstrap}?partitions={PARTITIONS}");
-        // For what is asked before and after the faults, on a busy machine.
+        // This client is used before and after the faults, on a busy machine.
         let config = Config::new(&url)
             .and_then(|config| config.with_request_timeout(PATIENCE))
             .and_then(|config| config.with_session_timeout(PATIENCE));
@@ -92,8 +90,8 @@ impl Kafka {
         Self { server, broker, subscription, producer, account, seed }
     }
 
-    /// What the group committed for this partition, told for an offset that went back from here; an error while the
-    /// broker is away.
+    /// Describes the partition's commit history around an offset that decreased from `from`, or the error in reading
+    /// it.
     async fn commits(&self, partition: i32, from: i64) -> String {
         let bootstrap = self.server.node.bootstrap();
         let asking = move || commits::read(&bootstrap, GROUP, TOPIC, partition);
@@ -110,18 +108,18 @@ impl Kafka {
 
 #[async_trait]
 impl Subject for Kafka {
-    fn weather(&self) -> Weather {
+    fn schedule(&self) -> FaultSchedule {
         let longer = u64::try_from(SESSION.as_millis()).expect("seconds") + 500;
         let frozen = longer..longer + 2500;
-        Weather { small: &SMALL, large: &LARGE, calm: 4000..9000, frozen, pauses: 100..1200 }
+        FaultSchedule { small: &SMALL, large: &LARGE, calm: 4000..9000, frozen, pauses: 100..1200 }
     }
 
     fn server(&self) -> Arc<dyn Server> {
         Arc::clone(&self.server) as _
     }
 
-    /// The assignor and whether the guest is a static member go by the seed; one member always is, one never. A static one
-    /// is fenced now and then, by requests of its own that come late: it has to come back by itself.
+    /// The seed chooses the assignor, and whether the optional member is static; of the others, exactly one is. A
+    /// static member is sometimes fenced by its own delayed requests, and must rejoin by itself.
     fn members(&self) -> Vec<Member> {
         let assignor = if self.seed.is_multiple_of(2) { "range" } else { "cooperative-sticky" };
         let statics = [true, false, (self.seed / 2).is_multiple_of(2)];
@@ -139,7 +137,7 @@ impl Subject for Kafka {
     }
 
     fn pace(&self) -> Pace {
-        Pace { batch: 40, most_waiting: 4000 }
+        Pace { batch: 40, max_backlog: 4000 }
     }
 
     async fn publish(&self, numbers: Range<usize>) {
@@ -169,7 +167,9 @@ impl Subject for Kafka {
 
     async fn findings(&self, db: &Database, published: usize, _: &Path) -> Vec<Finding> {
         until("a last look at broker and database", PATIENCE, || async {
-            watch::look(self, db, &mut None).await.ok_or_else(|| "one of them is away".to_owned())
+            watch::check(self, db, &mut None)
+                .await
+                .ok_or_else(|| "the broker or the database is unavailable".to_owned())
         })
         .await;
         let mut findings = verdict::in_lines(db, published, |key, _| key.to_owned()).await;
@@ -179,9 +179,6 @@ impl Subject for Kafka {
     }
 }
 
-/// # Panics
-///
-/// When a promise was broken.
 fn panic_at(findings: &[Finding]) {
-    assert!(findings.is_empty(), "broken: {}", history::listed(findings));
+    assert!(findings.is_empty(), "guarantee violated: {}", history::listed(findings));
 }

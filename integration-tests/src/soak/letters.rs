@@ -6,11 +6,11 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Subscription};
 use tokio::time::timeout;
 
-/// The ids of this many dead letters, of which there may be copies.
+/// The distinct ids of the first `depth` dead letters.
 pub(super) async fn read(broker: &dyn Broker, subscription: &Subscription, depth: usize) -> BTreeSet<String> {
     let subscription = subscription.clone().with_prefetch(u16::MAX).expect("not zero");
     let mut source = broker.dead_letters(&subscription).await.expect("the dead letters");
-    // Unsettled, they stay where they are.
+    // They are not settled, so they stay in the queue.
     let mut seen = Vec::new();
     while seen.len() < depth {
         let batch = timeout(Duration::from_secs(60), source.recv(usize::MAX)).await;

@@ -1,4 +1,4 @@
-//! What is published, and what must become of it.
+//! The published messages and their expected outcomes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ pub(super) enum Kind {
     Plain,
     /// The same after two failed attempts.
     Flaky,
-    /// Call it an invariant violation.
+    /// Fail with an invariant violation.
     Invariant,
-    /// Nothing: the body is no JSON.
+    /// Nothing: the body is not JSON.
     Broken,
 }
 
@@ -55,12 +55,12 @@ pub(super) fn id(number: usize) -> String {
     format!("evt-{number:07}")
 }
 
-/// The other way round; `None` for what [`id`] never makes.
+/// The inverse of [`id`].
 pub(super) fn number(id: &str) -> Option<usize> {
     id.strip_prefix("evt-")?.parse().ok()
 }
 
-/// For products with order by key. What is tried again later is overtaken, so it has its key for itself.
+/// The ordering key. Retried messages are overtaken, so each has a unique key.
 pub(super) fn key(number: usize) -> String {
     match kind(number) {
         Kind::Flaky => id(number),
@@ -68,7 +68,7 @@ pub(super) fn key(number: usize) -> String {
     }
 }
 
-/// As the foreign clients take them: `ID <tab> KEY <tab> VALUE`.
+/// The input of the Python producers: `ID <tab> KEY <tab> VALUE`.
 pub(super) fn lines(numbers: Range<usize>) -> String {
     numbers.map(|number| format!("{}\t{}\t{}\n", id(number), key(number), body(number))).collect()
 }
@@ -96,9 +96,9 @@ impl Load {
         self.applied.store(count, Ordering::SeqCst);
     }
 
-    fn is_far_ahead(&self, most_waiting: usize) -> bool {
-        // A twentieth of all is parked and never applied.
-        self.published() > self.applied.load(Ordering::SeqCst) + most_waiting + self.published() / 20
+    fn is_far_ahead(&self, max_backlog: usize) -> bool {
+        // A twentieth of the messages is dead-lettered and never applied.
+        self.published() > self.applied.load(Ordering::SeqCst) + max_backlog + self.published() / 20
     }
 
     /// The published ids that must have an effect, or that must be dead letters.
@@ -107,13 +107,13 @@ impl Load {
     }
 }
 
-/// Publishes batches until told to stop; a batch that was begun is finished.
+/// Publishes until stopped, finishing the current batch.
 pub(super) async fn publish(load: Arc<Load>, world: Arc<World>, stop: CancellationToken) {
     let pace = world.subject.pace();
     let mut next = Instant::now();
     while stop.run_until_cancelled(sleep_until(next)).await.is_some() {
         next = Instant::now() + EVERY;
-        if load.is_far_ahead(pace.most_waiting) {
+        if load.is_far_ahead(pace.max_backlog) {
             continue;
         }
         let batch = load.published()..load.published() + pace.batch;

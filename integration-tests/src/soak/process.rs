@@ -1,4 +1,4 @@
-//! What all processes have in common: they start as soon as they can, and end when they are asked to.
+//! The common start and shutdown of all child processes.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -12,11 +12,10 @@ use tracing_subscriber::EnvFilter;
 
 use super::pulsar::arrivals::BEGINS;
 
-/// Warnings, and what Pulsar sent in which order: its verdict needs that.
+/// Warnings, and Pulsar's deliveries, which its ordering check reads.
 const LOGGED: &str = "warn,aftercommit_pulsar::source::session=trace";
 
-/// Starts something, again and again while it may succeed later, and runs it until SIGTERM. `RUST_LOG` says what is logged
-/// instead of warnings.
+/// Calls `start` until it succeeds or fails permanently, then runs until SIGTERM. `RUST_LOG` overrides the log filter.
 pub(super) async fn runs<R, E, S, D>(
     start: impl Fn() -> S,
     is_retryable: impl Fn(&E) -> bool,
@@ -30,7 +29,7 @@ where
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LOGGED));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr).init();
     eprintln!("{BEGINS}{}", std::process::id());
-    // A soak that is killed itself leaves nobody behind.
+    // Exit if the soak itself is killed.
     set_parent_process_death_signal(Some(Signal::KILL)).expect("Linux does that");
     let mut term = signal(SignalKind::terminate()).expect("a handler of SIGTERM");
     let starting = async {

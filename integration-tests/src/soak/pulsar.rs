@@ -1,29 +1,29 @@
-//! Pulsar: a Key_Shared subscription of two members and a guest to a topic with six partitions, fed by a foreign client that
-//! batches by key.
+//! Pulsar: a Key_Shared subscription with two permanent members and an optional one on six partitions, fed by an
+//! independent client that batches by key.
 //!
-//! What is asked of the **order**: of one key, effects are in the order of the messages, strictly and over all changes of
-//! members, in the order in which the database wrote them. It holds because
+//! **Order.** The effects of each key are written in message order, across all membership changes, because:
 //!
-//! 1. the foreign client sends a key's messages in their order, and those that had no receipt again in the same order, so that
-//!    the *first* copies lie in order in the key's partition;
-//! 2. a batch has messages of one key only, because the broker sends an entry by its own key, that of the batch;
-//! 3. a member works on a key in one lane, which goes on when its transaction has ended, and what is acknowledged is applied;
-//! 4. the broker sends a member nothing of a key while another one, which has not gone, holds entries of it. From one whose
-//!    connection went it sends all entries anew that were not acknowledged, the oldest of a key first. So whoever comes to a
-//!    message has come by each one of its key before it, unless that was acknowledged, and has claimed it or found it applied;
-//! 5. a claim waits for whoever holds it: a member that was taken for dead and still runs has either committed its message, or
-//!    rolled it back and left it to the successor, who has it before its next.
+//! 1. the producer sends and resends a key's messages in order, so their *first* copies are in order in the key's
+//!    partition;
+//! 2. a batch contains only one key, which matters because the broker routes an entry by the batch's key;
+//! 3. one lane handles a key, one transaction at a time, and acknowledged messages are applied;
+//! 4. the broker sends a key to no other member while a connected one holds entries of it, and after a disconnect
+//!    redelivers the unacknowledged entries, oldest first. A member has therefore claimed, or found applied, every
+//!    earlier unacknowledged message;
+//! 5. a claim waits for its holder, so an evicted member that is still running either commits its message or rolls it
+//!    back for the next owner.
 //!
-//! What may change the order: a message that fails and is tried later (those here have keys of their own); a producer that
-//! batches without regard to keys (against 2); a partition that is added, which moves keys (a long soak adds one, so an order is
-//! asked of a key *within a partition*); a reset of the subscription does not, since what was applied is not applied again.
+//! Order can change through retries (retried messages have unique keys here), a producer that batches across keys, or
+//! an added partition. A long soak adds one, so order is checked per key *within a partition*. Resetting the
+//! subscription is harmless, because duplicates are not applied.
 //!
-//! **4 does not always hold** (Pulsar 4.2): while members come and go, the broker at times sends a message before an earlier one of its
-//! key that nobody has settled. `foreign/pulsar_key_order.py` shows it without anything of ours. So members log what comes in which
-//! order, and a finding that the broker's own order explains is told and not held against us.
+//! **Point 4 does not always hold** (Pulsar 4.2): during membership changes, the broker sometimes sends a message
+//! before an earlier unsettled one of its key. `foreign/pulsar_key_order.py` reproduces this without aftercommit.
+//! Members therefore log their deliveries, and a violation that the broker's order explains is printed but does not
+//! fail the soak.
 //!
-//! Acknowledgements that the broker has read are lost when it is killed: their messages come again as duplicates. So nothing
-//! is asked of where the subscription stands on the way. In the end its backlog is empty, before and after the members go.
+//! A killed broker loses acknowledgements and redelivers those messages, so the subscription's position is not checked
+//! during the run. At the end its backlog must be empty, before and after the members stop.
 
 pub(super) mod arrivals;
 mod producer;
@@ -46,7 +46,7 @@ use super::chaos::Fault;
 use super::foreign::Producer;
 use super::history::Finding;
 use super::servers::Server;
-use super::subject::{Member, Pace, Subject, Weather};
+use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, letters, load, verdict};
 use crate::database::Database;
 use crate::until::{PATIENCE, until};
@@ -72,7 +72,7 @@ const SMALL: [Fault; 13] = [
     Fault::Silence,
     Fault::Unload,
 ];
-/// The last ones are for those who have time.
+/// Short soaks use only the first [`SHORT`].
 const LARGE: [Fault; 6] = [
     Fault::StopBroker,
     Fault::KillBroker,
@@ -92,8 +92,8 @@ pub(super) struct Pulsar {
     is_long: bool,
 }
 
-/// A key has its order in a partition, and goes to another one when there are more. A position ends with the partition and,
-/// in a batch, with the place in it.
+/// The sequence in which a message is ordered: its key within its partition. A position ends with the partition and, in
+/// a batch, the batch index.
 fn line(key: &str, position: &str) -> String {
     format!("{key} in partition {}", position.split(':').nth(2).expect("a position of Pulsar's"))
 }
@@ -102,7 +102,7 @@ impl Pulsar {
     pub(super) async fn start(is_long: bool) -> Self {
         let server = Arc::new(PulsarServer::start().await);
         let node = &server.node;
-        // A broker that has just started takes its time for the first topics.
+        // A broker that has just started is slow to create topics.
         let url =
             format!("{}&partitions={PARTITIONS}&connect_timeout=60000&request_timeout=60000", node.url());
         let broker = aftercommit_pulsar::connect(Config::new(&url).expect("a Pulsar URL")).await;
@@ -117,12 +117,12 @@ impl Pulsar {
 
 #[async_trait]
 impl Subject for Pulsar {
-    fn weather(&self) -> Weather {
+    fn schedule(&self) -> FaultSchedule {
         let large = if self.is_long { &LARGE[..] } else { &LARGE[..SHORT] };
         let calm = if self.is_long { 12_000..25_000 } else { 3000..6000 };
-        // A member that starts, or has lost all its connections, has dozens of requests to make before it works.
+        // After a start or a disconnect, a member needs dozens of requests before it consumes.
         let pauses = if self.is_long { 2000..6000 } else { 200..1200 };
-        Weather { small: &SMALL, large, calm, frozen: 4000..6500, pauses }
+        FaultSchedule { small: &SMALL, large, calm, frozen: 4000..6500, pauses }
     }
 
     fn server(&self) -> Arc<dyn Server> {
@@ -138,7 +138,7 @@ impl Subject for Pulsar {
     }
 
     fn pace(&self) -> Pace {
-        Pace { batch: 40, most_waiting: 4000 }
+        Pace { batch: 40, max_backlog: 4000 }
     }
 
     async fn publish(&self, numbers: Range<usize>) {
@@ -149,7 +149,7 @@ impl Subject for Pulsar {
         self.producer.flush().await;
     }
 
-    /// A settled message leaves nothing to look at.
+    /// There are no offsets to check.
     async fn watch(&self, _: &Database, stop: CancellationToken) {
         stop.cancelled().await;
     }
@@ -174,12 +174,12 @@ impl Subject for Pulsar {
     }
 
     async fn findings(&self, db: &Database, published: usize, logs: &Path) -> Vec<Finding> {
-        // What came back when the members went would stay.
+        // Any message that the members left unacknowledged would remain in the backlog.
         until("nothing is there without members", PATIENCE, || self.is_drained()).await;
         let (mut findings, arrivals) = (Vec::new(), Arrivals::read(logs));
         for finding in verdict::in_lines(db, published, line).await {
-            if were_sent_so(db, &arrivals, &finding).await {
-                println!("soak: the broker sent them so: {finding}");
+            if explained_by_delivery_order(db, &arrivals, &finding).await {
+                println!("soak: explained by the broker's delivery order: {finding}");
             } else {
                 findings.push(finding);
             }
@@ -190,7 +190,7 @@ impl Subject for Pulsar {
 }
 
 /// Whether the order of two effects is that in which the broker sent their messages.
-async fn were_sent_so(db: &Database, arrivals: &Arrivals, finding: &Finding) -> bool {
+async fn explained_by_delivery_order(db: &Database, arrivals: &Arrivals, finding: &Finding) -> bool {
     let Finding::Swapped { first, then, .. } = finding else { return false };
     let (later, earlier) = (db.note(&load::id(*first)).await, db.note(&load::id(*then)).await);
     let (process, later) = later.split_once(' ').expect("who had it and where it lay");

@@ -1,5 +1,5 @@
-//! RabbitMQ: two queues of one consumer. Each batch of ids goes to the first in order, to the second in reverse, so that
-//! two batches with the same ids in opposite order are always in parallel.
+//! RabbitMQ: one consumer on two queues. Each batch of ids goes to the first in order and to the second in reverse, so
+//! that concurrent transactions claim the same ids in opposite orders.
 
 pub(super) mod server;
 
@@ -21,7 +21,7 @@ use xtask::services::postgres::Shutdown;
 use super::chaos::Fault;
 use super::history::Finding;
 use super::servers::Server;
-use super::subject::{Member, Pace, Subject, Weather};
+use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, letters, load};
 use crate::database::Database;
 use crate::queue::Queue;
@@ -69,7 +69,7 @@ impl RabbitMq {
     async fn publisher(&self) -> &dyn Publisher {
         let open = || async {
             let config = Config::new(&self.server.url()).expect("a RabbitMQ URL");
-            // Shorter than the default: it is sent again, and a soak is for many faults.
+            // Shorter than the default, because publishes are retried and faults are frequent.
             let config = config.with_publish_deadline(Duration::from_secs(3)).expect("not zero");
             loop {
                 let Ok(broker) = aftercommit_rabbitmq::connect(config.clone()).await else { continue };
@@ -84,8 +84,8 @@ impl RabbitMq {
 
 #[async_trait]
 impl Subject for RabbitMq {
-    fn weather(&self) -> Weather {
-        Weather { small: &SMALL, large: &LARGE, calm: 2000..8000, frozen: 200..4000, pauses: 100..1200 }
+    fn schedule(&self) -> FaultSchedule {
+        FaultSchedule { small: &SMALL, large: &LARGE, calm: 2000..8000, frozen: 200..4000, pauses: 100..1200 }
     }
 
     fn server(&self) -> Arc<dyn Server> {
@@ -98,7 +98,7 @@ impl Subject for RabbitMq {
     }
 
     fn pace(&self) -> Pace {
-        Pace { batch: 20, most_waiting: 2000 }
+        Pace { batch: 20, max_backlog: 2000 }
     }
 
     async fn publish(&self, numbers: Range<usize>) {
@@ -111,7 +111,7 @@ impl Subject for RabbitMq {
     /// Each publish waits for its confirm.
     async fn flush(&self) {}
 
-    /// A settled message leaves nothing to look at.
+    /// There are no offsets to check.
     async fn watch(&self, _: &Database, stop: CancellationToken) {
         stop.cancelled().await;
     }
@@ -139,7 +139,7 @@ impl Subject for RabbitMq {
     }
 }
 
-/// As often as it takes, under the same id.
+/// Retries with the same id until the publish is confirmed.
 async fn send(publisher: &dyn Publisher, queue: &str, number: usize) {
     let message = Message::new(load::body(number)).with_id(load::id(number));
     let outgoing = Outgoing::new(Destination::new("").with_routing_key(queue), message);

@@ -1,4 +1,4 @@
-//! The servers that are hurt, and the proxies before them.
+//! The servers that faults are injected into, and their proxies.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use xtask::services::postgres;
 use crate::database::Database;
 use crate::node::Private;
 
-/// A private broker, and the way to it.
+/// A private broker.
 #[async_trait]
 pub(super) trait Server: Send + Sync {
-    /// Through which processes reach the broker.
+    /// The proxies through which processes reach the broker.
     fn proxies(&self) -> Vec<&Proxy>;
 
     async fn stop(&self);
@@ -26,35 +26,35 @@ pub(super) trait Server: Send + Sync {
 
     async fn start_again(&self);
 
-    /// Moves the topic away from its broker and back. Only where [`Fault::Unload`](super::chaos::Fault::Unload) is dealt.
+    /// Unloads the topic. Needed only for [`Fault::Unload`](super::chaos::Fault::Unload).
     async fn unload(&self) {}
 
-    /// Adds a partition to the topic. Only where [`Fault::Partition`](super::chaos::Fault::Partition) is dealt.
+    /// Adds a partition to the topic. Needed only for [`Fault::Partition`](super::chaos::Fault::Partition).
     async fn add_partition(&self) {}
 }
 
 pub(super) struct Servers {
     pub(super) broker: Arc<dyn Server>,
     pub(super) postgres: Private<postgres::Node>,
-    pub(super) before_postgres: Proxy,
+    pub(super) postgres_proxy: Proxy,
 }
 
 impl Servers {
     pub(super) fn new(broker: Arc<dyn Server>, postgres: Private<postgres::Node>) -> Self {
         let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, postgres.port()));
-        let before_postgres = Proxy::start(upstream).expect("a free port");
-        Self { broker, postgres, before_postgres }
+        let postgres_proxy = Proxy::start(upstream).expect("a free port");
+        Self { broker, postgres, postgres_proxy }
     }
 
-    /// A database as processes reach it: through the proxy.
+    /// The database through the proxy.
     pub(super) fn before(&self, db: &Database) -> Database {
-        let port = self.before_postgres.addr().port();
+        let port = self.postgres_proxy.addr().port();
         db.with(|server| server.port(port))
     }
 }
 
-/// The one row of a query; `None` while PostgreSQL is away.
-pub(super) async fn glance<T>(db: &Database, sql: &str) -> Option<T>
+/// Queries one row; `None` while PostgreSQL is unavailable.
+pub(super) async fn query_one<T>(db: &Database, sql: &str) -> Option<T>
 where
     T: for<'r> FromRow<'r, PgRow> + Send + Unpin,
 {

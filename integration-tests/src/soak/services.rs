@@ -1,4 +1,4 @@
-//! Two services that tell each other what happened, over minutes of random kills and outages.
+//! Two services that exchange events through minutes of random kills and outages.
 //!
 //! ```text
 //! order service                                          inventory service
@@ -6,11 +6,12 @@
 //! inbox + answer ◄─ inventory.events ◄─ relay ◄──────────────┘
 //! ```
 //!
-//! Each arrow that changes a database is one transaction in that service's own schema. Every process is killed and frozen, both
-//! servers are restarted. In the end each order has one decision and one answer, and nothing is left anywhere.
+//! Each database change is one transaction in that service's own schema. Every process is killed and frozen, and both
+//! servers are restarted. At the end each order must have one decision and one answer, and all outboxes and queues must
+//! be empty.
 //!
-//! The events of a customer have a **sequence**, and leave in it. Kafka also brings them in it; the queue of RabbitMQ has several
-//! consumers, which share out a customer's events.
+//! A customer's events have a **sequence** and are published in that order. Kafka also delivers them in order; RabbitMQ
+//! spreads them across the queue's consumers.
 
 mod books;
 mod consumers;
@@ -32,12 +33,12 @@ use xtask::services::postgres::Shutdown;
 
 use super::chaos::{Chaos, Fault};
 use super::fleet::Fleet;
-use super::subject::Weather;
+use super::subject::FaultSchedule;
 use super::{Plan, Product};
 use crate::database::Database;
 use shop::Shop;
 
-/// What the services can speak over here.
+/// The brokers that the services support.
 pub const PRODUCTS: [Product; 2] = [Product::RabbitMq, Product::Kafka];
 
 const SMALL: [Fault; 11] = [
@@ -53,51 +54,43 @@ const SMALL: [Fault; 11] = [
     Fault::EndBackends,
     Fault::Silence,
 ];
-/// The last one is for those who have time.
+/// Short soaks use only the first [`SHORT`].
 const LARGE: [Fault; 5] = [
     Fault::KillBroker,
     Fault::KillPostgres,
     Fault::StopBroker,
     Fault::StopPostgres(Shutdown::Immediate),
-    Fault::Standstill,
+    Fault::LongFreeze,
 ];
 const SHORT: usize = 4;
 
-/// Frozen processes lose their place in a group of Kafka's now and then.
-fn weather(is_long: bool) -> Weather {
+/// Some freezes are long enough to evict a member from its Kafka group.
+fn schedule(is_long: bool) -> FaultSchedule {
     let (large, calm) = if is_long { (&LARGE[..], 6000..18_000) } else { (&LARGE[..SHORT], 4000..8000) };
-    Weather { small: &SMALL, large, calm, frozen: 300..4500, pauses: 100..1200 }
+    FaultSchedule { small: &SMALL, large, calm, frozen: 300..4500, pauses: 100..1200 }
 }
 
-/// Runs the services to their end.
-///
-/// # Panics
-///
-/// When a promise was broken, or a server cannot be started.
-///
-/// # Cancel safety
-///
-/// Dropping the future ends the servers and the processes.
+/// Runs the soak, and panics if a guarantee is violated.
 pub async fn run(plan: Plan) {
     println!("soak: two services over {}, faults for {:?}", plan.product.name(), plan.faults);
-    println!("soak: the same faults again: {}", again(&plan));
+    println!("soak: to repeat these faults, run: {}", again(&plan));
     let shop = Arc::new(Shop::open(&plan).await);
     let fleet = Arc::new(Fleet::start(&plan.program, shop.roles()));
     shop.is_busy(&fleet, 1).await;
-    let (weather, stop) = (weather(plan.is_long()), CancellationToken::new());
-    let chaos = Chaos::new(plan.seed, weather, Arc::clone(&shop.servers), Arc::clone(&fleet), stop);
+    let (schedule, stop) = (schedule(plan.is_long()), CancellationToken::new());
+    let chaos = Chaos::new(plan.seed, schedule, Arc::clone(&shop.servers), Arc::clone(&fleet), stop);
     let is_enough = || async {
         let counts = shop.counts().await;
-        let seen = counts.map_or_else(|| "PostgreSQL is away".to_owned(), |counts| counts.to_string());
+        let seen = counts.map_or_else(|| "PostgreSQL is unavailable".to_owned(), |counts| counts.to_string());
         println!("soak: {seen}; {chaos}");
         counts.is_some_and(|counts| counts.orders >= plan.messages)
     };
-    chaos.rages(plan.faults, is_enough).await;
+    chaos.inject(plan.faults, is_enough).await;
     println!("soak: faults end ({chaos}); draining");
-    verdict::holds(&shop, &fleet).await;
+    verdict::check(&shop, &fleet).await;
 }
 
-/// The command that does the same.
+/// The command that repeats this plan.
 #[must_use]
 pub fn again(plan: &Plan) -> String {
     let (product, minutes) = (plan.product.name(), plan.faults.as_secs_f64() / 60.0);
@@ -108,14 +101,6 @@ pub fn again(plan: &Plan) -> String {
 }
 
 /// One process of a service: `DATABASE-URL SCHEMA ROLE ARGUMENT`, as [`run`] starts it.
-///
-/// # Panics
-///
-/// When the arguments are wrong.
-///
-/// # Cancel safety
-///
-/// Dropping the future begins a graceful shutdown.
 pub async fn main(args: &[String]) -> ExitCode {
     let [database, schema, role, argument] = args else { panic!("four arguments, not {args:?}") };
     let db = Database::existing(database, schema);

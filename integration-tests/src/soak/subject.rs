@@ -1,4 +1,4 @@
-//! What differs from product to product.
+//! The broker-specific part of the consumer soak.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use super::history::Finding;
 use super::servers::Server;
 use crate::database::Database;
 
-/// A consumer process: where it finds the broker, and what it reads. It does not end by itself, whatever happens around it.
+/// The broker URL and source of a consumer process. It must not exit, whatever the faults.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) url: String,
@@ -22,8 +22,8 @@ pub(super) struct Member {
 
 /// Which faults there are, and when.
 #[derive(Clone, Debug)]
-pub(super) struct Weather {
-    /// Over within seconds, and many of them.
+pub(super) struct FaultSchedule {
+    /// Frequent faults that last seconds.
     pub(super) small: &'static [Fault],
     pub(super) large: &'static [Fault],
     /// Milliseconds from one large fault to the next.
@@ -37,44 +37,40 @@ pub(super) struct Weather {
 /// How fast ids are published.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
-    /// Ten times a second.
+    /// Messages per batch, at ten batches a second.
     pub(super) batch: usize,
-    /// As many may wait to be applied before publishing pauses: draining must not take longer than the faults.
-    pub(super) most_waiting: usize,
+    /// Publishing pauses above this backlog, so that draining takes no longer than the faults.
+    pub(super) max_backlog: usize,
 }
 
-/// The product under test: a private broker, and the queues or topics.
+/// The broker under test, with its queues or topics.
 #[async_trait]
 pub(super) trait Subject: Send + Sync {
-    fn weather(&self) -> Weather;
+    fn schedule(&self) -> FaultSchedule;
 
     /// The broker.
     fn server(&self) -> Arc<dyn Server>;
 
-    /// The consumer processes. The last one is a guest: it may be there or not.
+    /// The consumer processes. The last one is optional: it is stopped and started at random.
     fn members(&self) -> Vec<Member>;
 
     fn pace(&self) -> Pace;
 
-    /// Publishes messages, or hands them to somebody who does.
+    /// Publishes messages, or passes them to a producer process.
     async fn publish(&self, numbers: Range<usize>);
 
     /// Waits until everything published is confirmed.
     async fn flush(&self);
 
-    /// Looks at broker and database from outside until told to stop.
-    ///
-    /// # Panics
-    ///
-    /// When it sees a broken promise.
+    /// Checks broker and database until stopped, and panics if a guarantee is violated.
     async fn watch(&self, db: &Database, stop: CancellationToken);
 
-    /// Whether nothing is left to consume; else what is.
+    /// Checks that nothing is left to consume.
     async fn is_drained(&self) -> Result<(), String>;
 
-    /// The ids of the dead letters, of which there may be copies, by queue.
+    /// The distinct ids of the dead letters, by queue.
     async fn letters(&self) -> Vec<(String, BTreeSet<String>)>;
 
-    /// What this product promises besides, when all is over; what of it is broken. The members have logged into that folder.
+    /// Checks the broker-specific guarantees at the end. `logs` is the folder of the members' logs.
     async fn findings(&self, db: &Database, published: usize, logs: &Path) -> Vec<Finding>;
 }

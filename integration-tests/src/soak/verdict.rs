@@ -12,10 +12,10 @@ use super::world::World;
 use crate::database::Database;
 use crate::until::until;
 
-/// Without any progress, and for what follows the last effect.
+/// The longest time without progress, and the timeout of each final step.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(super) async fn holds(world: &World, fleet: &Fleet, load: &Load) {
+pub(super) async fn check(world: &World, fleet: &Fleet, load: &Load) {
     let applied: Vec<_> = load.ids(false).collect();
     println!("soak: logs of the consumers while it runs: {}", fleet.logs().display());
     let start = Instant::now();
@@ -23,13 +23,13 @@ pub(super) async fn holds(world: &World, fleet: &Fleet, load: &Load) {
     world.db.has_one_effect_each(&applied, PATIENCE).await;
     println!("soak: all applied after {:.1?}", start.elapsed());
     until("nothing is left to consume", PATIENCE, || async {
-        fleet.look().await;
+        fleet.check_running().await;
         world.subject.is_drained().await
     })
     .await;
     println!("soak: nothing is left after {:.1?}", start.elapsed());
     fleet.stop().await;
-    // Nothing was applied twice on the last metres either.
+    // The shutdown must not have applied anything twice.
     world.db.has_one_effect_each(&applied, Duration::from_secs(1)).await;
     world.db.nothing_is_idle_in_a_transaction().await;
     has_no_deadlocks(&world.db).await;
@@ -40,7 +40,7 @@ pub(super) async fn holds(world: &World, fleet: &Fleet, load: &Load) {
         let strange: Vec<_> = parked.difference(&wanted).take(5).collect();
         assert!(
             missing.is_empty() && strange.is_empty(),
-            "{name}: not parked {missing:?}, parked {strange:?}"
+            "{name}: missing dead letters {missing:?}, unexpected {strange:?}"
         );
     }
     let findings = world.subject.findings(&world.db, load.published(), fleet.logs()).await;
@@ -52,11 +52,11 @@ pub(super) async fn holds(world: &World, fleet: &Fleet, load: &Load) {
             );
         }
     }
-    assert!(findings.is_empty(), "broken: {}", history::listed(&findings));
+    assert!(findings.is_empty(), "guarantee violated: {}", history::listed(&findings));
     let (published, applied, parked) = (load.published(), applied.len(), wanted.len());
     assert_eq!(published, applied + parked);
     fleet.forget_logs();
-    println!("soak: {published} published = {applied} applied once + {parked} parked");
+    println!("soak: {published} published = {applied} applied once + {parked} dead-lettered");
 }
 
 pub(super) async fn has_no_deadlocks(db: &Database) {
@@ -64,8 +64,8 @@ pub(super) async fn has_no_deadlocks(db: &Database) {
     assert_eq!(db.number(deadlocks).await, 0, "deadlocks since the last crash");
 }
 
-/// What the effects tell where messages have an order among those of the same line. Which line that is tells a message's
-/// key together with where the message lay that was applied.
+/// Checks that each message has one effect, in order within its sequence. `line` maps a key and a position to that
+/// sequence.
 pub(super) async fn in_lines(
     db: &Database,
     published: usize,
@@ -84,12 +84,12 @@ pub(super) async fn in_lines(
     findings
 }
 
-/// Where a message lay, of what the consumer noted.
+/// The position in an effect's note.
 pub(super) fn place(note: &str) -> &str {
     note.split_once(' ').map_or(note, |(_, place)| place)
 }
 
-/// A machine may be slow, but something has to happen.
+/// Waits until `wanted` messages are applied, and panics if progress stops.
 pub(super) async fn drains<F: Future<Output = Option<usize>>>(
     fleet: &Fleet,
     wanted: usize,
@@ -101,8 +101,8 @@ pub(super) async fn drains<F: Future<Output = Option<usize>>>(
         if found > most {
             (most, since) = (found, Instant::now());
         }
-        assert!(since.elapsed() < PATIENCE, "nothing happens any more: {most} of {wanted} applied");
-        fleet.look().await;
+        assert!(since.elapsed() < PATIENCE, "no progress: {most} of {wanted} applied");
+        fleet.check_running().await;
         sleep(Duration::from_millis(200)).await;
     }
 }

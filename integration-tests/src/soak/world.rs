@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use super::CONSUMER;
 use super::fleet::Role;
-use super::servers::{Servers, glance};
+use super::servers::{Servers, query_one};
 use super::subject::{Member, Subject};
 use crate::database::Database;
 use crate::node;
 
-/// In which order effects were written, and what the watcher looks them up by. It is no unique key, which would hide an
-/// inbox that does not work.
+/// Adds the write order, and an index for the watcher. The index is not unique, which would hide duplicate effects.
 const EFFECTS: &str = "ALTER TABLE effects ADD COLUMN number bigserial; CREATE INDEX ON effects (message_id)";
 
 pub(super) struct World {
     pub(super) subject: Box<dyn Subject>,
     pub(super) servers: Arc<Servers>,
-    /// Directly, for looking.
+    /// Bypasses the proxy, for assertions.
     pub(super) db: Database,
 }
 
@@ -41,9 +40,9 @@ impl World {
         members.map(role).collect()
     }
 
-    /// How many effects there are; `None` while PostgreSQL is away.
+    /// The number of effects; `None` while PostgreSQL is unavailable.
     pub(super) async fn applied(&self) -> Option<usize> {
-        let (count,): (i64,) = glance(&self.db, "SELECT count(*) FROM effects").await?;
+        let (count,): (i64,) = query_one(&self.db, "SELECT count(*) FROM effects").await?;
         usize::try_from(count).ok()
     }
 }

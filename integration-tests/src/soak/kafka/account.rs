@@ -1,14 +1,14 @@
-//! Which message lies where, and what a committed offset says about it: a pure account.
+//! Checks committed offsets against message positions.
 //!
-//! Only the foreign client knows where its messages lie, and it tells by delivery reports, which come late. So a
-//! message is judged once its place is known *and* the committed offset was seen above it; effects never go away, so
-//! once is enough. What is never reported is found at the end.
+//! Only the producer knows the positions, and its delivery reports arrive late. A message is therefore checked once its
+//! position is known *and* the committed offset has passed it. Effects are permanent, so one check suffices. Unreported
+//! messages are found at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::history::Finding;
 
-/// What was reported, and how far the group was seen.
+/// The reported positions and the last committed offsets.
 #[derive(Debug, Default)]
 pub(super) struct Account {
     reported: BTreeSet<usize>,
@@ -27,7 +27,7 @@ pub(super) struct Due {
 }
 
 impl Account {
-    /// A message is at this place. `judged`: it must have an effect when the committed offset has passed it.
+    /// Records a message's position. With `judged`, it must have an effect once the committed offset passes it.
     pub(super) fn report(&mut self, number: usize, partition: i32, offset: i64, judged: bool) {
         self.reported.insert(number);
         if judged {
@@ -47,7 +47,7 @@ impl Account {
         findings
     }
 
-    /// What the committed offsets have passed and nobody has judged.
+    /// The unchecked messages below the committed offsets.
     pub(super) fn due(&self) -> Vec<Due> {
         let passed = self.open.iter().filter_map(|(partition, messages)| {
             let committed = *self.committed.get(partition)?;
@@ -61,7 +61,7 @@ impl Account {
         passed.flatten().collect()
     }
 
-    /// Judges by the effects that were found *after* the offsets were read.
+    /// Checks them against effects that were read *after* the offsets.
     pub(super) fn judge(&mut self, due: &[Due], applied: &BTreeSet<usize>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for &Due { number, partition, offset, committed } in due {
@@ -74,7 +74,7 @@ impl Account {
         findings
     }
 
-    /// Of this many messages, those whose place is unknown, and all that wait to be judged.
+    /// The messages that are still unreported or unchecked.
     pub(super) fn left(&self, published: usize) -> Vec<Finding> {
         let unreported = (0..published).filter(|number| !self.reported.contains(number));
         let open = self.open.values().flat_map(|messages| messages.values().copied());

@@ -1,4 +1,4 @@
-//! What the group's coordinator wrote down, record by record: the evidence when a committed offset goes back.
+//! Reads a group's records from `__consumer_offsets`, to diagnose a committed offset that decreased.
 
 mod written;
 
@@ -13,16 +13,16 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use written::Key;
 
 const TOPIC: &str = "__consumer_offsets";
-/// As the nodes are set up.
+/// As configured on the test nodes.
 const PARTITIONS: i32 = 4;
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How many records are told at most.
-const MOST: usize = 40;
+/// The maximum number of records to print.
+const MAX_RECORDS: usize = 40;
 
-/// One record about the group, or about its place in the partition.
+/// A record of the group's membership or of its offset in the partition.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    /// Where it stands among all that the coordinator wrote.
+    /// The record's own offset.
     at: i64,
     /// When, in milliseconds since 1970.
     time: i64,
@@ -31,13 +31,13 @@ pub(super) struct Record {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Entry {
-    /// The offset, and what the committer wrote beside it.
+    /// The offset and its metadata.
     Commit(i64, String),
-    /// Who the members are now; a star is at the one that has the partition.
+    /// The generation and its members. A star marks the partition's owner.
     Generation(i32, Vec<String>),
-    /// Place or group were forgotten.
+    /// A tombstone for the offset or the group.
     Forgotten,
-    /// Of a version that is not known here.
+    /// A record of an unknown version.
     Unreadable,
 }
 
@@ -54,14 +54,14 @@ impl fmt::Display for Record {
     }
 }
 
-/// The sequence, for an offset that went back from `from`. What each of these leaves behind, a little later:
+/// Summarises the history of an offset that decreased from `from`. Shortly afterwards, each cause has its own pattern:
 ///
-/// - a stale answer: `from` or more is the last commit, and none was lower than the one before;
-/// - the end of the log lost: `from` is not there;
-/// - one late commit: `from`, one that is lower, `from` or more;
-/// - a new owner that began too low: `from`, then lower ones that climb.
+/// - a stale response: the last commit is at least `from`, and none decreased;
+/// - a truncated log: `from` is missing;
+/// - one late commit: `from`, a lower one, then at least `from`;
+/// - a new owner that started too low: `from`, then lower ones that increase.
 ///
-/// So steps down and steps to `from` or beyond are told, and what only climbs between them is counted.
+/// Decreases and steps that reach `from` are therefore printed, and other commits only counted.
 pub(super) fn story(records: &[Record], from: i64) -> String {
     let offset = |(index, record): (usize, &Record)| match record.entry {
         Entry::Commit(offset, _) => Some((index, offset)),
@@ -89,10 +89,10 @@ pub(super) fn story(records: &[Record], from: i64) -> String {
         }
         parts.push(record.to_string());
     }
-    parts.split_off(parts.len().saturating_sub(MOST)).join(", ")
+    parts.split_off(parts.len().saturating_sub(MAX_RECORDS)).join(", ")
 }
 
-/// All that is left of what was written about the group and its place in this partition. Blocks.
+/// Reads all retained records of the group and of its offset in this partition. Blocks.
 pub(super) fn read(bootstrap: &str, group: &str, topic: &str, partition: i32) -> Result<Vec<Record>, String> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
@@ -124,7 +124,7 @@ pub(super) fn read(bootstrap: &str, group: &str, topic: &str, partition: i32) ->
     Ok(records)
 }
 
-/// `None`: it is about something else.
+/// `None` for a record of another group or partition.
 fn entry(message: &BorrowedMessage<'_>, group: &str, topic: &str, partition: i32) -> Option<Entry> {
     let key = written::key(message.key()?)?;
     if key != Key::Group(group) && key != Key::Place(group, topic, partition) {
@@ -156,7 +156,7 @@ mod tests {
 
     use super::*;
 
-    /// In short, what is told of these commits when the place went from 120 back to 90.
+    /// The abridged summary of these commits, for an offset that decreased from 120 to 90.
     fn told(offsets: &[i64]) -> String {
         let commit =
             |(at, offset): (i64, &i64)| Record { at, time: 0, entry: Entry::Commit(*offset, String::new()) };

@@ -1,4 +1,4 @@
-//! The foreign client that publishes.
+//! The Python producer.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use super::account::Account;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// `foreign/produce_lines.py`, which tells the account where each message lies.
+/// Starts `foreign/produce_lines.py`, and records each message's position in the account.
 pub(super) fn start(bootstrap: &str, topic: &str, account: &Arc<Mutex<Account>>) -> Producer {
     let python = xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
     let account = Arc::clone(account);

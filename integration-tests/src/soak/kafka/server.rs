@@ -1,4 +1,4 @@
-//! The broker, and the proxy before it.
+//! The broker and its proxy.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use xtask::services::kafka::{Node, Operator};
 use super::super::servers::Server;
 use crate::node::{self, Private};
 
-/// Sessions may be short, and a group does not wait for members that may come.
+/// Allows short sessions and disables the initial rebalance delay.
 const SETTINGS: &str = "group.min.session.timeout.ms=500\ngroup.initial.rebalance.delay.ms=0\n";
 
 pub(crate) struct KafkaServer {
@@ -20,7 +20,7 @@ pub(crate) struct KafkaServer {
     pub(crate) proxy: Proxy,
     operator: Arc<Operator>,
     /// The broker was stopped or killed at least once.
-    was_away: AtomicBool,
+    was_down: AtomicBool,
 }
 
 impl KafkaServer {
@@ -30,14 +30,14 @@ impl KafkaServer {
         let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, listener.port));
         let proxy = Proxy::start_on(listener.advertised, upstream).expect("a reserved port");
         let operator = node.does(|node| Operator::at(&node.bootstrap(), Duration::from_secs(5))).await;
-        Self { node, proxy, operator: Arc::new(operator), was_away: AtomicBool::new(false) }
+        Self { node, proxy, operator: Arc::new(operator), was_down: AtomicBool::new(false) }
     }
 
-    pub(crate) fn was_away(&self) -> bool {
-        self.was_away.load(Ordering::Acquire)
+    pub(crate) fn was_down(&self) -> bool {
+        self.was_down.load(Ordering::Acquire)
     }
 
-    /// `None` while the broker is away.
+    /// `None` while the broker is unavailable.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         what: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
@@ -46,17 +46,20 @@ impl KafkaServer {
         tokio::task::spawn_blocking(move || what(&operator)).await.expect("it does not panic").ok()
     }
 
-    /// Whether a group has nothing left to consume of a topic with this many partitions; else what is.
+    /// Checks that the group has no lag on a topic with this many partitions.
     pub(crate) async fn is_drained(&self, group: &str, topic: &str, partitions: usize) -> Result<(), String> {
         let (group, topic) = (group.to_owned(), topic.to_owned());
-        let lag = self.ask(move |operator| operator.lag(&group, &topic)).await.ok_or("the broker is away")?;
+        let lag = self
+            .ask(move |operator| operator.lag(&group, &topic))
+            .await
+            .ok_or("the broker is unavailable")?;
         if lag.len() == partitions && lag.values().all(|lag| lag.offsets() == 0) {
             return Ok(());
         }
         Err(format!("there is a lag: {lag:?}"))
     }
 
-    /// How many messages a topic has; `None` while the broker is away.
+    /// The number of messages in a topic; `None` while the broker is unavailable.
     pub(crate) async fn depth(&self, topic: &str) -> Option<usize> {
         let topic = topic.to_owned();
         let ends = self.ask(move |operator| operator.ends(&topic)).await?;
@@ -72,12 +75,12 @@ impl Server for KafkaServer {
     }
 
     async fn stop(&self) {
-        self.was_away.store(true, Ordering::Release);
+        self.was_down.store(true, Ordering::Release);
         self.node.does(|node| node.stop()).await;
     }
 
     async fn kill(&self) {
-        self.was_away.store(true, Ordering::Release);
+        self.was_down.store(true, Ordering::Release);
         self.node.does(|node| node.kill()).await;
     }
 

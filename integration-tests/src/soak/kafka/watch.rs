@@ -1,4 +1,4 @@
-//! The watcher: committed offsets first, then the database, all through the run.
+//! Checks the committed offsets against the database throughout the run, reading the offsets first.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -16,42 +16,41 @@ use super::account::Due;
 use super::{GROUP, Kafka, TOPIC, panic_at};
 use crate::database::Database;
 
-/// From one look to the next.
 const EVERY: Duration = Duration::from_millis(50);
-/// A database that does not answer is away.
+/// The timeout of a database query.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Enough for the next commits, which tell what an offset that went back was about.
+/// Long enough for the next commits, which show why an offset decreased.
 const LATER: Duration = Duration::from_secs(2);
 
-/// Looks until told to stop.
+/// Checks until stopped.
 pub(super) async fn watch(kafka: &Kafka, db: &Database, stop: &CancellationToken) {
     let (mut looks, mut judged, mut longest) = (0, 0, Duration::ZERO);
     let (mut last, mut conn) = (Instant::now(), None);
     while stop.run_until_cancelled(sleep(EVERY)).await.is_some() {
-        if let Some(count) = look(kafka, db, &mut conn).await {
+        if let Some(count) = check(kafka, db, &mut conn).await {
             longest = longest.max(last.elapsed());
             last = Instant::now();
             looks += 1;
             judged += count;
         }
     }
-    println!("soak: looked {looks} times, at most {longest:.1?} apart, and found {judged} messages applied");
+    println!("soak: checked {looks} times, at most {longest:.1?} apart, and found {judged} messages applied");
 }
 
-/// How many messages were judged; `None` while broker or database are away.
-pub(super) async fn look(kafka: &Kafka, db: &Database, conn: &mut Option<PgConnection>) -> Option<usize> {
+/// Returns the number of messages checked; `None` while the broker or the database is unavailable.
+pub(super) async fn check(kafka: &Kafka, db: &Database, conn: &mut Option<PgConnection>) -> Option<usize> {
     let committed = kafka.committed().await?;
     let (went_back, due) = {
         let mut account = kafka.account.lock().unwrap_or_else(PoisonError::into_inner);
         (account.note(&committed), account.due())
     };
-    // Before the explanation, which takes longer than it takes to stop a broker.
-    let was_away = kafka.server.was_away();
-    // At the same time: what is not applied right now could be a little later.
+    // Read this first, because the broker may be stopped while `explain` runs.
+    let was_down = kafka.server.was_down();
+    // Query immediately, because a missing effect could be applied moments later.
     let (asking, ()) = join!(timeout(PATIENCE, applied(db, conn, &due)), explain(kafka, &went_back));
-    // Once the broker was away it is seen now and then, and not explained yet. Nothing is lost by it: what lies between
-    // comes again.
-    if !was_away {
+    // After a broker restart, offsets occasionally decrease, for reasons not yet known. No message is lost; the
+    // messages in between are redelivered.
+    if !was_down {
         panic_at(&went_back);
     }
     let Ok(Ok(applied)) = asking else {
@@ -64,7 +63,7 @@ pub(super) async fn look(kafka: &Kafka, db: &Database, conn: &mut Option<PgConne
     Some(due.len())
 }
 
-/// Tells what the group committed, at once and a little later.
+/// Prints the group's commits, immediately and again shortly afterwards.
 async fn explain(kafka: &Kafka, went_back: &[Finding]) {
     if went_back.is_empty() {
         return;

@@ -1,20 +1,20 @@
-//! What the broker sent to whom, in its order, as the members' logs tell.
+//! The order of the broker's deliveries, read from the members' logs.
 //!
-//! The broker may send a message of a key before an earlier one that is not settled (see `docs/pulsar.md`). No member can know of
-//! that, so an order of effects that came about like this is the broker's. Everything else is ours.
+//! The broker may send a message before an earlier unsettled one of its key (see `docs/pulsar.md`). A member cannot
+//! detect that, so the resulting order of effects is not aftercommit's fault.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// With which a member's log begins, and begins anew when it was killed.
+/// The line prefix that marks each start of a member in its log.
 pub(crate) const BEGINS: &str = "process ";
 
-/// Positions in the order in which they came, by process and session.
+/// Positions in delivery order, by process and session.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(BTreeMap<(u32, u64), Vec<String>>);
 
 impl Arrivals {
-    /// Of all logs in a folder.
+    /// Reads all logs in a folder.
     pub(super) fn read(logs: &Path) -> Self {
         let mut arrivals = Self::default();
         for entry in std::fs::read_dir(logs).expect("a folder of logs") {
@@ -29,7 +29,7 @@ impl Arrivals {
         for line in log.lines() {
             if let Some(id) = line.strip_prefix(BEGINS).and_then(|id| id.parse().ok()) {
                 process = id;
-            } else if line.contains(": a message came ") {
+            } else if line.contains(": message received ") {
                 let (session, position) = (field(line, "line="), field(line, "position="));
                 let session = session.parse().expect("the number of a session");
                 self.0.entry((process, session)).or_default().push(position.trim_matches('"').to_owned());
@@ -37,7 +37,7 @@ impl Arrivals {
         }
     }
 
-    /// Whether a process was sent the later message in a session that had not brought the earlier one by then.
+    /// Whether one of the process's sessions received `later` before `earlier`.
     pub(super) fn overtook(&self, process: u32, later: &str, earlier: &str) -> bool {
         let of_process = self.0.iter().filter(|((id, _), _)| *id == process);
         of_process.into_iter().any(|(_, came)| {
@@ -47,7 +47,7 @@ impl Arrivals {
     }
 }
 
-/// What stands behind a name.
+/// The value of a log field.
 fn field<'a>(line: &'a str, name: &str) -> &'a str {
     let rest = line.split_once(name).map_or("", |(_, rest)| rest);
     rest.split(' ').next().unwrap_or_default()
@@ -58,12 +58,12 @@ mod tests {
     use super::*;
 
     const LOG: &str = "process 7\n\
-        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: a message came topic=t line=0 position=\"1:1:0\"\n\
-        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: a message came topic=t line=0 position=\"1:2:0\"\n\
+        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:1:0\"\n\
+        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:2:0\"\n\
         process 8\n\
         2026-01-01T00:00:00Z  WARN somebody: else\n\
-        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: a message came topic=t line=0 position=\"1:2:0\"\n\
-        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: a message came topic=t line=0 position=\"1:1:0\"\n";
+        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:2:0\"\n\
+        2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:1:0\"\n";
 
     #[test]
     fn only_what_the_broker_sent_so_is_its_doing() {

@@ -1,4 +1,4 @@
-//! The foreign client that publishes.
+//! The Python producer.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 pub(super) struct Reported(Arc<Mutex<BTreeSet<usize>>>);
 
 impl Reported {
-    /// Which of this many messages have none.
+    /// The published messages without a receipt.
     pub(super) fn lacks(&self, published: usize) -> Vec<usize> {
         let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         (0..published).filter(|number| !reported.contains(number)).collect()

@@ -1,4 +1,4 @@
-//! The broker, and the proxies before it.
+//! The broker and its proxies.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use super::{PARTITIONS, TOPIC};
 use crate::node::{self, Private};
 use crate::until::until;
 
-/// For something to be done to a broker that comes and goes.
+/// The timeout of an operation, allowing for broker restarts.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A member that is silent for one to two seconds, which is shorter than it is frozen, is gone for the broker. The bookie takes
-/// messages as large as the broker does.
+/// The broker disconnects a member after one to two seconds of silence, which is shorter than a freeze. The bookie
+/// accepts messages as large as the broker does.
 const SETTINGS: &str = "keepAliveIntervalSeconds=1\nnettyMaxFrameSizeBytes=5253120\n";
 
 pub(super) struct PulsarServer {
     pub(super) node: Private<Node>,
-    /// Before the broker, and before its REST API.
+    /// For the binary protocol and for the REST API.
     pub(super) proxies: [Proxy; 2],
     operator: Arc<Operator>,
 }
@@ -69,12 +69,12 @@ impl Server for PulsarServer {
     }
 
     async fn unload(&self) {
-        // Refused while the broker is away, which is as good.
+        // This fails harmlessly while the broker is down.
         let _ = self.ask(|operator| operator.unload(TOPIC)).await;
     }
 
     async fn add_partition(&self) {
-        // An answer may be late, or lost.
+        // An earlier attempt may have succeeded without a response.
         let add = |operator: &Operator| match operator.partitions(TOPIC)? {
             count if count > u64::from(PARTITIONS) => Ok(()),
             _ => operator.add_partitions(TOPIC, PARTITIONS + 1),

@@ -1,4 +1,4 @@
-//! The broker, and the proxy before it.
+//! The broker and its proxy.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -22,7 +22,7 @@ impl RabbitMqServer {
         Self { node, proxy }
     }
 
-    /// As processes reach it: through the proxy.
+    /// The URL through the proxy.
     pub(crate) fn url(&self) -> String {
         let (own, proxy) = (self.node.amqp_port(), self.proxy.addr().port());
         self.node.amqp_url().replace(&format!(":{own}/"), &format!(":{proxy}/"))

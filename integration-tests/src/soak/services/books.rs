@@ -1,4 +1,4 @@
-//! What the services have written down in the end, and what is wrong with it: a pure judgement.
+//! Pure checks of the services' final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +6,11 @@ use super::super::history::{in_order, once};
 
 #[derive(Clone, Debug)]
 pub(super) struct Books {
-    /// The committed orders: number, and the answer that the order service has noted there.
+    /// The committed orders: number and recorded answer.
     pub(super) orders: Vec<(usize, Option<bool>)>,
     /// What the inventory service decided, in the order in which it was written.
     pub(super) decisions: Vec<Decided>,
-    /// What the order service was answered.
+    /// The answers that the order service received.
     pub(super) answers: Vec<(usize, bool)>,
     pub(super) outboxes: [Outbox; 2],
     /// Whether a customer's events have to be decided in their sequence.
@@ -25,7 +25,7 @@ pub(super) struct Decided {
     pub(super) is_reserved: bool,
 }
 
-/// The events of one service, and what the other one has of them.
+/// The events of one service, and the other's inbox records.
 #[derive(Clone, Debug)]
 pub(super) struct Outbox {
     pub(super) name: &'static str,
@@ -39,12 +39,12 @@ pub(super) struct Outbox {
 pub(super) struct Sent {
     pub(super) id: String,
     pub(super) status: String,
-    /// The aggregate and the place in it, for events that have one.
+    /// The aggregate and sequence number, if any.
     pub(super) place: Option<(String, usize)>,
 }
 
 impl Books {
-    /// Everything that is wrong, a sentence each.
+    /// All violations, one message each.
     pub(super) fn findings(&self) -> Vec<String> {
         let orders: Vec<_> = self.orders.iter().map(|(number, _)| *number).collect();
         let wanted: BTreeSet<_> = orders.iter().copied().collect();
@@ -64,7 +64,7 @@ impl Books {
         findings
     }
 
-    /// Orders that say something else than was decided.
+    /// Orders whose answer differs from the decision.
     fn contradictions(&self) -> impl Iterator<Item = String> {
         let decided: BTreeMap<_, _> =
             self.decisions.iter().map(|decided| (decided.order, decided.is_reserved)).collect();

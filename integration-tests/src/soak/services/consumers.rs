@@ -1,4 +1,4 @@
-//! The processes that consume: the inventory service decides, the order service takes note.
+//! The consumer processes: the inventory service decides, and the order service records the answer.
 
 use std::process::ExitCode;
 
@@ -17,7 +17,7 @@ use crate::database::Database;
 pub(super) const INVENTORY: &str = "inventory";
 pub(super) const ORDERS: &str = "orders";
 
-/// What the inventory service reads, and what the order service reads.
+/// The subscriptions of the inventory service and of the order service.
 pub(super) fn subscriptions() -> [Subscription; 2] {
     [(INVENTORY, ORDER_EVENTS), (ORDERS, INVENTORY_EVENTS)]
         .map(|(consumer, source)| Subscription::new(consumer, source).expect("plain names"))

@@ -1,10 +1,10 @@
-//! What the services tell each other.
+//! The events that the services exchange.
 
 use aftercommit_core::{BoxError, Destination, Message};
 use aftercommit_outbox::Event;
 use serde::{Deserialize, Serialize};
 
-/// Where the order service sends to, and the inventory service. Queues and topics have the same names.
+/// The destinations of the two services. Queues and topics have the same names.
 pub(super) const ORDER_EVENTS: &str = "order.events";
 pub(super) const INVENTORY_EVENTS: &str = "inventory.events";
 
@@ -46,8 +46,8 @@ impl Decision {
         Self { order: order.number, is_reserved: order.number % 9 != 4 }
     }
 
-    /// Under an id of its own each time: with one made of the order's number, the outbox would refuse a second decision, which
-    /// would hide an inbox that does not work. For the same reason it has no sequence.
+    /// The event has a random id and no sequence. Otherwise the outbox would reject a duplicate decision, and so hide a
+    /// broken inbox.
     pub(super) fn told(&self) -> Result<Event, BoxError> {
         let event_type =
             if self.is_reserved { "inventory.reserved" } else { "inventory.reservation-rejected" };

@@ -19,7 +19,7 @@ pub(super) struct Kafka {
 }
 
 impl Kafka {
-    /// The assignor goes by the seed.
+    /// The seed chooses the assignor.
     pub(super) async fn start(seed: u64) -> Self {
         let server = Arc::new(KafkaServer::start().await);
         let url = format!("kafka://{}?partitions={PARTITIONS}", server.node.bootstrap());
@@ -35,7 +35,7 @@ impl Topology for Kafka {
         Arc::clone(&self.server) as _
     }
 
-    /// A session is shorter than some processes are frozen.
+    /// The session timeout is shorter than some freezes.
     fn url(&self) -> String {
         let (addr, assignor) = (self.server.proxy.addr(), self.assignor);
         format!("kafka://{addr}?assignor={assignor}&session_timeout=2000&drain=5000&max_poll_interval=20000")

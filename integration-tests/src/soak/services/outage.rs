@@ -1,4 +1,4 @@
-//! The broker alone is away for minutes: nobody pays for it, and nothing spins.
+//! A long broker outage must not spend relay attempts or cause busy-looping.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,23 +6,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::super::fleet::Fleet;
-use super::super::servers::glance;
+use super::super::servers::query_one;
 use super::super::{Plan, Product};
 use super::shop::Shop;
 use super::verdict;
 
-/// Whoever uses more of a processor than one part in so many does not only wait.
+/// The relays may use at most one tenth of a CPU.
 const IDLE: u32 = 10;
 
-/// Takes the broker away from both services and brings it back.
-///
-/// # Panics
-///
-/// When a promise was broken, or a server cannot be started.
-///
-/// # Cancel safety
-///
-/// Dropping the future ends the servers and the processes.
+/// Kills the broker under both services, and restarts it.
 pub async fn run(product: Product, away: Duration, program: PathBuf) {
     let plan = Plan { product, faults: away, messages: 0, seed: 0, program };
     let shop = Shop::open(&plan).await;
@@ -33,20 +25,17 @@ pub async fn run(product: Product, away: Duration, program: PathBuf) {
     let (since, used) = (Instant::now(), fleet.used("relay").await);
     while since.elapsed() < away {
         sleep(Duration::from_secs(1)).await;
-        fleet.look().await;
+        fleet.check_running().await;
         let paid = format!(
             "SELECT count(*) FROM {}.outbox_events WHERE attempts > 0 OR outcome = 'failed'",
             shop.orders.schema()
         );
-        let (paid,): (i64,) = glance(&shop.orders, &paid).await.expect("PostgreSQL is there");
-        assert!(paid == 0, "{paid} events paid for an outage");
+        let (paid,): (i64,) = query_one(&shop.orders, &paid).await.expect("PostgreSQL is there");
+        assert!(paid == 0, "{paid} events spent an attempt during the outage");
     }
     let (took, used) = (since.elapsed(), fleet.used("relay").await - used);
-    println!(
-        "outage: the broker of {}: {took:.1?}, the relays used {used:.1?} of a processor",
-        product.name()
-    );
-    assert!(used < took / IDLE, "{used:?} of a processor within {took:?}");
+    println!("outage: the broker of {}: {took:.1?}, the relays used {used:.1?} of CPU time", product.name());
+    assert!(used < took / IDLE, "{used:?} of CPU time within {took:?}");
     broker.start_again().await;
-    verdict::holds(&shop, &fleet).await;
+    verdict::check(&shop, &fleet).await;
 }

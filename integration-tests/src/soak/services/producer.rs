@@ -1,7 +1,7 @@
-//! The processes that make orders.
+//! The processes that create orders.
 //!
-//! How far a producer is stands in a row that its transactions change. So whether a commit that it did not see the end of was one
-//! is found out by the next transaction, which waits for that row.
+//! Each producer's transactions update its counter row. If a commit's outcome is unknown, the next transaction waits
+//! for that row and so sees whether it succeeded.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -23,18 +23,18 @@ pub(super) const ROLE: &str = "producer";
 pub(super) const PRODUCERS: i64 = 2;
 pub(super) const CUSTOMERS: i64 = 200;
 
-/// From here on are the numbers of orders that are rolled back.
+/// The first number of the orders that are rolled back.
 pub(super) const ROLLED_BACK: i64 = 1_000_000_000;
 
-/// As many orders may wait for their answer: draining must not take longer than the faults.
-const MOST_OPEN: i64 = 600;
-/// From one order to the next, at least.
+/// The maximum of unanswered orders, so that draining takes no longer than the faults.
+const MAX_OPEN: i64 = 600;
+/// The minimum interval between orders.
 const PAUSE: Duration = Duration::from_millis(4);
 /// After an error, and while too many are open.
 const LONG_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn main(db: &Database, number: i64) -> ExitCode {
-    // A frozen producer holds up others at its customer.
+    // A frozen producer would block others on its customer's row.
     let db = db.with(|server| server.options([("idle_in_transaction_session_timeout", "1s")]));
     let start = || async {
         let producer = Producer { number, outbox: inbox(&db)?.outbox(), pool: db.impatient_pool(1) };
@@ -75,12 +75,12 @@ impl Producer {
         Ok(())
     }
 
-    /// Makes an order, unless too many are open.
+    /// Creates an order, unless too many are unanswered.
     async fn round(&self, round: u64) -> Result<bool, BoxError> {
         if round.is_multiple_of(20) {
             let sql = "SELECT count(*) FROM orders WHERE is_reserved IS NULL";
             let open: i64 = sqlx::query_scalar(sql).fetch_one(&self.pool).await?;
-            if open > MOST_OPEN {
+            if open > MAX_OPEN {
                 return Ok(false);
             }
         }
@@ -99,7 +99,7 @@ impl Producer {
         let sql = "UPDATE producers SET made = made + 1 WHERE producer = $1 RETURNING made";
         let made: i64 = sqlx::query_scalar(sql).bind(self.number).fetch_one(&mut *db).await?;
         let number = (made - 1) * PRODUCERS + self.number;
-        // All producers go through the same customers, and meet there.
+        // All producers use the same customers, so they contend for those rows.
         let customer = number / PRODUCERS % CUSTOMERS;
         let sql = "UPDATE customers SET sequence = sequence + 1 WHERE customer = $1 RETURNING sequence";
         let sequence = sqlx::query_scalar(sql).bind(customer).fetch_one(&mut *db).await?;
@@ -111,14 +111,14 @@ impl Producer {
             .execute(&mut *db)
             .await?;
         if number % 5 == 0 {
-            return plainly(db, &order).await;
+            return insert_with_sql(db, &order).await;
         }
         Ok(self.outbox.append(db, &[order.created()?]).await?)
     }
 }
 
-/// As a service in another language does it.
-async fn plainly(db: &mut PgConnection, order: &Order) -> Result<(), BoxError> {
+/// Inserts the event with plain SQL, as a service in another language would.
+async fn insert_with_sql(db: &mut PgConnection, order: &Order) -> Result<(), BoxError> {
     let sql = "INSERT INTO outbox_events (event_id, event_type, aggregate_id, sequence, destination, payload) \
         VALUES ($1, 'order.created', $2, $3, $4, $5)";
     sqlx::query(sql)

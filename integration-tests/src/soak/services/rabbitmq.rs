@@ -12,7 +12,7 @@ use crate::products::connect;
 
 pub(super) struct RabbitMq {
     server: Arc<RabbitMqServer>,
-    /// Those of dead letters, too.
+    /// Including the dead-letter queues.
     queues: Vec<String>,
 }
 
@@ -20,7 +20,7 @@ impl RabbitMq {
     pub(super) async fn start() -> Self {
         let server = Arc::new(RabbitMqServer::start().await);
         let broker = connect(&server.node.amqp_url()).await.expect("a new broker");
-        // All events of the exchange that is called as the queue is.
+        // Bind each queue to all events of the exchange with the same name.
         let bound = |subscription: Subscription| {
             let exchange = subscription.source.clone();
             subscription.with_binding(exchange, "#")

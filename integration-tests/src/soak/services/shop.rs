@@ -1,10 +1,10 @@
-//! Both services: their schemas, their processes, and the servers below.
+//! The schemas, processes and servers of both services.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::super::fleet::{Fleet, Role};
-use super::super::servers::{Servers, glance};
+use super::super::servers::{Servers, query_one};
 use super::super::{Plan, Product};
 use super::topology::Topology;
 use super::{consumers, kafka, producer, rabbitmq, relay};
@@ -12,7 +12,7 @@ use crate::database::Database;
 use crate::node;
 use crate::until::{PATIENCE, until};
 
-/// No table has a unique key for orders: it would hide an inbox, or a producer, that does not work.
+/// No table has a unique key for orders, which would hide duplicates from an inbox or a producer.
 const ORDERS: &str = "CREATE TABLE producers (producer bigint PRIMARY KEY, made bigint NOT NULL); \
     CREATE TABLE customers (customer bigint PRIMARY KEY, sequence bigint NOT NULL); \
     CREATE TABLE orders (number bigint NOT NULL, customer bigint NOT NULL, sequence bigint NOT NULL, \
@@ -28,7 +28,7 @@ const EACH: usize = 2;
 pub(super) struct Shop {
     pub(super) topology: Box<dyn Topology>,
     pub(super) servers: Arc<Servers>,
-    /// The order service's database, directly, for looking.
+    /// The order service's database. It bypasses the proxy, for assertions.
     pub(super) orders: Database,
     /// The inventory service's.
     pub(super) inventory: Database,
@@ -73,24 +73,24 @@ impl Shop {
         producers.chain(others).collect()
     }
 
-    /// Waits until there are so many answers, so that there is something to disturb, however slow the machine is.
+    /// Waits for this many answers, so that faults hit running services even on a slow machine.
     pub(super) async fn is_busy(&self, fleet: &Fleet, answers: usize) {
         until(&format!("{answers} answers"), PATIENCE, || async {
-            fleet.look().await;
-            let counts = self.counts().await.ok_or("PostgreSQL is away")?;
+            fleet.check_running().await;
+            let counts = self.counts().await.ok_or("PostgreSQL is unavailable")?;
             if counts.answers >= answers { Ok(()) } else { Err(counts.to_string()) }
         })
         .await;
     }
 
-    /// How far it is; `None` while PostgreSQL is away.
+    /// The progress so far; `None` while PostgreSQL is unavailable.
     pub(super) async fn counts(&self) -> Option<Counts> {
         let (orders, inventory) = (self.orders.schema(), self.inventory.schema());
         let sql = format!(
             "SELECT (SELECT count(*) FROM {orders}.orders), (SELECT count(*) FROM {inventory}.decisions), \
              (SELECT count(*) FROM {orders}.answers)"
         );
-        let (orders, decisions, answers): (i64, i64, i64) = glance(&self.orders, &sql).await?;
+        let (orders, decisions, answers): (i64, i64, i64) = query_one(&self.orders, &sql).await?;
         let [orders, decisions, answers] =
             [orders, decisions, answers].map(|count| usize::try_from(count).expect("not negative"));
         Some(Counts { orders, decisions, answers })
@@ -105,7 +105,7 @@ async fn topology(plan: &Plan) -> Box<dyn Topology> {
     }
 }
 
-/// How many there are of each.
+/// The row counts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counts {
     pub(super) orders: usize,

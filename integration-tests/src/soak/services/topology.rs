@@ -1,4 +1,4 @@
-//! What lies between the services, product by product.
+//! The broker-specific part of the services soak.
 
 use std::sync::Arc;
 
@@ -8,22 +8,22 @@ use async_trait::async_trait;
 use super::super::servers::Server;
 use super::consumers;
 
-/// The queues or topics of both ways.
+/// The queues or topics in both directions.
 #[async_trait]
 pub(super) trait Topology: Send + Sync {
     fn server(&self) -> Arc<dyn Server>;
 
-    /// As processes reach the broker: through the proxy.
+    /// The broker's URL through the proxy.
     fn url(&self) -> String;
 
-    /// Whether a consumer has a customer's events in their sequence, whoever else consumes.
+    /// Whether a customer's events are handled in sequence, even with several consumers.
     fn keeps_order(&self) -> bool;
 
-    /// Whether nothing is left to consume, and there are no dead letters; else what is.
+    /// Checks that nothing is left to consume and that there are no dead letters.
     async fn is_drained(&self) -> Result<(), String>;
 }
 
-/// Declares what consumers read; answers with the subscriptions and where each has its dead letters.
+/// Declares the subscriptions, and returns each with the name of its dead-letter queue.
 pub(super) async fn declare(
     broker: Arc<dyn Broker>,
     with_routes: impl Fn(Subscription) -> Subscription,
@@ -32,7 +32,7 @@ pub(super) async fn declare(
     for subscription in consumers::subscriptions().map(with_routes) {
         broker.declare(&subscription).await.expect("a new broker");
         let dead = broker.dead_letter(&subscription);
-        // Products with routes have a way straight to a queue.
+        // RabbitMQ addresses a queue by its routing key.
         let dead = if dead.routing_key.is_empty() { dead.name } else { dead.routing_key };
         declared.push((subscription, dead));
     }

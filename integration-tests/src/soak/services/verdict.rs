@@ -10,7 +10,7 @@ use super::shop::Shop;
 use crate::database::Database;
 use crate::until::until;
 
-pub(super) async fn holds(shop: &Shop, fleet: &Fleet) {
+pub(super) async fn check(shop: &Shop, fleet: &Fleet) {
     println!("soak: logs of the processes while it runs: {}", fleet.logs().display());
     let start = Instant::now();
     fleet.stop_some(0..usize::try_from(PRODUCERS).expect("a few")).await;
@@ -19,7 +19,7 @@ pub(super) async fn holds(shop: &Shop, fleet: &Fleet) {
     drains(fleet, orders, || async { shop.counts().await.map(|counts| counts.answers) }).await;
     println!("soak: all answered after {:.1?}", start.elapsed());
     until("nothing is left to send or to consume", PATIENCE, || async {
-        fleet.look().await;
+        fleet.check_running().await;
         for db in [&shop.orders, &shop.inventory] {
             let left = db.number("SELECT count(*) FROM outbox_events WHERE status <> 'published'").await;
             if left > 0 {
@@ -31,7 +31,7 @@ pub(super) async fn holds(shop: &Shop, fleet: &Fleet) {
     .await;
     println!("soak: nothing is left after {:.1?}", start.elapsed());
     fleet.stop().await;
-    // What came back when the processes went, would stay.
+    // Any message that the consumers left unacknowledged would remain.
     until("nothing came back", PATIENCE, || shop.topology.is_drained()).await;
     for db in [&shop.orders, &shop.inventory] {
         db.nothing_is_idle_in_a_transaction().await;
@@ -88,7 +88,8 @@ async fn books(shop: &Shop) -> Books {
 }
 
 async fn outbox(name: &'static str, from: &Database, to: &Database) -> Outbox {
-    // Events of one aggregate that were marked together have one time, and are taken as written: how they left is not seen here.
+    // Events that were marked together share a timestamp and are sorted by position, so their publish order is not
+    // checked.
     let sql =
         "SELECT event_id, status, aggregate_id, sequence FROM outbox_events ORDER BY published_at, position";
     let events: Vec<(String, String, Option<String>, Option<i64>)> =

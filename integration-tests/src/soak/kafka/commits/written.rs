@@ -1,17 +1,17 @@
-//! Keys and values of `__consumer_offsets`, as Kafka's schemas have them: `OffsetCommitKey`, `OffsetCommitValue`,
-//! `GroupMetadataKey` and `GroupMetadataValue`, each begun by its version. Kafka 4.4 writes commits in version 4 and
-//! groups in version 3. Time stamps are left: each record has its own.
+//! Parses the keys and values of `__consumer_offsets`: `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey` and
+//! `GroupMetadataValue`, each prefixed with its version. Kafka 4.4 writes commits in version 4 and groups in version 3.
+//! Timestamps are skipped, since each record has its own.
 
 /// What a record is about.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Key<'a> {
-    /// A group's place in a partition of a topic.
+    /// A group's offset in a partition of a topic.
     Place(&'a str, &'a str, i32),
     /// A group's members.
     Group(&'a str),
 }
 
-/// `None` for the records of groups that have Kafka's newer protocol, and of others.
+/// `None` for other records, such as those of Kafka's newer group protocol.
 pub(super) fn key(bytes: &[u8]) -> Option<Key<'_>> {
     let mut bytes = Bytes { left: bytes, is_flexible: false };
     match bytes.short()? {
@@ -21,7 +21,7 @@ pub(super) fn key(bytes: &[u8]) -> Option<Key<'_>> {
     }
 }
 
-/// The offset of a commit, and what the committer wrote beside it.
+/// The offset and metadata of a commit.
 pub(super) fn commit(bytes: &[u8]) -> Option<(i64, &str)> {
     let (version, mut bytes) = versioned(bytes)?;
     let offset = bytes.long()?;
@@ -37,7 +37,7 @@ pub(super) fn commit(bytes: &[u8]) -> Option<(i64, &str)> {
 pub(super) struct Member<'a> {
     /// `group.instance.id` or `client.id`, and a UUID.
     pub(super) id: &'a str,
-    /// What its client was told of its partitions.
+    /// Its serialised partition assignment.
     assignment: &'a [u8],
 }
 
@@ -65,14 +65,14 @@ impl Member<'_> {
 /// The number of a group's generation, and its members.
 pub(super) fn generation(bytes: &[u8]) -> Option<(i32, Vec<Member<'_>>)> {
     let (version, mut bytes) = versioned(bytes)?;
-    // The kind of protocol.
+    // The protocol type.
     bytes.text()?;
     let number = bytes.int()?;
-    // The protocol, and who leads.
+    // The protocol and the leader.
     bytes.text()?;
     bytes.text()?;
     if version >= 2 {
-        // Since when its state is as it is.
+        // The state's timestamp.
         bytes.long()?;
     }
     let count = bytes.length(Bytes::int)?;
@@ -90,10 +90,10 @@ fn member<'a>(version: i16, bytes: &mut Bytes<'a>) -> Option<Member<'a>> {
     bytes.text()?;
     bytes.text()?;
     if version >= 1 {
-        // How long it may take to join.
+        // The rebalance timeout.
         bytes.int()?;
     }
-    // The session, and what it would like to read.
+    // The session timeout and the subscription.
     bytes.int()?;
     bytes.blob()?;
     let assignment = bytes.blob()?;
@@ -108,10 +108,10 @@ fn versioned(bytes: &[u8]) -> Option<(i16, Bytes<'_>)> {
     Some((version, bytes))
 }
 
-/// What is left to read, big end first.
+/// The remaining big-endian input.
 struct Bytes<'a> {
     left: &'a [u8],
-    /// Lengths are varints, one more than they say, and fields with tags may follow.
+    /// Whether lengths are varints (plus one) and tagged fields may follow.
     is_flexible: bool,
 }
 
@@ -134,7 +134,7 @@ impl<'a> Bytes<'a> {
         self.take().map(i64::from_be_bytes)
     }
 
-    /// Seven bits a byte, the small end first.
+    /// Seven bits per byte, least significant first.
     fn varint(&mut self) -> Option<u32> {
         let mut value = 0;
         for shift in (0..32).step_by(7) {
@@ -147,7 +147,7 @@ impl<'a> Bytes<'a> {
         None
     }
 
-    /// What is not there is as long as what is empty.
+    /// Null has length zero.
     fn length(&mut self, plain: impl FnOnce(&mut Self) -> Option<i32>) -> Option<usize> {
         if self.is_flexible {
             return usize::try_from(self.varint()?.saturating_sub(1)).ok();
@@ -186,7 +186,7 @@ impl<'a> Bytes<'a> {
 mod tests {
     use super::*;
 
-    // All bytes are what Kafka 4.4.0 made of such records.
+    // All bytes were produced by Kafka 4.4.0.
 
     #[test]
     fn a_key_tells_a_place_or_a_group() {
