@@ -1,5 +1,5 @@
-//! Private Kafka nodes and their operator do what tests need of them, and leave nothing behind. Needs Kafka and
-//! Python's confluent_kafka installed (`cargo xtask setup`), nothing running.
+//! Private Kafka nodes and their operator. Kafka and Python's confluent_kafka must be installed (`cargo xtask setup`),
+//! but no server need run.
 
 mod client;
 mod lifetime;
@@ -13,7 +13,7 @@ use xtask::services::kafka::{Node, Operator};
 /// How long anything may take before a test fails.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// One that waits for a busy machine.
+/// An operator whose deadline allows for a busy machine.
 fn patient_operator(node: &Node) -> Operator {
     Operator::at(&node.bootstrap(), PATIENCE).unwrap()
 }

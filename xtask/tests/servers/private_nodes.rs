@@ -1,5 +1,4 @@
-//! Private nodes do what tests need of them, and leave nothing behind. Needs the servers installed
-//! (`cargo xtask setup`), not running.
+//! Private PostgreSQL and RabbitMQ nodes. They must be installed (`cargo xtask setup`), but need not run.
 
 use std::net::TcpStream;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Private Pulsar nodes and their operator do what tests need of them, and leave nothing behind. Needs Pulsar installed
-//! (`cargo xtask setup`), nothing running.
+//! Private Pulsar nodes and their operator. Pulsar must be installed (`cargo xtask setup`), but need not run.
 
 mod client;
 mod lifetime;

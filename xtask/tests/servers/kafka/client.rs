@@ -1,4 +1,4 @@
-//! Clients of somebody else, in Python.
+//! Independent clients in Python.
 
 use std::process::Command;
 
@@ -14,8 +14,7 @@ def send(producer, topic, partition, messages):
     assert producer.flush(60) == 0, 'not all were sent'
 ";
 
-/// Runs the program with `settings` (of librdkafka, `NAME=VALUE` separated by blanks) and returns what it printed, or
-/// what it failed with.
+/// Runs the program with librdkafka `settings` (`NAME=VALUE`, separated by spaces) and returns its output or its error.
 pub(crate) fn python(settings: &str, program: &str) -> Result<String, String> {
     let python = xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
     let output =

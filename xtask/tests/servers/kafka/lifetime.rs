@@ -19,7 +19,7 @@ fn a_node_keeps_messages_and_offsets_over_stop_and_kill() {
         let start = Instant::now();
         let text = operator.ends("kept").unwrap_err().to_string();
         assert!(text.contains(&node.bootstrap()), "{text}");
-        // One that does not know itself yet is given 20 s.
+        // A responsive broker that is still fenced would be given 20 s.
         assert!(start.elapsed() < Duration::from_secs(15), "a broker that is down is told at once");
         node.start_again().unwrap();
         let lag = operator.lag("group", "kept").unwrap()[&0];

@@ -4,13 +4,13 @@ use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use super::client::python;
 
-/// Where the broker says that it is. The first handshake of a JVM that has just started may take long.
+/// The broker's advertised address. The first handshake of a new JVM may be slow.
 #[track_caller]
 fn place(settings: &str) -> String {
     ask(settings, 60).unwrap()
 }
 
-/// Takes all of its time, because the client tries again and again.
+/// Always takes its full timeout, because the client keeps retrying.
 #[track_caller]
 fn refused(settings: &str, why: &str) {
     ask(settings, 5).expect_err(why);

@@ -54,10 +54,10 @@ producer.begin_transaction()
 send(producer, 'transactions', 0, [(b'k', b'v')] * 3)
 ";
     python(&settings, &format!("{begin}producer.abort_transaction(60)")).unwrap();
-    // The abort is answered before its marker is written.
+    // The abort returns before its marker is written.
     let aborted = Ends { first: 0, stable: 4, end: 4 };
     until("the marker of the abort", || operator.ends("transactions").unwrap()[&0] == aborted);
-    // Left open by a death.
+    // A transaction left open by a crash.
     python(&settings, &format!("{begin}import os; os._exit(0)")).unwrap();
     assert_eq!(operator.ends("transactions").unwrap()[&0], Ends { first: 0, stable: 4, end: 7 });
 }
@@ -76,7 +76,7 @@ fn groups(node: &Node, operator: &Operator) {
         "bootstrap.servers={} group.id=group client.id=reader group.instance.id=one",
         node.bootstrap()
     );
-    // A static member does not leave by its end: it stays until its session is over.
+    // A static member stays in the group until its session expires.
     let member = "
 consumer = Consumer({**settings, 'enable.auto.commit': False})
 consumer.subscribe(['groups'])
@@ -111,7 +111,7 @@ fn compaction(node: &Node, operator: &Operator) {
     operator.create_topic("compacted", 1, &eager).unwrap();
     let settings = format!("bootstrap.servers={}", node.bootstrap());
     python(&settings, "send(Producer(settings), 'compacted', 0, [(b'same', b'v')] * 20)").unwrap();
-    // A segment ends with the message that comes when it is old enough.
+    // A segment rolls when a message arrives after its maximum age.
     until("gaps", || {
         python(&settings, "send(Producer(settings), 'compacted', 0, [(b'other', b'v')])").unwrap();
         let offsets = offsets(&node.bootstrap(), "compacted");

@@ -1,11 +1,11 @@
-//! As much of Pulsar's protocol as these tests need, written from its description.
+//! The part of Pulsar's protocol that these tests need, written from its specification.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Kinds of commands. In the command itself the field of a kind has mostly the same number.
+/// Command types. Most equal the field number of their payload.
 const CONNECT: u64 = 2;
 pub(crate) const CONNECTED: u64 = 3;
 const SUBSCRIBE: u64 = 4;
@@ -23,7 +23,7 @@ const CONSUMER: u64 = 1;
 
 pub(crate) struct Client {
     stream: TcpStream,
-    /// Messages that came while something else was waited for.
+    /// Messages received while waiting for another response.
     messages: VecDeque<Vec<u8>>,
 }
 
@@ -34,7 +34,7 @@ impl Client {
         client
     }
 
-    /// The client, and the kind of the answer.
+    /// The client, and the type of the response.
     pub(crate) fn try_connect(port: u16, token: Option<&str>) -> (Self, u64) {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -54,7 +54,7 @@ impl Client {
         self.try_lookup(topic).unwrap()
     }
 
-    /// Like [`Client::lookup`], or what the broker says against it.
+    /// Like [`Client::lookup`], but returns the broker's error.
     pub(crate) fn try_lookup(&mut self, topic: &str) -> Result<(String, String), String> {
         self.send(LOOKUP, &[text(1, topic), number(2, 1)].concat());
         let answer = self.await_kind(LOOKUP_RESPONSE);
@@ -78,7 +78,7 @@ impl Client {
         bytes(&message, 2).expect("an id").to_vec()
     }
 
-    /// Acknowledges a message. There is no answer; a lookup's answer tells that it was read.
+    /// Acknowledges a message. Acks have no response, so a following lookup confirms that it was read.
     pub(crate) fn ack(&mut self, topic: &str, id: &[u8]) {
         self.send(ACK, &[number(1, CONSUMER), number(2, 0), field(3, id)].concat());
         self.lookup(topic);

@@ -19,7 +19,7 @@ fn a_node_keeps_messages_over_stop_and_kill_and_acknowledgements_over_a_stop() {
         published += 10;
         let mut client = Client::connect(node.port());
         client.subscribe("kept", "s", "taker", 3);
-        // One by one: only the first mark in ten seconds is written down at once.
+        // One at a time, because only the first mark-delete in ten seconds is persisted immediately.
         for _ in 0..3 {
             let id = client.message();
             client.ack("kept", &id);
