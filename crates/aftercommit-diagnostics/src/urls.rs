@@ -2,6 +2,10 @@
 
 use aftercommit::{ConnectError, PRODUCTS, product_of};
 
+/// Worded as in the errors for PostgreSQL URLs.
+const ENCODING: &str =
+    "in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
+
 /// Why a URL cannot be used. The text never contains a password.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -30,12 +34,13 @@ pub fn check_broker_url(url: &str) -> Result<&'static str, UrlError> {
             unsupported("broker", &scheme, &schemes)
         }
         ConnectError::NotCompiled { feature, .. } => UrlError::NotCompiled(feature),
+        ConnectError::Unencoded { product } => {
+            UrlError::Invalid(format!("invalid {product} URL: it has an @ after the host; {ENCODING}"))
+        }
         #[cfg(feature = "rabbitmq")]
-        ConnectError::Unencoded { .. } => UrlError::Invalid(error.to_string()),
-        #[cfg(feature = "rabbitmq")]
-        _ if url.starts_with("amqp") && url::Url::parse(url).is_err() => UrlError::Invalid(format!(
-            "{error}; in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25"
-        )),
+        _ if url.starts_with("amqp") && url::Url::parse(url).is_err() => {
+            UrlError::Invalid(format!("{error}; {ENCODING}"))
+        }
         _ => UrlError::Invalid(error.to_string()),
     })
 }

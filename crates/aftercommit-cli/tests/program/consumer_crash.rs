@@ -89,7 +89,7 @@ fn the_card_is_one_object_and_a_copy_is_stored_at_home() {
     let stored = ended.err.lines().find_map(|line| line.strip_prefix("stored in ")).unwrap();
     assert!(Path::new(stored).starts_with(home.path(".local/share/aftercommit/lab")), "{stored}");
     let read = |name: &str| fs::read_to_string(Path::new(stored).join(name)).unwrap();
-    assert!(read("card.txt").contains("verdict            every figure is as expected"));
+    assert!(read("card.txt").contains("verdict            all assertions passed"));
     assert!(read("card.json").contains("\"business_rows\": 3"));
     assert!(!read("log.txt").contains(&servers.broker()));
 }

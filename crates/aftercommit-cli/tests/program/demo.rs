@@ -14,9 +14,9 @@ pub(crate) fn check(ended: &Ended, seed: u64) {
     assert!(number("duplicatesObserved") >= 203, "{}", ended.all());
     assert!(number("redeliveredCount") >= 4, "{}", ended.all());
     assert!(number("receivedTotal") >= 1204, "{}", ended.all());
-    assert!(figures.text("verdict").starts_with("the promise held"), "{}", ended.all());
+    assert!(figures.text("verdict").starts_with("the guarantee held"), "{}", ended.all());
     assert_eq!(ended.err.matches("exit code 137; started again").count(), 4, "{}", ended.err);
-    assert_eq!(ended.err.matches("between commit and confirm").count(), 3, "{}", ended.err);
+    assert_eq!(ended.err.matches("between commit and acknowledgement").count(), 3, "{}", ended.err);
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
@@ -41,7 +41,7 @@ fn the_readme_shows_what_it_prints() {
     let shown = shown.and_then(|block| block.split("```").next()).unwrap();
     let printed = Home::new().run(&["demo"]).expect(0).out;
     let varies = |line: &str| {
-        ["received", "redelivered", "duplicates", "the promise"].iter().any(|word| line.starts_with(word))
+        ["received", "redelivered", "duplicates", "the guarantee"].iter().any(|word| line.starts_with(word))
     };
     let words = |line: &str| -> Vec<String> {
         let is_fixed = |word: &&str| !varies(line) || !word.contains(|c: char| c.is_ascii_digit());
@@ -57,7 +57,7 @@ fn confirming_first_loses_orders_and_says_so() {
     let home = Home::new();
     // With this seed, a naive choice would put all four crashes on duplicated orders.
     let ended = home.run(&["demo", "--order", "confirm-first", "--seed", "226"]).expect(1);
-    assert!(ended.out.contains("the promise is broken: "), "{}", ended.all());
+    assert!(ended.out.contains("the guarantee was violated: "), "{}", ended.all());
     let lost = ended.lines("lost")[0].split_whitespace().nth(1).unwrap().parse::<u64>().unwrap();
     assert_eq!(lost, 4, "each death loses one: {}", ended.all());
     home.is_clean();
@@ -98,7 +98,9 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
 
-    for (step, says) in [("publishing", "the producer was ended"), ("crash 4", "drain the queue was ended")] {
+    for (step, says) in
+        [("publishing", "the producer was killed"), ("crash 4", "draining the queue was killed")]
+    {
         let home = Home::new();
         let mut command = home.command(&["demo", "--json"]);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -113,7 +115,7 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
         let out = String::from_utf8(ended.stdout).unwrap();
         let ended = Ended { code: ended.status.code().unwrap(), out, err }.expect(3);
         let error = ended.json().text("error").to_owned();
-        assert!(error.contains(says) && error.ends_with("by somebody else, by signal 9"), "{error}");
+        assert!(error.contains(says) && error.ends_with("killed externally by signal 9"), "{error}");
         home.is_clean();
     }
 }

@@ -8,7 +8,7 @@ fn fails(arguments: &[&str], code: i32, says: &[&str]) -> Ended {
     for text in says {
         assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
     }
-    assert!(!ended.all().contains("secret") && !ended.all().contains("xtask"), "{}", ended.all());
+    assert!(!ended.all().contains("secret") && !ended.all().contains("cargo xtask"), "{}", ended.all());
     home.is_clean();
     ended
 }
@@ -209,8 +209,7 @@ fn a_folder_that_cannot_be_written_is_found_before_the_run() {
     std::fs::write(home.path("runs/sqlqueue-sqlite-consumer-crash"), "").unwrap();
     for out in ["runs", "/proc/self"] {
         let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", out]).expect(3);
-        let place =
-            format!("the folder {out}/sqlqueue-sqlite-consumer-crash for copies of runs cannot be written");
+        let place = format!("cannot write to the run archive {out}/sqlqueue-sqlite-consumer-crash");
         assert!(ended.out.is_empty() && ended.err.contains(&place), "{}", ended.all());
         assert!(ended.err.contains("--out DIR"), "{}", ended.all());
     }

@@ -16,7 +16,7 @@ pub(crate) fn hints(arguments: &[&str], says: &[&str]) -> Ended {
     }
     let starts = says.contains(&START);
     assert_eq!(ended.err.contains(START), starts, "{}", ended.all());
-    assert!(!ended.all().contains("secret") && !ended.all().contains("xtask"), "{}", ended.all());
+    assert!(!ended.all().contains("secret") && !ended.all().contains("cargo xtask"), "{}", ended.all());
     ended
 }
 

@@ -110,7 +110,7 @@ pub(crate) fn ends_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, 
     let mut rest = String::new();
     steps.read_to_string(&mut rest).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(130), "{rest}");
-    let again = rest.contains("again") || rest.contains("left behind");
+    let again = rest.contains("interrupted again") || rest.contains("left behind");
     assert!(rest.contains("interrupted") && !again, "{rest}");
 }
 

@@ -58,7 +58,7 @@ fn a_setting_that_cannot_work_is_2() {
     let home = Home::new();
     home.run(&["migrate", "--database", "sqlite:shop.db"]).expect(0);
     let words = ["relay", "--database", "sqlite:shop.db", "--broker", "sqlqueue:queue.db", "--attempts", "0"];
-    assert!(home.run(&words).expect(2).err.contains("the attempts"));
+    assert!(home.run(&words).expect(2).err.contains("attempts must not be 0"));
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn a_folder_for_temporary_files_that_cannot_be_used_is_named() {
     assert!(ended.err.contains("not UTF-8") && ended.err.contains("TMPDIR"), "{}", ended.all());
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0, "left behind");
     let ended = run(&home, &["demo"], &[("TMPDIR", OsStr::new("/nowhere/at/all"))]).expect(3);
-    assert!(ended.err.contains("/nowhere/at/all, which TMPDIR names"), "{}", ended.all());
+    assert!(ended.err.contains("/nowhere/at/all (from TMPDIR)"), "{}", ended.all());
     #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
     {
         let servers = crate::servers::Servers::new();

@@ -41,7 +41,7 @@ fn something_else_in_kafkas_place() {
 fn what_a_run_decides_is_refused_before_it() {
     let home = Home::new();
     for (url, says) in [
-        ("kafka://u:secret@one,two?group=secret", "each run decides about group itself"),
+        ("kafka://u:secret@one,two?group=secret", "each run sets group itself"),
         ("kafka://u:secret@one,two?visibilty=secret", "\"visibilty\""),
         ("kafka://u:secret@one,two/path", "path"),
         ("kafkas://u:se/cret@one,two", "%2F"),

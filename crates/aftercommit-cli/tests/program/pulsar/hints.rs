@@ -63,8 +63,8 @@ fn a_namespace_that_is_missing_is_named() {
 fn what_a_run_decides_is_refused_before_it() {
     let home = Home::new();
     for (url, says) in [
-        ("pulsar://one,two?subscription=secret", "each run decides about subscription itself"),
-        ("pulsar://one,two?partitions=3&token=secret", "each run decides about partitions itself"),
+        ("pulsar://one,two?subscription=secret", "each run sets subscription itself"),
+        ("pulsar://one,two?partitions=3&token=secret", "each run sets partitions itself"),
         ("pulsar://one,two?visibilty=secret", "\"visibilty\""),
         ("pulsar://u:secret@one,two", "neither user nor password"),
         ("pulsar://one,two/secret", "tenant and namespace"),
