@@ -61,7 +61,7 @@ fn no_help_text_refers_to_the_repository() {
     }
 }
 
-/// Every command line in a code block of the README or docs/ parses.
+/// Every command line in a `console` block of the README or docs/ parses.
 #[test]
 fn the_commands_of_the_book_are_understood() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -71,11 +71,10 @@ fn the_commands_of_the_book_are_understood() {
     let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let pages: Vec<_> =
         pages.map(|path| std::fs::read_to_string(path).unwrap().replace("\\\n", " ")).collect();
-    let blocks = pages.iter().flat_map(|page| page.split("```").skip(1).step_by(2));
-    // `aftercommit = ` starts a dependency in a manifest.
+    let blocks =
+        pages.iter().flat_map(|page| page.split("```").filter(|block| block.starts_with("console\n")));
     let ours = |line: &&str| {
         ["cargo run -p aftercommit-cli ", "aftercommit "].iter().any(|start| line.starts_with(start))
-            && !line.starts_with("aftercommit = ")
     };
     let commands: Vec<_> = blocks.flat_map(str::lines).filter(ours).collect();
     assert!(commands.len() >= 9, "only {commands:?}: are they still written like this?");
