@@ -130,7 +130,7 @@ impl Seen {
         assert_eq!(found.len(), self.ours.len(), "each once: {:?}", self.ours);
         let order = self.first_failed_at().cmp(&self.last_failed_at());
         assert_eq!(order.is_lt(), failed.attempts > 1, "{self:?}");
-        let docs = include_str!("../../../../docs/operating.md");
+        let docs = include_str!("../../../../docs/dead-letters.md");
         let unknown: BTreeSet<_> =
             found.keys().filter(|name| !docs.contains(&format!("`aftercommit-{name}`"))).collect();
         assert!(unknown.is_empty(), "not in the docs: {unknown:?}");
