@@ -59,9 +59,9 @@ impl BrokerFixture for Fixture {
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         vec![
-            (Ability::Unroutable, "a topic is the place itself: there is nothing to route"),
-            (Ability::Full, "a topic has no length at which it refuses"),
-            (Ability::RemovedRoute, "there are no routes"),
+            (Ability::Unroutable, "publishers write to the topic directly"),
+            (Ability::Full, "topics have no length limit that rejects publishes"),
+            (Ability::RemovedRoute, "the broker has no routing"),
         ]
     }
 }

@@ -75,11 +75,11 @@ impl BrokerFixture for Fixture {
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         let mut absent = vec![
-            (Ability::Unroutable, "a topic is the place itself: there is nothing to route"),
-            (Ability::RemovedRoute, "there are no routes"),
+            (Ability::Unroutable, "publishers write to the topic directly"),
+            (Ability::RemovedRoute, "the broker has no routing"),
         ];
         match self.subscription_type {
-            SubscriptionType::Shared => absent.push((Ability::Order, "a shared subscription keeps none")),
+            SubscriptionType::Shared => absent.push((Ability::Order, "a shared subscription is unordered")),
             SubscriptionType::Exclusive => {
                 absent.push((Ability::SharedSource, "an exclusive subscription has one member"));
             }

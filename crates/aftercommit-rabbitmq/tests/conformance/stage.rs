@@ -58,7 +58,7 @@ impl BrokerFixture for Fixture {
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
-        vec![(Ability::RepeatedHeaders, "a table of AMQP has each name once")]
+        vec![(Ability::RepeatedHeaders, "AMQP header names are unique")]
     }
 }
 

@@ -25,7 +25,7 @@ impl StoreFixture<PgInbox> for Fixture {
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         vec![
             (Ability::EndInStatement, "a failed statement fails the transaction and does not end it"),
-            (Ability::GuardedCommit, "the server commits what it is told to commit"),
+            (Ability::GuardedCommit, "the server has no commit hook"),
         ]
     }
 }

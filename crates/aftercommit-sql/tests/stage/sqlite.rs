@@ -25,11 +25,11 @@ impl StoreFixture<SqliteInbox> for Fixture {
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         vec![
-            (Ability::FailedTransactions, "a failed statement undoes itself and nothing else"),
+            (Ability::FailedTransactions, "a failed statement rolls back only itself"),
             (Ability::UnsafeTransactions, "how commits are synced cannot be changed inside a transaction"),
-            (Ability::RaisedCodes, "SQL cannot raise any code it likes"),
-            (Ability::Kill, "there is no server that could end a connection"),
-            (Ability::LostAnswers, "COMMIT is a call of a library, whose answer cannot be lost"),
+            (Ability::RaisedCodes, "SQL cannot raise an arbitrary error code"),
+            (Ability::Kill, "there is no server to terminate a connection"),
+            (Ability::LostAnswers, "COMMIT is a library call, whose result cannot be lost"),
         ]
     }
 }

@@ -42,8 +42,8 @@ impl BrokerFixture for Fixture {
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         vec![
-            (Ability::Restart, "there is no server; processes that die are tests of their own"),
-            (Ability::Full, "a queue has no limit; a full disk is a test of its own"),
+            (Ability::Restart, "there is no server; process crashes are tested separately"),
+            (Ability::Full, "a queue has no limit; a full disk is tested separately"),
             (Ability::OtherSettings, "a queue has no settings"),
             (Ability::DroppingLimit, "a queue has no limit"),
         ]
