@@ -181,7 +181,7 @@ impl Database {
         );
     }
 
-    /// Asserts that no attempt was spent.
+    /// Asserts that no failed attempt was recorded.
     pub async fn no_attempt_was_spent(&self) {
         let mut conn = self.connect().await;
         let sql = "SELECT message_id, failures, last_error FROM inbox_attempts WHERE failures > 0";

@@ -1,5 +1,4 @@
-//! H28: what is counted has labels from closed sets. Metrics are the core's alone, so one product stands for all; the fields of its
-//! log lines have fixed names by their nature.
+//! H28: metric labels come from closed sets. Metrics are independent of the broker, so one broker suffices.
 //!
 //! This is a separate binary because it compares every metric series of the process.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]

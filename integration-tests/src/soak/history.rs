@@ -16,7 +16,7 @@ pub(super) enum Finding {
     Swapped { line: String, first: usize, then: usize },
     /// A message below the committed offset has no effect.
     Ahead { number: usize, partition: i32, offset: i64, committed: i64 },
-    /// A committed offset became smaller.
+    /// A committed offset decreased.
     WentBack { partition: i32, from: i64, to: i64 },
     /// Its position was never reported or never checked.
     Unjudged(usize),

@@ -1,4 +1,4 @@
-//! What a soak of consumers runs on.
+//! The environment of a consumer soak.
 
 use std::sync::Arc;
 

@@ -81,7 +81,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
         })
     };
     let publisher = broker.publisher().await.unwrap();
-    // Returns when some of the messages are on their way through the retry tier.
+    // Returns once some of the messages are in the retry tier.
     let load = async |numbers: Range<usize>| {
         publish(&*publisher, &cluster.destination(), numbers.clone(), &progress).await;
         until_true("retries", PATIENCE, || failed.lock().unwrap().range(numbers.clone()).count() >= 20).await;
@@ -104,7 +104,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     ready().await;
     replicated().await;
 
-    // Node 0 stays, so that the consumer can always connect.
+    // Node 0 stays up, so that the consumer can always connect.
     eprintln!("losing the majority");
     load(5_000..7_500).await;
     block_in_place(|| [1, 2].map(|node| cluster.kill(node)));

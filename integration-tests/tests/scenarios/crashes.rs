@@ -1,5 +1,5 @@
-//! A crash, an error and a lost answer at every point of a recorded run, on memory with SQLite: a second consumer
-//! finishes the work, with one effect per id and nothing lost.
+//! Injects a crash, an error and a lost response at every point of a recorded run (in-memory broker, SQLite). A second
+//! consumer must finish the work, with one effect per id and no loss.
 
 mod life;
 mod world;
@@ -54,7 +54,7 @@ fn lost_answer_at_every_point_many_messages_per_transaction() {
     everywhere(Fault::LoseAnswer, 20);
 }
 
-/// Records a clean run, then lives once more for each of its points, with the fault there.
+/// Records a clean run, then repeats it with the fault at each of its points.
 fn everywhere(fault: Fault, batch: usize) {
     let clean = Script::record();
     let world = World::new();
@@ -64,7 +64,7 @@ fn everywhere(fault: Fault, batch: usize) {
     let mut reached: BTreeMap<(Seam, Side), usize> = BTreeMap::new();
     let mut beyond = 0;
     for number in 0..points {
-        // Runs differ a little; one may have ended before this point.
+        // Runs vary slightly, so this one may end before the point.
         match twice(&Script::record().with(number, fault), fault, batch, |script| {
             script.trace().get(number).copied()
         }) {
@@ -72,7 +72,7 @@ fn everywhere(fault: Fault, batch: usize) {
             None => beyond += 1,
         }
     }
-    // The last points of a run that was longer than the recorded one are among these.
+    // Covers the final points of runs that are longer than the recorded one.
     for (seam, side) in SEAMS.into_iter().flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
         let first = |point: &Point| (point.seam, point.side) == (seam, side);
         let script = Script::record().at(seam, side, 0, fault);
@@ -86,7 +86,7 @@ fn everywhere(fault: Fault, batch: usize) {
     assert!(beyond * 10 <= points, "{beyond} of {points} points were not reached");
 }
 
-/// A life with a fault and a clean one after it. Answers the point of the fault, if the first life came to it.
+/// Runs with the fault, then without. Returns the point of the fault, if it was reached.
 fn twice(
     script: &Script,
     fault: Fault,

@@ -1,8 +1,7 @@
-//! Orders from outside: Python publishes 10,000 of them and what pika cannot write, to a quorum queue whose broker is
-//! restarted twice. Every order is applied once, what has no id or no body is a dead letter with its reason, the queue
-//! ends empty.
+//! Python publishes 10,000 orders, plus raw frames that pika cannot write, to a quorum queue whose broker restarts
+//! twice. Each order must be applied once, and messages without an id or body dead-lettered with a reason.
 //!
-//! Needs the programs of PostgreSQL, RabbitMQ and python3 with pika (`cargo xtask setup`).
+//! Needs PostgreSQL, RabbitMQ and python3 with pika installed (`cargo xtask setup`).
 
 mod manifest;
 mod warehouse;
@@ -59,7 +58,7 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
     warehouse::has_each_once(&db, &wanted).await;
     node.empties(ORDERS).await;
     until_true("the consumer is ready", PATIENCE, || running.health().is_ready()).await;
-    // Forgetting follows the settlement.
+    // Attempt records are deleted after the settlement.
     until("attempts of parked messages are forgotten", PATIENCE, || async {
         match db.number("SELECT count(*) FROM inbox_attempts").await {
             0 => Ok(()),
@@ -90,7 +89,7 @@ async fn confirmed(publisher: &mut Script, count: u32) {
     publisher.says(&format!("{count} are confirmed"), LONG, reached).await;
 }
 
-/// The consumer says that it is not ready while the broker is away, and that it is when it is back.
+/// Restarts the broker and asserts that readiness follows the outage.
 async fn restart(node: &Private<Node>, health: &Health, kill: bool) {
     until_true("the consumer is ready", PATIENCE, || health.is_ready()).await;
     node.does(move |node| if kill { node.kill() } else { node.stop() }).await;

@@ -1,5 +1,4 @@
-//! A consumer's process, RabbitMQ into PostgreSQL, killed at five seams and started again: one effect per id, nothing
-//! lost, seen from outside.
+//! Kills a consumer process (RabbitMQ, PostgreSQL) at five seams and restarts it: one effect per id and no loss.
 
 mod server;
 
@@ -16,7 +15,7 @@ use server::Server;
 
 const MESSAGES: usize = 20;
 
-/// What is in the database while nobody runs: messages per transaction are two at most, and the kill is at the
+/// The state between the kill and the restart. A transaction holds at most two messages, and the kill comes at the
 /// second claim, handler call, commit or settlement.
 struct Found {
     effects: i64,
@@ -46,7 +45,7 @@ async fn after_the_commit_before_the_settlement() {
 #[tokio::test]
 async fn after_the_settlement() {
     let found = killed("after-ack").await;
-    // One of the two settlements may be that of the poison, whose letter was confirmed: it has no effect.
+    // One of the two settlements may be that of the poison message, which has no effect.
     assert!(found.effects >= 1, "{} effects", found.effects);
 }
 
@@ -56,7 +55,7 @@ async fn after_the_publish_of_a_dead_letter_before_the_settlement() {
     assert!(found.left >= 1, "the original is gone before its letter was confirmed");
 }
 
-/// One story: a queue of messages, a consumer that is killed, what is there then, and a second consumer.
+/// Kills a consumer at `seam`, then drains the queue with a second one. Returns the state in between.
 async fn killed(seam: &str) -> Found {
     let name = format!("killed-{seam}");
     let server = Server::get().await;
@@ -65,7 +64,7 @@ async fn killed(seam: &str) -> Found {
     let postgres = xtask::services::postgres::url().unwrap();
     let database = Database::create(&postgres, "killed").await;
     let ids: Vec<String> = (0..MESSAGES).map(|number| format!("evt-{number:02}")).collect();
-    // Here each settlement must be that of an effect, and the poison has none: it comes for the second life.
+    // Here every settlement must match an effect, so the poison message is published only for the second run.
     let is_pure = seam == "after-commit";
     if !is_pure {
         queue.publish(["bad"]).await;
@@ -93,7 +92,7 @@ async fn killed(seam: &str) -> Found {
     if seam == "after-publish" {
         queue.has_dead_letters(2).await;
     } else {
-        // The letter may have been on its way when the process died for something else.
+        // The dead letter may have been in flight at the kill.
         queue.has_a_dead_letter_or_two().await;
     }
     second.kill().await.unwrap();

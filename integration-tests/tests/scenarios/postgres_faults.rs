@@ -1,7 +1,7 @@
-//! What PostgreSQL does to a running consumer: each fault is a test, with RabbitMQ as the broker. In each, every
-//! message has one effect in the end, and what was not the message's fault has cost it no attempt.
+//! PostgreSQL faults under a running consumer. Every message must end with one effect, and infrastructure faults must
+//! not count as attempts.
 //!
-//! Needs the shared RabbitMQ (`cargo xtask services up rabbitmq`) and PostgreSQL's programs.
+//! Needs the shared RabbitMQ (`cargo xtask services up rabbitmq`) and PostgreSQL installed.
 
 mod blamed;
 mod cancelled;

@@ -1,4 +1,4 @@
-//! What happens to a relay with one product or one database alone.
+//! Relay cases specific to one broker or database.
 //!
 //! Needs PostgreSQL, RabbitMQ and Pulsar (`cargo xtask setup`, `cargo xtask services up`).
 

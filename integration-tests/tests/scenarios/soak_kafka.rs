@@ -1,5 +1,5 @@
-//! The short form of `cargo xtask soak` on Kafka: every kind of fault, a few times, with a watcher over committed offsets.
-//! Needs the programs of PostgreSQL and Kafka, and a Python with `confluent_kafka`.
+//! A short `cargo xtask soak` on Kafka: each fault a few times, with committed offsets monitored. Needs PostgreSQL,
+//! Kafka and Python's `confluent_kafka` installed.
 
 use std::time::Duration;
 

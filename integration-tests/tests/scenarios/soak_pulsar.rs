@@ -1,5 +1,4 @@
-//! The short form of `cargo xtask soak` on Pulsar: every kind of fault, a few times. Needs the programs of PostgreSQL and
-//! Pulsar, and Python's `pulsar-client`.
+//! A short `cargo xtask soak`: each fault a few times. Needs PostgreSQL, Pulsar and `pulsar-client` installed.
 
 use std::time::Duration;
 

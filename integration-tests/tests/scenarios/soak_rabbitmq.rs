@@ -1,4 +1,4 @@
-//! The short form of `cargo xtask soak` on RabbitMQ: every kind of fault, a few times. Needs the programs of PostgreSQL and RabbitMQ.
+//! A short `cargo xtask soak` on RabbitMQ: each fault a few times. Needs PostgreSQL and RabbitMQ installed.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The short form of `cargo xtask soak --services` on Kafka: every kind of fault, at least once. Needs the programs of PostgreSQL and
-//! Kafka.
+//! A short `cargo xtask soak --services` on Kafka: each fault at least once. Needs PostgreSQL and Kafka installed.
 
 use std::time::Duration;
 

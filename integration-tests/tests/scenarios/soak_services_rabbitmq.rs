@@ -1,5 +1,4 @@
-//! The short form of `cargo xtask soak --services` on RabbitMQ: every kind of fault, at least once. Needs the programs of PostgreSQL and
-//! RabbitMQ.
+//! A short `cargo xtask soak --services`: each fault at least once. Needs PostgreSQL and RabbitMQ installed.
 
 use std::time::Duration;
 

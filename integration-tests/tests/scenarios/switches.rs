@@ -1,5 +1,4 @@
-//! The suites for a broker with a database are worth something: where one of the two breaks a promise, the trials that stand for
-//! it turn red.
+//! Mutation tests of the inbox suite: when the broker or the store violates a guarantee, the tests for it must fail.
 
 mod lying;
 mod relay;
@@ -18,7 +17,7 @@ use aftercommit_memory::Broken;
 
 use lying::{Lie, LyingBooks};
 
-/// The broker. Where a promise is broken, by it or by the `other`, trials wait in vain.
+/// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
 fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
     let patience = if broken.is_some() || other { Duration::from_secs(30) } else { PATIENCE };
     stage::Fixture { broken, patience, ..stage::Fixture::default() }
@@ -29,7 +28,7 @@ fn red(broken: Option<Broken>, lie: Option<Lie>, names: &[&str]) -> Vec<String> 
     red_of(&inbox::trials(&broker, &Arc::new(LyingBooks { lie })), names)
 }
 
-/// Runs some trials and answers which of them failed, and says how.
+/// Runs the named tests, prints each failure and returns the names of those that failed.
 fn red_of(all: &[Trial], names: &[&str]) -> Vec<String> {
     let chosen: Vec<&Trial> = names
         .iter()
@@ -86,7 +85,7 @@ fn a_commit_that_did_not_happen() {
 
 #[test]
 fn a_commit_that_is_said_to_have_failed() {
-    // Called "refused" though it happened: an attempt is spent on what is done.
+    // A successful commit reported as refused counts an attempt for an applied message.
     all_red(None, Some(Lie::LostCommitSaysRefused), &["once::applied_once_and_confirmed"]);
 }
 

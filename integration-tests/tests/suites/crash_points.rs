@@ -1,8 +1,8 @@
-//! A crash, an error and a lost answer at both sides of every seam, on real brokers with real databases: a second
-//! consumer finishes the work, with one effect per id and nothing lost.
+//! Injects a crash, an error and a lost response before and after every seam, on real brokers and databases. A second
+//! consumer must finish the work, with one effect per id and no loss.
 //!
-//! A crash here takes away the network and the runtime at once. What the client's own threads still want to say
-//! reaches nobody, as after a kill; when the network is back, they are a zombie beside the second consumer.
+//! A crash cuts the network and drops the runtime at once, so nothing that the client's threads send reaches the
+//! broker. Once the network is restored, those threads act as a zombie beside the second consumer.
 
 mod life;
 mod moves;
@@ -30,15 +30,14 @@ const INNER: [Seam; 5] = [Seam::Begin, Seam::Claim, Seam::Handle, Seam::LastStat
 /// Calls to the broker.
 const OUTER: [Seam; 5] = [Seam::Recv, Seam::Ack, Seam::GiveBack, Seam::Publish, Seam::Close];
 
-/// What a fault is and how many messages share a transaction. On memory, with SQLite, every pair of them is tried at every
-/// point.
+/// Pairs of fault and batch size. The in-memory `crashes` scenario covers all combinations at every point.
 const KINDS: [(Fault, usize); 4] =
     [(Fault::Crash, 1), (Fault::Crash, 20), (Fault::Fail, 20), (Fault::LoseAnswer, 1)];
 
-/// Short, since every crash waits for its end. A member that is slower comes again, which is allowed here.
+/// Short, because every crash waits for it to expire. A slow member just rejoins, which is harmless here.
 const SESSION: Duration = Duration::from_secs(1);
 
-/// The first starts of the servers included.
+/// Includes server startup.
 const DEADLINE: Duration = Duration::from_secs(600);
 
 pub(crate) fn trials() -> Vec<Trial> {
@@ -55,7 +54,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
     let mut trials = Vec::new();
     for (fault, batch) in KINDS {
-        // An error of the database does not touch the broker; a crash does, wherever it happens.
+        // Database errors do not involve the broker, but a crash anywhere does.
         let inner = INNER.into_iter().filter(|_| fault == Fault::Crash);
         let seams = inner.chain(OUTER);
         for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
@@ -71,12 +70,12 @@ fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> 
     trials
 }
 
-/// Waited out in the client.
+/// Delays short enough to be held in the client.
 fn held() -> Result<RetryPolicy, ConfigError> {
     RetryPolicy::new([Duration::from_millis(100); 3])
 }
 
-/// A trial on a world of its own.
+/// A test with its own [`World`].
 fn trial<B: Books>(
     name: String,
     fixture: &Arc<dyn BrokerFixture>,
@@ -97,7 +96,7 @@ fn trial<B: Books>(
     Trial::new(name, DEADLINE, Arc::new(body))
 }
 
-/// A life with a fault and a clean one after it.
+/// Runs with the fault, then without.
 async fn twice<B: Books>(
     world: &World<B>,
     script: &Script,

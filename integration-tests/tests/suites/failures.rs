@@ -1,5 +1,4 @@
-//! What becomes of messages that fail, on every product: from another process, by the thousand, and where there is no place
-//! for them.
+//! Failing messages on every broker: process crashes, thousands of mixed failures, and missing destinations.
 
 mod fatal;
 mod mixed;
@@ -18,7 +17,7 @@ use futures_util::future::BoxFuture;
 
 type Done = Result<(), BoxError>;
 
-/// Thousands of messages take long on a slow machine. Whoever stands still is found out sooner.
+/// Thousands of messages take long on a slow machine. Stalls are detected by shorter timeouts.
 const DEADLINE: Duration = Duration::from_secs(1800);
 
 pub(crate) fn trials() -> Vec<Trial> {

@@ -1,5 +1,4 @@
-//! Dead letters in the hands of others: an operator reads them with the broker's own Python client, finds in them what
-//! the docs say, and moves them back by hand.
+//! An operator reads dead letters with a Python client, finds the documented headers, and replays them manually.
 //!
 //! Needs PostgreSQL, RabbitMQ, Kafka, Pulsar and the Python clients (`cargo xtask setup`, `cargo xtask services up`).
 
@@ -38,7 +37,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials.to_vec()
 }
 
-/// What the bank's absence delays waits at the broker, long enough to be looked at; what has no order is tried twice.
+/// Transient failures wait at the broker long enough to be inspected; invariant failures get two attempts.
 fn policy() -> Result<RetryPolicy, BoxError> {
     let policy = RetryPolicy::new([Duration::from_secs(3600)])?;
     Ok(policy.with_class(FailureClass::Invariant, [Duration::from_millis(100)])?)
@@ -71,7 +70,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     parked(&database, || outcome("parked") == 1).await;
     let first = operator.move_back(&name, "remove").await;
     first.is(&sent, &failed);
-    // It came back as a replay does: with all its attempts.
+    // Like a replay, the manual move resets its attempts.
     parked(&database, || outcome("parked") == 2).await;
     is_mended.store(true, Ordering::SeqCst);
     let second = operator.move_back(&name, "keep").await;
@@ -86,7 +85,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     running.shut_down();
     running.ended().await?;
 
-    // For our own tools, too, the first letter is gone and the second one there.
+    // Our own reader also sees only the second dead letter.
     let mut letters = broker.dead_letters(&subscription.with_prefetch(10)?).await?;
     let left = timeout(PATIENCE, letters.recv(1)).await??;
     let failed_at = |letter: Delivery| {
@@ -99,7 +98,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// The letter is there, and its attempts are forgotten, which follows.
+/// Waits until the message is dead-lettered and its attempt record is deleted.
 async fn parked(database: &Database, is_parked: impl Fn() -> bool) {
     until_true("it is given up", PATIENCE, is_parked).await;
     until("its attempts are forgotten", PATIENCE, || async {

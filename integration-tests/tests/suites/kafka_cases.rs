@@ -1,5 +1,4 @@
-//! What happens to a group on Kafka: rebalances, slow handlers, kills, brokers that go away, topics that change, and
-//! what other clients write.
+//! Kafka consumer groups under rebalances, slow handlers, kills, outages, topic changes and other clients' records.
 
 mod between;
 mod close;
@@ -25,7 +24,7 @@ use aftercommit_conformance::trial::Trial;
 use aftercommit_core::BoxError;
 use futures_util::future::BoxFuture;
 
-/// The starts of its nodes included.
+/// Includes node startup.
 const DEADLINE: Duration = Duration::from_secs(600);
 
 type Done = Result<(), BoxError>;

@@ -1,6 +1,6 @@
-//! How a module names its trials.
+//! The macro that lists a module's tests.
 
-/// The trials of a module, by name.
+/// Defines `trials()` from a list of test functions.
 macro_rules! trials {
     ($module:literal: $($name:ident),* $(,)?) => {
         pub(crate) fn trials() -> Vec<aftercommit_conformance::trial::Trial> {

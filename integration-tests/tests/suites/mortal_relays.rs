@@ -1,5 +1,5 @@
-//! Relays' processes that are killed at any step, or frozen past their leases and woken again, over PostgreSQL and each of two
-//! products. Whoever comes after them finishes their work; a consumer with an inbox applies each event once.
+//! Relay processes that are killed at each step, or frozen past their leases and resumed, on PostgreSQL with RabbitMQ
+//! and Kafka. A successor finishes their work, and an inbox consumer applies each event once.
 
 use std::ops::Range;
 use std::os::unix::process::ExitStatusExt as _;
@@ -46,7 +46,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials
 }
 
-/// Each relay dies with a batch of its own, which is nobody else's until its lease has ended.
+/// Each relay dies holding its own batch, which no other can claim until the lease expires.
 async fn killed(world: World) -> Done {
     const STEPS: [&str; 4] = ["claimed", "publishing", "published", "marked"];
     let ids: Vec<_> = (0..STEPS.len() * BATCH).map(|number| format!("evt-{number:02}")).collect();
@@ -57,7 +57,7 @@ async fn killed(world: World) -> Done {
         assert_eq!(status.signal(), Some(9), "{step}: it was to be killed and ended with {status}");
         world.database.has_events(done * BATCH, "claims = 1").await;
     }
-    // Only the last one came to that.
+    // Only the last relay marked its batch.
     world.database.has_events(BATCH, "status = 'published'").await;
 
     let consumer = world.consume().await?;
@@ -67,14 +67,14 @@ async fn killed(world: World) -> Done {
     heir.shut_down();
     heir.ended().await?;
     world.database.has_one_effect_each(&ids, PATIENCE).await;
-    // Those that were published and not marked left twice, under their own ids.
+    // Events that were published but not marked are published again with the same ids.
     let twice = || Counted::install().of(&world.name, metric::MESSAGES, "duplicate") >= BATCH as u64;
     until_true("what was sent twice is known", PATIENCE, twice).await;
     world.strike(consumer).await
 }
 
-/// One is frozen before it publishes and one after. Woken, they publish, and are to write down what came of it: while their
-/// events are in the hands of a third.
+/// One relay is frozen before publishing and one after. They resume and try to record their outcomes while a third
+/// relay holds their events.
 async fn frozen(world: World) -> Done {
     let (mut events, mut good) = (Vec::new(), Vec::new());
     for batch in 0..2 {
@@ -82,7 +82,7 @@ async fn frozen(world: World) -> Done {
             good.push(format!("evt-{batch}{number}"));
             events.push(world.event(&good[good.len() - 1])?);
         }
-        // For a relay it has failed, and that would be written down too.
+        // This event fails, so that the relays also try to record a failure.
         let astray = Message::new("{}").with_id(format!("astray-{batch}"));
         events.push(Event::new(Destination::new("aftercommit-missing"), astray)?);
     }
@@ -116,7 +116,7 @@ async fn frozen(world: World) -> Done {
     world.strike(consumer).await
 }
 
-/// Kafka's clients ask a broker for its address, and would pass by a proxy.
+/// RabbitMQ only: Kafka clients connect to the advertised address and would bypass the proxy.
 async fn idle(world: World) -> Done {
     const AWAY: Duration = Duration::from_secs(5);
     let events = |range: Range<usize>| -> Result<Vec<_>, BoxError> {
@@ -136,14 +136,14 @@ async fn idle(world: World) -> Done {
     assert!(used < took / 10, "it used {used:?} of a processor within {took:?}");
     world.database.has_events(45, "status <> 'published' AND attempts = 0").await;
     proxy.accept()?;
-    // For this relay one refusal is too many.
+    // This relay would fail an event after a single counted attempt.
     world.database.has_events(50, "status = 'published' AND attempts = 0").await;
     drop(relay);
     world.database.run(&format!("DROP SCHEMA {} CASCADE", world.database.schema())).await;
     Ok(())
 }
 
-/// A source and a schema of one's own on the servers that all tests share.
+/// A private source and schema on the shared servers.
 struct World {
     product: Product,
     name: String,
@@ -170,7 +170,7 @@ impl World {
         Ok(Event::new(to, Message::new("{}").with_id(id.to_owned()))?)
     }
 
-    /// A relay's process.
+    /// Spawns a relay process.
     fn start(&self, end: &str, step: &str) -> Result<Child, BoxError> {
         self.start_by(&self.product.url(&self.name), &[end, step])
     }
@@ -188,7 +188,7 @@ impl World {
         self.database.run(&sql).await;
     }
 
-    /// All that there is of each event.
+    /// Every outbox row as text.
     async fn rows(&self) -> Result<Vec<String>, BoxError> {
         let sql = "SELECT event::text FROM outbox_events AS event ORDER BY position";
         Ok(sqlx::query_scalar(sql).fetch_all(&mut self.database.connect().await).await?)
@@ -225,7 +225,7 @@ fn signal(relay: &Child, signal: Signal) {
     kill_process(pid(relay), signal).unwrap();
 }
 
-/// Waits until it has frozen itself.
+/// Waits until the relay has suspended itself.
 async fn stops(relay: &Child) {
     let options =
         WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;

@@ -1,5 +1,5 @@
-//! The short form of `cargo xtask soak --outage`: the database is away for seconds under load, on every product. Needs the
-//! shared servers and PostgreSQL's programs.
+//! A short `cargo xtask soak --outage`: a database outage of seconds under load, on every broker. Needs the shared
+//! servers running and PostgreSQL installed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! What happens to a consumer on Pulsar: batches of other clients, topics that change, brokers that die, and what other
-//! clients write.
+//! Pulsar consumers under topic changes, broker crashes, and other clients' batches and messages.
 
 mod batches;
 mod changes;

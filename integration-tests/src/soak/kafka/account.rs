@@ -12,7 +12,7 @@ use super::super::history::Finding;
 #[derive(Debug, Default)]
 pub(super) struct Account {
     reported: BTreeSet<usize>,
-    /// Message by partition and offset, until it is judged.
+    /// Unverified messages by partition and offset.
     open: BTreeMap<i32, BTreeMap<i64, usize>>,
     committed: BTreeMap<i32, i64>,
 }
@@ -35,7 +35,7 @@ impl Account {
         }
     }
 
-    /// Notes what the group has committed.
+    /// Records the group's committed offsets.
     pub(super) fn note(&mut self, committed: &BTreeMap<i32, i64>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (&partition, &to) in committed {

@@ -24,7 +24,7 @@ const MAX_RECORDS: usize = 40;
 pub(super) struct Record {
     /// The record's own offset.
     at: i64,
-    /// When, in milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     time: i64,
     entry: Entry,
 }

@@ -31,7 +31,7 @@ pub(super) struct Outbox {
     pub(super) name: &'static str,
     /// In the order in which they were marked as published.
     pub(super) events: Vec<Sent>,
-    /// The ids that the other service's inbox has.
+    /// The ids in the other service's inbox.
     pub(super) handled: BTreeSet<String>,
 }
 

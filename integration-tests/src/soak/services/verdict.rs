@@ -1,4 +1,4 @@
-//! What must hold when the faults are over.
+//! The checks that run after the last fault.
 
 use tokio::time::Instant;
 

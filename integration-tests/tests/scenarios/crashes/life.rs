@@ -1,4 +1,4 @@
-//! One life of the consumer's process.
+//! One simulated run of the consumer process.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -16,21 +16,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::world::{BAD, CONSUMER, POISON, WOBBLY, World, runtime};
 
-/// How a life ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The queue is empty and the consumer was shut down.
     Drained,
-    /// The consumer ended by itself, or nothing moves any more though something is unsettled.
+    /// The consumer exited or stalled with messages unsettled.
     Stopped,
-    /// The process died.
     Crashed,
 }
 
-/// Longer than the wait before a dead letter is published again.
+/// Longer than the backoff before a dead letter is republished.
 const IDLE: Duration = Duration::from_millis(700);
 
-/// Runs a consumer on a runtime and connections of its own until the queue is empty or it dies.
+/// Runs a consumer on its own runtime and connections until the queue is empty or it crashes.
 pub(crate) fn live(world: &World, script: &Script, batch: usize) -> End {
     let connection = world.server.connect();
     let process = runtime();
@@ -41,7 +39,7 @@ pub(crate) fn live(world: &World, script: &Script, batch: usize) -> End {
             end = life => end.expect("a life takes no minute"),
         }
     });
-    // As the system does: sockets close, threads of the process end.
+    // Simulates process exit: sockets close and tasks stop.
     connection.abandon();
     process.shutdown_background();
     end
@@ -65,13 +63,12 @@ async fn lead(world: &World, connection: &MemoryBroker, script: &Script, batch: 
         .start(broker, world.subscription.clone().with_retry(retry))
         .await
         .unwrap();
-    // What an injected error ends is reported by the errors of the run, which are not at stake here.
+    // Injected faults may make the run fail, which is not under test.
     let _ = running.until(done(world, script)).await;
     if world.left() == 0 { End::Drained } else { End::Stopped }
 }
 
-/// The queue is empty, or nothing crosses a seam any more. Only a fault can bring that about: until there was one, the
-/// machine is slow.
+/// Waits until the queue is empty or the consumer stalls. Inactivity before the fault only means a slow machine.
 async fn done(world: &World, script: &Script) {
     let (mut points, mut since) = (0, Instant::now());
     while world.left() > 0 && (since.elapsed() < IDLE || !script.has_struck()) {

@@ -1,4 +1,4 @@
-//! What survives a crash: the broker and the database file, and what must be found in them at the end.
+//! The broker and database file that survive a crash, and the checks on their final state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use tokio::runtime::{Builder, Runtime};
 pub(crate) const CONSUMER: &str = "billing";
 const QUEUE: &str = "orders";
 
-/// Always fails, and is parked after its attempts.
+/// Always fails and is dead-lettered after its last attempt.
 pub(crate) const BAD: &str = "bad";
-/// Fails the first time in each life.
+/// Fails once in each run.
 pub(crate) const WOBBLY: &str = "wobbly";
 /// Does not decode.
 pub(crate) const POISON: &str = "poison";
@@ -50,7 +50,7 @@ impl World {
         self.server.depth(QUEUE).unwrap().total()
     }
 
-    /// One effect per id, nothing lost, nothing left.
+    /// Asserts one effect per id, no loss and an empty queue.
     pub(crate) fn check(&self, place: &str) {
         assert_eq!(self.left(), 0, "messages left in the queue: {place}");
         let effects = runtime().block_on(self.ledger.effects()).unwrap();
@@ -60,7 +60,7 @@ impl World {
         }
         let once: BTreeMap<_, _> = APPLIED.iter().map(|id| ((*id).to_owned(), 1)).collect();
         assert_eq!(count, once, "effects: {place}");
-        // A second copy of a letter is allowed, a missing one is a lost message.
+        // A duplicate dead letter is allowed; a missing one is a lost message.
         let letters = runtime().block_on(self.letters());
         for id in [BAD, POISON] {
             assert!(letters.iter().any(|letter| letter == id), "no letter of {id} in {letters:?}: {place}");
@@ -83,7 +83,7 @@ impl World {
     }
 }
 
-/// One thread, so that a run differs little from the one before it and dies as a whole when it is dropped.
+/// Single-threaded, so that runs vary little and dropping the runtime stops all tasks at once.
 pub(crate) fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }

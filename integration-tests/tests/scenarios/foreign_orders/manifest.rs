@@ -2,7 +2,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// What was published, as `foreign/manifest.py` tells it.
+/// The published messages, as recorded by `foreign/manifest.py`.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Manifest {
     seed: String,

@@ -1,4 +1,4 @@
-//! The business: one reservation per order, in a table without a unique key.
+//! The handler: one reservation per order, in a table without a unique key.
 
 use std::collections::HashMap;
 
@@ -45,7 +45,7 @@ pub(crate) fn reserves() -> impl Handler<PgInbox> {
 
 type Row = (String, String, String, String, i64);
 
-/// Seen over a connection from outside: each order of the manifest once, with the bytes that were published.
+/// Asserts on a separate connection that each order was applied once, with the published bytes.
 pub(crate) async fn has_each_once(db: &Database, wanted: &Manifest) {
     let wanted: HashMap<&str, _> = wanted.applicable().map(|e| (e.id.as_deref().unwrap(), e)).collect();
     let mut conn = db.connect().await;

@@ -1,4 +1,4 @@
-//! The RabbitMQ of these tests, asked for what a killed consumer leaves behind.
+//! A private RabbitMQ node, for inspecting what a killed consumer leaves behind.
 
 use aftercommit_integration_tests::node::{self, Private};
 use aftercommit_integration_tests::until::{PATIENCE, until};
@@ -8,12 +8,12 @@ use xtask::services::rabbitmq::{Depth, Depths, Node};
 
 pub(crate) struct Server {
     node: Private<Node>,
-    /// AMQP tells only what is ready, and calls a queue empty that is slow to answer.
+    /// AMQP counts only ready messages, and reports a slow queue as empty.
     depths: Depths,
 }
 
 impl Server {
-    /// The node, started by the first test that asks. It ends with this process.
+    /// Starts the node on first use. It exits with this process.
     pub(crate) async fn get() -> &'static Self {
         static SERVER: OnceCell<Server> = OnceCell::const_new();
         let start = || async {
@@ -34,7 +34,7 @@ impl Server {
         asked.map_err(|error| error.to_string())
     }
 
-    /// Waits until the broker has taken back whatever its dead consumer had, and answers how many messages it has then.
+    /// Waits until the broker has requeued the dead consumer's deliveries, and returns the queue depth.
     pub(crate) async fn until_back(&'static self, queue: &str) -> i64 {
         until("all is taken back", PATIENCE, || async {
             match self.depth(queue).await? {
@@ -45,7 +45,7 @@ impl Server {
         .await
     }
 
-    /// Waits until nothing is left in a queue, unsettled messages with it.
+    /// Waits until the queue has neither ready nor unacknowledged messages.
     pub(crate) async fn until_settled(&'static self, queue: &str) {
         until("all is settled", PATIENCE, || async {
             match self.depth(queue).await?.total() {

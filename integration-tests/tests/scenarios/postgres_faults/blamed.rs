@@ -1,5 +1,5 @@
-//! Messages whose handler brings the database to say that it is away, or that it conflicts, though nothing is wrong with
-//! it: they cost attempts and become dead letters, and nobody else waits for them.
+//! Handlers that make a healthy database appear unavailable or in conflict. Their messages use up attempts and are
+//! dead-lettered without blocking others.
 
 use aftercommit_core::Message;
 use aftercommit_inbox::{Handled, handler_fn};
@@ -9,7 +9,6 @@ use sqlx::postgres::PgConnection;
 
 use super::stage::{Stage, id, ids};
 
-/// What the handler does for a message of this name.
 async fn does(db: &mut PgConnection, name: &str) -> Result<(), sqlx::Error> {
     const SUICIDE: &str = "SELECT pg_terminate_backend(pg_backend_pid())";
     match name {

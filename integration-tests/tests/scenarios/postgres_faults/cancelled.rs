@@ -1,4 +1,4 @@
-//! Futures dropped in the middle of a conversation with a slow database.
+//! Futures dropped during a round trip to a slow database.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -19,9 +19,9 @@ use super::stage::{Stage, ids, writes_a_row};
 
 const SEED: u64 = 6;
 
-/// Every answer takes 400 ms and a handler 100 ms at most: each call is cut at its deadline. Meanwhile consumers on
-/// pools of two connections are started, dropped while they start, dropped while they run and shut down, fifty times at
-/// random offsets. The pools live on, and what is in them must be fit for the next one.
+/// Round trips take 400 ms and the handler deadline is 100 ms, so every call times out. Consumers on pools of two
+/// connections are dropped during startup, dropped while running or shut down, fifty times at random offsets. The pools
+/// must remain usable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
     let node = node::common_postgres().await;
@@ -37,7 +37,7 @@ async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
 
     let mut running = Vec::new();
     for pool in &pools {
-        // Those that were dropped may still be at work, with the connections of the pool.
+        // Dropped consumers may still hold the pool's connections.
         let start = || async {
             let starting = consumer(&stage, pool).start(stage.queue.broker.clone(), patient(&stage));
             starting.await.map_err(|error| error.to_string())
@@ -53,7 +53,7 @@ async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
     for pool in &pools {
         let acquire = || async { pool.acquire().await.map_err(|error| error.to_string()) };
         let mut conn = until("a connection", PATIENCE, acquire).await;
-        // In one simple query both are the same instant, unless the transaction is older.
+        // In a simple query the two are equal unless the transaction began earlier.
         let row = sqlx::raw_sql("SELECT now() <> statement_timestamp()").fetch_one(&mut *conn).await.unwrap();
         let inside: bool = row.get(0);
         assert!(!inside, "the pool was left with a connection inside a transaction");
@@ -66,7 +66,7 @@ fn consumer(stage: &Stage, pool: &PgPool) -> aftercommit_inbox::Consumer<PgInbox
     consumer.deadline(Some(Duration::from_millis(100)))
 }
 
-/// Nothing is given up, however often it is cut off.
+/// Enough retries that no message is dead-lettered.
 fn patient(stage: &Stage) -> Subscription {
     let often = RetryPolicy::new(vec![Duration::from_millis(10); 10_000]).unwrap();
     stage.queue.subscription.clone().with_retry(often)
@@ -77,7 +77,7 @@ async fn hurt(stage: &Stage, pool: &PgPool, number: u64) {
     for round in 0..10 {
         let offset = Duration::from_millis(rng.random_range(0..4000));
         let starting = consumer(stage, pool).start(stage.queue.broker.clone(), patient(stage));
-        // A start that is cut off is dropped here.
+        // A timeout drops the startup future.
         let Ok(started) = timeout(offset, starting).await else { continue };
         let Ok(running) = started else { continue };
         sleep(Duration::from_millis(rng.random_range(0..2000))).await;

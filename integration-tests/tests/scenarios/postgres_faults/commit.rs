@@ -1,4 +1,4 @@
-//! COMMIT was sent and the answer is lost: nobody knows, until the claim is made again.
+//! The response to COMMIT is lost, so the outcome is unknown until the message is claimed again.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -41,7 +41,7 @@ async fn holds(behind: Behind, fault: Trigger) {
         stage.queue.publish(part).await;
     }
     timeout(PATIENCE, fault.fired()).await.expect("the fault happens");
-    // The effect is there before its lane knows; told to stop now, it would give the message back undecided.
+    // The effect is visible before its lane learns the outcome; a shutdown now would release the message undecided.
     let decided = || stage.outcomes("applied") + stage.outcomes("duplicate") == 60;
     until_true("all are decided", PATIENCE, decided).await;
     stage.ends_well([running], &ids).await;
@@ -64,10 +64,10 @@ async fn a_commit_that_never_arrives_has_one_effect() {
     holds(behind, fault).await;
 }
 
-/// The connection stays open and silent; the client has to stop waiting by itself.
+/// The connection stays open, so the client must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_whose_answer_never_comes_has_one_effect() {
-    // An answer that never comes is waited for a little longer than a statement may take.
+    // The client waits slightly longer than the statement timeout.
     let behind = behind_a_proxy("silence", Duration::from_secs(10)).await;
     let fault = behind.proxy.swallow_answers_after(Pattern::bytes(COMMIT));
     holds(behind, fault).await;

@@ -1,4 +1,4 @@
-//! Transactions that PostgreSQL refuses to serialize: run again from the start, without an attempt.
+//! Deadlocks and serialisation failures rerun the transaction without counting an attempt.
 
 use std::time::Duration;
 
@@ -46,8 +46,8 @@ async fn deadlocks_between_two_consumers_cost_no_attempt() {
     assert_eq!(stage.db.number("SELECT min(n) + max(n) FROM hot").await, 200);
 }
 
-/// Each message reads both rows and writes one: fine alone, a write skew together. The server speaks English: Debian's
-/// PostgreSQL has the translations, but the locales for `lc_messages` are not generated on this kind of machine.
+/// Each message reads both rows and writes one, which causes write skew. Only English server messages are covered,
+/// because the locales for `lc_messages` are usually not generated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h07_a_write_skew_on_hot_rows_costs_no_attempt() {
     let stage = Stage::new("skew").await;
@@ -74,13 +74,12 @@ async fn h07_a_write_skew_on_hot_rows_costs_no_attempt() {
     stage.queue.publish(&ids).await;
     stage.ends_well(running, &ids).await;
     assert!(stage.faults("conflict") > 0, "nothing happened that this test is about");
-    // Serial, as promised: each saw what all before it had written.
+    // Serial execution: each transaction saw all earlier writes.
     let seen = stage.db.number("SELECT count(DISTINCT note) FROM effects").await;
     assert_eq!((seen, stage.db.number("SELECT sum(n)::bigint FROM hot").await), (200, 200));
 }
 
-/// A constraint trigger, checked at COMMIT, raises the code there: the first time as a serialization failure, the
-/// second as a deadlock.
+/// A deferred constraint trigger fails COMMIT, first with a serialisation failure and then with a deadlock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h07_a_serialization_failure_raised_by_commit_itself_costs_no_attempt() {
     let stage = Stage::new("late").await;
@@ -103,7 +102,7 @@ async fn h07_a_serialization_failure_raised_by_commit_itself_costs_no_attempt() 
     assert_eq!(stage.faults("unknown"), 0);
 }
 
-/// A short form of what the soak does for minutes: the same ids reach two instances in opposite order, in batches.
+/// The same ids reach two instances in opposite order, in batches. The soak does this for minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_of_the_same_ids_in_opposite_order_do_not_deadlock() {
     let stage = Stage::new("opposite").await;

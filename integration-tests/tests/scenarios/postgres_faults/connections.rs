@@ -1,4 +1,4 @@
-//! Connections that end, or that somebody else has.
+//! Lost connections and exhausted pools.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::stage::{Stage, id, ids, quickly, writes_a_row};
 async fn a_restart_under_load_costs_no_attempt() {
     let node = node::postgres("").await;
     let stage = Stage::on(&node.url(), "restart").await;
-    // Slow enough to be at work when the server ends.
+    // Slow enough to be running when the server stops.
     let handler = handler_fn(|db: &mut PgConnection, message: &Message| {
         Box::pin(async move {
             effect(db, id(message), "").await?;
@@ -38,7 +38,7 @@ async fn a_restart_under_load_costs_no_attempt() {
         let hurting = async {
             until_more_than(&stage, before).await;
             node.does(move |node| how.map_or_else(|| node.kill(), |how| node.stop(how))).await;
-            // If all the others are done, nobody else would notice.
+            // The consumer needs a message to notice the outage.
             stage.queue.publish([last]).await;
             stage.database_is(false, &running).await;
             assert!(running.health().is_alive(), "an outage heals by itself");
@@ -59,7 +59,7 @@ async fn until_more_than(stage: &Stage, before: i64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
     let stage = Stage::new("backend").await;
-    // The backend of the handler that waits; 0 again for the next one.
+    // The backend pid of the waiting handler; reset to 0 for the next one.
     let (inside, mut seen) = watch::channel(0);
     let inside = Arc::new(inside);
     let reset = Arc::clone(&inside);
@@ -96,7 +96,7 @@ async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
     stage.ends_well([running], &ids).await;
 }
 
-/// The lanes' own connections die, and whoever else uses the pool is quicker to take their places.
+/// The lanes' connections die, and other users of the pool take the free slots first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     let stage = Stage::new("pool").await;
@@ -134,7 +134,7 @@ async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     stage.database_is(false, &running).await;
     let (applied, faults) =
         (stage.db.number("SELECT count(*) FROM effects").await, stage.faults("unavailable"));
-    // Longer than a wait for a connection: a consumer that took it for a failure would have counted by now.
+    // Longer than the acquire timeout, so a consumer that counted it as an attempt would have done so by now.
     tokio::time::sleep(SHORT_WAIT + Duration::from_secs(1)).await;
     assert!(!running.health().is_ready() && running.health().is_alive());
     assert_eq!(stage.db.number("SELECT count(*) FROM effects").await, applied);
@@ -165,7 +165,7 @@ async fn h16_four_lanes_on_a_pool_of_four_are_refused() {
     assert!(text.contains("lanes") && text.contains("is 4") && text.contains("maximum is 2"), "{text}");
 }
 
-/// However many messages wait, no more handlers run than there are lanes, and the pool has room for its owner.
+/// Concurrent handlers never exceed the lanes, and the application can still use the pool.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h16_handlers_in_flight_never_exceed_the_lanes() {
     let stage = Stage::new("flight").await;

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::stage::{Stage, id};
 
-/// The first call goes on when it is told, and fails then if `fails`.
+/// The first call waits for `go_on`, then fails if `fails` is set.
 fn slow(fails: bool, calls: &Arc<AtomicU32>, go_on: &Arc<Notify>) -> impl Handler<PgInbox> + use<> {
     let (calls, go_on) = (Arc::clone(calls), Arc::clone(go_on));
     handler_fn(move |db: &mut PgConnection, message: &Message| {

@@ -59,7 +59,7 @@ async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
     let one = ["X".to_owned()];
     stage.db.has_one_effect_each(&one, PATIENCE).await;
 
-    // It wakes up, goes on with a transaction that is no more, and gets its message again as a duplicate at most.
+    // On resuming it finds its transaction terminated; any redelivery is a duplicate.
     signal(&child, Signal::CONT);
     says(&mut lines, "failed as it must").await;
     drop(child);
@@ -84,7 +84,7 @@ fn signal(child: &Child, signal: Signal) {
     kill_process(pid, signal).unwrap();
 }
 
-/// The second process: claims, says so, and writes again once the idle timeout is over.
+/// The child process: claims, prints `holding`, and writes again after the idle timeout.
 async fn be_frozen(role: &str) {
     let [database, schema, amqp] = role.split('\n').collect::<Vec<_>>()[..] else { panic!("{role}") };
     let database = Database::existing(database, schema);
@@ -93,7 +93,7 @@ async fn be_frozen(role: &str) {
         Box::pin(async move {
             effect(db, "X", "frozen").await?;
             println!("\nholding {:?}", message.id);
-            // The clock of a stopped process goes on: awake, it has slept enough.
+            // The clock runs while the process is stopped, so this has elapsed when it resumes.
             tokio::time::sleep(IDLE).await;
             let again = effect(db, "X", "awake").await;
             println!("\n{}", if again.is_err() { "failed as it must" } else { "went on" });
@@ -108,5 +108,5 @@ async fn be_frozen(role: &str) {
     consumer.run(broker, subscription, std::future::pending()).await.unwrap();
 }
 
-/// Long enough to start the successor and to look at the frozen transaction before its end, on a busy machine too.
+/// Long enough to start the successor and inspect the frozen transaction, even on a busy machine.
 const IDLE: Duration = Duration::from_secs(25);

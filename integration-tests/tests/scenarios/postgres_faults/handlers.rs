@@ -1,4 +1,4 @@
-//! Handlers that hide what the database told them.
+//! Handlers that swallow database errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::stage::{Stage, id, ids};
 
-/// PostgreSQL answers COMMIT with ROLLBACK then, and the driver calls that success.
+/// PostgreSQL then turns COMMIT into ROLLBACK, which the driver reports as success.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_swallows_an_sql_error_is_never_confirmed() {
     let stage = Stage::new("swallow").await;

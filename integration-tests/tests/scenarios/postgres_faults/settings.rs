@@ -1,4 +1,4 @@
-//! A database whose COMMIT can vanish is refused, and the setting is named.
+//! Non-durable database settings are rejected with an error that names them.
 
 use aftercommit_inbox::{ConsumerError, Fault};
 use aftercommit_integration_tests::database::Database;
@@ -45,7 +45,7 @@ async fn fsync_off_and_synchronous_commit_off_of_the_server_are_refused() {
     }
 }
 
-/// Nobody's fault, and it holds for every message.
+/// This affects every message, so it must not count as an attempt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn synchronous_commit_turned_off_while_running_pauses_and_is_named() {
     let node = node::postgres("").await;

@@ -1,4 +1,4 @@
-//! A database, a queue and what must hold in the end.
+//! The fixture: a database, a queue and the final assertions.
 
 use std::path::Path;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Stage {
         self.consumer_on(self.db.inbox(), handler)
     }
 
-    #[expect(clippy::unused_self, reason = "reads like its sister")]
+    #[expect(clippy::unused_self, reason = "mirrors `consumer`")]
     pub(crate) fn consumer_on(&self, inbox: PgInbox, handler: impl Handler<PgInbox>) -> Consumer<PgInbox> {
         Consumer::new(inbox, handler).max_batch(10)
     }
@@ -47,7 +47,7 @@ impl Stage {
         consumer.start(self.queue.broker.clone(), subscription).await.unwrap()
     }
 
-    /// How often the consumer saw this fault of the database.
+    /// How often the consumer saw this database fault.
     pub(crate) fn faults(&self, fault: &str) -> u64 {
         self.counted.of(self.queue.consumer(), metric::FAULTS, fault)
     }
@@ -56,7 +56,7 @@ impl Stage {
         self.counted.of(self.queue.consumer(), metric::MESSAGES, outcome)
     }
 
-    /// Lines of the common server's log about this stage's sessions.
+    /// Matching lines in the shared server's log from this stage's sessions.
     pub(crate) async fn log_lines(&self, what: &str) -> Vec<String> {
         let data = node::common_postgres().await.sql("SHOW data_directory").unwrap();
         let log = Path::new(data.trim()).parent().unwrap().join("server.log");
@@ -66,21 +66,21 @@ impl Stage {
         ours.map(str::to_owned).collect()
     }
 
-    /// Waits until the consumer says whether its database is there.
+    /// Waits until the consumer's health reports the database as up, or as down.
     pub(crate) async fn database_is(&self, up: bool, running: &Running) {
         let health = running.health();
         let says = || health.not_ready().iter().any(|complaint| complaint.part == "database") != up;
         until_true(if up { "ready again" } else { "not ready" }, PATIENCE, says).await;
     }
 
-    /// Each of these has one effect, nothing else happened, nothing is left anywhere and no attempt was spent.
+    /// Shuts down and asserts one effect per id, an empty queue, no failed attempts and no dead letters.
     pub(crate) async fn ends_well(&self, running: impl IntoIterator<Item = Running>, ids: &[String]) {
         self.ends(running, ids).await;
         self.db.no_attempt_was_spent().await;
         self.queue.has_dead_letters(0).await;
     }
 
-    /// As [`ends_well`](Self::ends_well), whatever the attempts and dead letters.
+    /// Like [`ends_well`](Self::ends_well), but allows failed attempts and dead letters.
     pub(crate) async fn ends(&self, running: impl IntoIterator<Item = Running>, ids: &[String]) {
         self.db.has_one_effect_each(ids, PATIENCE).await;
         for running in running {
@@ -93,7 +93,7 @@ impl Stage {
     }
 }
 
-/// Attempts that do not make a test wait.
+/// A retry policy with short delays.
 pub(crate) fn quickly() -> RetryPolicy {
     RetryPolicy::new([100, 100].map(Duration::from_millis)).unwrap()
 }
@@ -106,7 +106,6 @@ pub(crate) fn id(message: &Message) -> &str {
     std::str::from_utf8(message.id.as_deref().unwrap()).unwrap()
 }
 
-/// Writes one row.
 pub(crate) fn writes_a_row() -> impl Handler<PgInbox> {
     handler_fn(|db: &mut PgConnection, message: &Message| {
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! A consumer that is told to stop while it waits for the database.
+//! Shutdown while the consumer waits for the database.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use aftercommit_sql::PgInbox;
 
 use super::stage::writes_a_row;
 
-/// The first message waits for a claim that somebody else holds, and goes back to the broker with the end. The next one of its
-/// key is free, but may not be applied before it.
+/// The first message waits for another session's claim and is released at shutdown. The next message with its key is
+/// unclaimed but must not be applied first.
 #[tokio::test]
 async fn nothing_overtakes_what_is_given_back_at_the_end() {
     let db = Database::create(&node::common_postgres().await.url(), "stopped").await;
@@ -26,7 +26,7 @@ async fn nothing_overtakes_what_is_given_back_at_the_end() {
         let to = Destination::new("").with_routing_key("orders");
         publisher.publish(Outgoing::new(to, message)).await.unwrap();
     }
-    // Both come for the second time then, so each has a transaction of its own.
+    // Makes both redeliveries, so that each gets its own transaction.
     let mut source = broker.source(&subscription).await.unwrap();
     drop(source.recv(2).await.unwrap());
     source.close().await.unwrap();

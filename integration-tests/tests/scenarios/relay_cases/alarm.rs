@@ -13,7 +13,7 @@ use sqlx::postgres::PgConnection;
 
 use super::stage::{database, end, event, quick};
 
-/// The broker takes nothing more, while 500 events wait and handlers write others, all on five connections.
+/// A memory alarm blocks publishing while 500 events are pending and handlers append more, all on five connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h16_a_broker_that_stops_reading_holds_no_transaction() {
     let (node, db) = (node::rabbitmq("").await, database("alarm").await);

@@ -11,14 +11,14 @@ use super::stage::{database, end, quick, received};
 const WRITERS: i64 = 4;
 const EACH: i64 = 15;
 
-/// A constraint trigger, checked at COMMIT, refuses some of the relays' transactions there.
+/// A deferred constraint trigger fails some of the relays' transactions at COMMIT.
 const HOT: &str = "CREATE TABLE hot (n bigint NOT NULL); INSERT INTO hot VALUES (0); CREATE SEQUENCE tries; \
     CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
     IF nextval('tries') % 50 = 1 THEN RAISE EXCEPTION 'no' USING ERRCODE = '40001'; END IF; RETURN NULL; END $$; \
     CREATE CONSTRAINT TRIGGER late AFTER UPDATE ON outbox_events DEFERRABLE INITIALLY DEFERRED \
     FOR EACH ROW EXECUTE FUNCTION refuse()";
 
-/// Four writers take numbers from one hot row, beside two relays; what is not said otherwise is serializable.
+/// Four writers take sequence numbers from one hot row while two relays run. The default isolation is serializable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h07_conflicts_lose_nothing_and_cost_no_attempt() {
     let db = database("serializable").await;
@@ -51,7 +51,7 @@ async fn write(db: &Database, queue: &Queue) {
         Ok(transaction.commit().await?)
     };
     for _ in 0..EACH {
-        // A service runs its transaction again.
+        // Retries the transaction, as a service would.
         while let Err(error) = once().await {
             assert!(format!("{error:?}").contains("40001"), "{error:?}");
         }

@@ -13,8 +13,8 @@ use super::stage::{config, database, end, events, quick};
 const EVENTS: usize = 1000;
 const ROOM: usize = 10;
 
-/// A thousand at once for a queue that has room for ten, and a consumer that takes ten now and then: whenever somebody looks,
-/// what is marked as published is what has come to the queue.
+/// Relays 1,000 events to a queue limited to ten messages that is drained ten at a time. Only events that reached the
+/// queue may be marked as published.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h17_what_a_full_queue_rejects_is_not_published() {
     let db = database("full").await;
@@ -64,14 +64,14 @@ impl Full {
         let mut arguments = FieldTable::default();
         arguments.insert("x-max-length".into(), AMQPValue::LongInt(i32::try_from(ROOM).unwrap()));
         arguments.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
-        // A classic queue answers for itself how much is in it.
+        // A classic queue reports its exact depth.
         arguments.insert("x-queue-type".into(), AMQPValue::LongString("classic".into()));
         let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
         channel.queue_declare(name.into(), options, arguments).await.unwrap();
         Self { name: name.to_owned(), channel, _connection: connection, taken: Vec::new() }
     }
 
-    /// How many events are published, and how many messages have come to the queue.
+    /// The numbers of events marked as published and of messages that reached the queue.
     async fn look(&self, db: &Database) -> (usize, usize) {
         let published = db.number("SELECT count(*) FROM outbox_events WHERE status = 'published'").await;
         let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
@@ -82,7 +82,6 @@ impl Full {
         (published, came)
     }
 
-    /// Takes up to so many.
     async fn take(&mut self, most: usize) {
         let at_once = BasicGetOptions { no_ack: true };
         for _ in 0..most {

@@ -9,7 +9,7 @@ use super::stage::{config, database, end, events, quick, received};
 /// `basic.ack`.
 const CONFIRM: &[u8] = b"\0\x3c\0\x50";
 
-/// The connection ends when the broker has stored a message, with the confirm on its way.
+/// The connection drops after the broker has stored a message, with the confirm in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h17_a_confirm_that_is_cut_off_sends_the_event_again_under_its_id() {
     let db = database("confirm").await;
@@ -22,7 +22,7 @@ async fn h17_a_confirm_that_is_cut_off_sends_the_event_again_under_its_id() {
     lost.fired().await;
     db.has_events(5, "status = 'published' AND attempts = 0").await;
     end([relay], &db).await;
-    // Each at least once, and again what had been stored before the cut.
+    // Each event arrives at least once, and those stored before the cut arrive twice.
     let ids = received(&queue, |ids| ids.len() > 5 && BTreeSet::from_iter(ids).len() == 5).await;
     assert!(ids.len() <= 10, "{ids:?}");
 }

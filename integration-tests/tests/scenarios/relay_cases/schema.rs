@@ -12,8 +12,8 @@ async fn operate(act: impl FnOnce(&Operator) -> xtask::Result<()> + Send + 'stat
     });
 }
 
-/// Raw bytes for a topic whose namespace wants a schema: they wait and say why, others leave. When the operator has changed
-/// that they leave too, by the same relay.
+/// Events for a topic that enforces a schema are retried with the error recorded, while others are published. Once
+/// enforcement is off, the same relay publishes them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h30_what_a_schema_refuses_waits_until_that_is_changed() {
     let db = database("schema").await;

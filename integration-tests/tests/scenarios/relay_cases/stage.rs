@@ -1,4 +1,4 @@
-//! An outbox and a queue of one's own on the servers that all tests share.
+//! A private outbox and queue on the shared servers.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) async fn database(name: &str) -> Database {
     Database::create(&xtask::services::postgres::url().unwrap(), name).await
 }
 
-/// A relay that does not make a test wait, and does not take a busy machine for a broker that is away.
+/// A relay with short delays, and timeouts long enough for a busy machine.
 pub(crate) fn quick<S: OutboxStore>(outbox: S) -> Relay<S> {
     Relay::new(outbox)
         .poll_every(Duration::from_millis(20))
@@ -23,7 +23,7 @@ pub(crate) fn quick<S: OutboxStore>(outbox: S) -> Relay<S> {
         .lease(2 * PATIENCE)
 }
 
-/// RabbitMQ for such a relay.
+/// RabbitMQ settings with equally long timeouts.
 pub(crate) fn config(url: &str) -> Config {
     let config = Config::new(url).and_then(|config| config.with_connect_timeout(PATIENCE));
     config.and_then(|config| config.with_publish_deadline(PATIENCE)).unwrap()
@@ -37,7 +37,7 @@ pub(crate) fn events(to: &Destination, count: usize) -> Vec<Event> {
     (0..count).map(|number| event(to, &format!("evt-{number:04}"))).collect()
 }
 
-/// Takes messages until their ids are `enough`, and answers these in the order in which they were there.
+/// Receives messages until their ids satisfy `enough`, and returns the ids in order.
 pub(crate) async fn received(queue: &Queue, enough: impl Fn(&[String]) -> bool) -> Vec<String> {
     let mut source = queue.broker.source(&queue.subscription).await.unwrap();
     let (mut held, mut ids) = (Vec::new(), Vec::new());
@@ -52,7 +52,7 @@ pub(crate) async fn received(queue: &Queue, enough: impl Fn(&[String]) -> bool) 
     ids
 }
 
-/// The relay ends, and nothing is left of the database.
+/// Shuts down the relays and drops the schema.
 pub(crate) async fn end(relays: impl IntoIterator<Item = Running>, db: &Database) {
     for relay in relays {
         relay.shut_down();

@@ -8,8 +8,8 @@ use super::stage::{config, database, end, event, events, quick};
 
 const LARGEST: usize = 2000;
 
-/// What can never leave has failed at once, what may leave later after its attempts; nobody works for any of them then. The
-/// statement that the docs name sends them again.
+/// Permanent errors fail an event at once, retryable ones after its attempts. Failed events are not claimed again until
+/// the documented statement requeues them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h15_what_cannot_leave_fails_alone() {
     let db = database("unsendable").await;

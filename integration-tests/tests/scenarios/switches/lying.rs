@@ -1,4 +1,4 @@
-//! SQLite, with one promise broken.
+//! An SQLite store that violates one guarantee.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use async_trait::async_trait;
 pub(crate) enum Lie {
     ClaimIsAlwaysOurs,
     ClaimIsNeverOurs,
-    /// As PostgreSQL's driver has it without the last statement: COMMIT of a dead transaction is Ok.
+    /// Like PostgreSQL's driver without the proof: COMMIT of an aborted transaction returns `Ok`.
     ProofAlwaysHolds,
     CommitDidNotHappen,
     LostCommitSaysRefused,
@@ -121,7 +121,7 @@ impl InboxStore for LyingInbox {
 pub(crate) struct LyingSession {
     inner: SqliteSession,
     lie: Option<Lie>,
-    /// What was really claimed.
+    /// The ids actually claimed.
     held: Vec<MessageId>,
     dead: bool,
 }
@@ -176,7 +176,7 @@ impl Session for LyingSession {
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         let held: Vec<&MessageId> = self.held.iter().collect();
-        // The proof would find these two out.
+        // The proof would detect these two mutations.
         let blind = self.lies(Lie::ClaimIsAlwaysOurs) || self.lies(Lie::UnclaimForgets);
         let ids = if blind { held.as_slice() } else { ids };
         let proof = self.inner.prove(consumer, ids).await;

@@ -1,4 +1,4 @@
-//! The same of the relay suite, with an outbox or a broker that breaks a promise.
+//! Mutation tests of the relay suite, with an outbox or a broker that violates a guarantee.
 
 use std::sync::Arc;
 

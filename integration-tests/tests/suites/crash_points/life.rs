@@ -1,4 +1,4 @@
-//! One life of the consumer's process.
+//! One simulated run of the consumer process.
 
 use std::collections::HashSet;
 use std::marker::PhantomData;
@@ -16,21 +16,19 @@ use tokio::time::Instant;
 
 use super::world::{BAD, CONSUMER, POISON, WOBBLY, World};
 
-/// How a life ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Nothing is left and the consumer was shut down.
+    /// The source is empty and the consumer was shut down.
     Drained,
-    /// Nothing moves any more though something is unsettled.
+    /// The consumer exited or stalled with messages unsettled.
     Stopped,
-    /// The process died.
     Crashed,
 }
 
-/// Longer than a member of a group waits for its partitions.
+/// Longer than a group member waits for its partitions.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Runs a consumer on a runtime and connections of its own until the source is empty or it dies.
+/// Runs a consumer on its own runtime and connections until the source is empty or it crashes.
 pub(crate) async fn live<B: Books>(world: &World<B>, script: &Script, batch: usize) -> Result<End, BoxError> {
     let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let broker = process.spawn({
@@ -51,7 +49,7 @@ pub(crate) async fn live<B: Books>(world: &World<B>, script: &Script, batch: usi
     let life = async {
         let end = done(world, script, &running).await?;
         until.cancel();
-        // What an injected error ends is reported by the errors of the run, which are not at stake here.
+        // Injected faults may make the run fail, which is not under test.
         let _ = running.await?;
         Ok(end)
     };
@@ -70,8 +68,8 @@ pub(crate) async fn live<B: Books>(world: &World<B>, script: &Script, batch: usi
     end
 }
 
-/// Nothing is left, the consumer has ended, or nothing crosses a seam any more. Only a fault can bring about the last:
-/// until there was one, the machine is slow.
+/// Waits until the source is empty or the consumer exits or stalls. Inactivity before the fault only means a slow
+/// machine.
 async fn done<B: Books>(
     world: &World<B>,
     script: &Script,
@@ -82,7 +80,7 @@ async fn done<B: Books>(
     while since.elapsed() < IDLE || !script.has_struck() {
         let has_ended = running.is_finished();
         let now = script.trace().len();
-        // What was on its way from one place to another meanwhile may have been seen in neither.
+        // A message that moved between queues during the count may have been missed in both.
         if world.left().await? == 0 && script.trace().len() == now {
             return Ok(End::Drained);
         }

@@ -1,5 +1,5 @@
-//! Messages that fail and go through a real tier, or to the dead letters: a copy goes there, then the original is settled. A
-//! crash, an error and a lost answer at both sides of both steps leave a second copy at worst.
+//! Moving a failed message to a retry tier or the dead letters publishes a copy, then settles the original. A crash, an
+//! error or a lost response around either step causes a duplicate at worst.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::world::{BAD, WOBBLY, World};
 use super::{Done, trial, twice};
 use crate::fixtures::{memory, rabbitmq, sqlqueue};
 
-/// All that can happen to a call: after it, an error is a lost answer.
+/// An error after a call is the same as a lost response.
 const FAULTS: [(Side, Fault); 4] = [
     (Side::Before, Fault::Crash),
     (Side::After, Fault::Crash),
@@ -25,13 +25,13 @@ const FAULTS: [(Side, Fault); 4] = [
     (Side::After, Fault::LoseAnswer),
 ];
 
-/// A message on its way to another place.
+/// The move of a message to a retry tier or the dead letters.
 #[derive(Clone, Copy)]
 struct Move {
     to: &'static str,
     id: &'static str,
     steps: &'static [Seam],
-    /// How often the message took the same steps before, on other ways.
+    /// How often the message took the same steps in earlier moves.
     before: usize,
 }
 
@@ -40,13 +40,13 @@ const WITH_TIERS: [Move; 2] = [
     Move { to: "its_tier", id: WOBBLY, steps: COPY, before: 0 },
     Move { to: "the_letters", id: BAD, steps: COPY, before: 2 },
 ];
-/// The source itself keeps what waits.
+/// For brokers that delay messages in the source itself.
 const WITHOUT: [Move; 2] = [
     Move { to: "its_tier", id: WOBBLY, steps: &[Seam::GiveBack], before: 0 },
     Move { to: "the_letters", id: BAD, steps: COPY, before: 0 },
 ];
 
-/// The way to the letters leads through two tiers.
+/// Two retry tiers precede the dead letters.
 fn tiers() -> Result<RetryPolicy, ConfigError> {
     Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_held(Duration::ZERO))
 }
@@ -75,11 +75,11 @@ pub(crate) fn trials(kafka: Arc<dyn BrokerFixture>, pulsar: Arc<dyn BrokerFixtur
 }
 
 impl Move {
-    /// A life with the fault and a clean one. Fails also when the message was not on this way when it was struck.
+    /// Runs with the fault, then without. Also fails if the fault did not hit this move.
     async fn struck(self, world: &World<PostgresBooks>, place: (Seam, Side), fault: Fault) -> Done {
         let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != place.0).collect();
         let script = Script::record().at_step(self.id, (&earlier, place.0, place.1), self.before, fault);
-        // One in a transaction: of many, those are tried once more that one of them spoiled.
+        // Batch size 1, because a failure in a larger batch reruns the other messages.
         twice(world, &script, place, fault, 1).await?;
         let path = script.trace_of(self.id);
         let was_at = |place| {

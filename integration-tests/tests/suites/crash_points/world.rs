@@ -1,4 +1,4 @@
-//! What survives a crash: the broker and the database, and what must be found in them at the end.
+//! The broker and database that survive a crash, and the checks on their final state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const TOPIC: &str = "orders";
 
 /// Always fails.
 pub(crate) const BAD: &str = "bad";
-/// Fails the first time in each life.
+/// Fails once in each run.
 pub(crate) const WOBBLY: &str = "wobbly";
 /// Does not decode.
 pub(crate) const POISON: &str = "poison";
@@ -27,7 +27,7 @@ pub(crate) struct World<B: Books> {
     pub(crate) stage: Arc<dyn Stage>,
     pub(crate) ledger: Arc<dyn Ledger<B::Store>>,
     pub(crate) subscription: Subscription,
-    /// Where messages wait that are tried again later, each place as a source.
+    /// The retry tiers, each as a source.
     tiers: Vec<Subscription>,
 }
 
@@ -52,7 +52,7 @@ impl<B: Books> World<B> {
         Ok(Self { stage, ledger, subscription, tiers })
     }
 
-    /// What is in the source and in its tiers.
+    /// The number of messages in the source and its retry tiers.
     pub(crate) async fn left(&self) -> Result<u64, BoxError> {
         let mut left = 0;
         for place in self.tiers.iter().chain([&self.subscription]) {
@@ -61,14 +61,14 @@ impl<B: Books> World<B> {
         Ok(left)
     }
 
-    /// One effect per id, nothing lost, nothing left.
+    /// Checks for one effect per id, no loss and empty queues.
     pub(crate) async fn check(&self) -> Result<(), BoxError> {
         let mut count: BTreeMap<String, usize> = BTreeMap::new();
         for effect in self.ledger.effects().await? {
             *count.entry(String::from_utf8(effect.id)?).or_default() += 1;
         }
         let once: BTreeMap<_, _> = APPLIED.iter().map(|id| ((*id).to_owned(), 1)).collect();
-        // A second copy of a letter is allowed, a missing one is a lost message.
+        // A duplicate dead letter is allowed; a missing one is a lost message.
         let letters = self.letters().await?;
         let known = letters.iter().all(|id| [BAD, POISON].contains(&id.as_str()));
         let all = [BAD, POISON].iter().all(|id| letters.iter().any(|letter| letter == id));
@@ -84,7 +84,7 @@ impl<B: Books> World<B> {
         let mut source = broker.dead_letters(&self.subscription).await?;
         let mut letters = Vec::new();
         loop {
-            // Both are there, or it is too late for them.
+            // Once both have arrived, wait only briefly for more.
             let enough = [BAD, POISON].iter().all(|id| letters.iter().any(|letter| letter == id));
             let wait = if enough { self.stage.quiet() } else { PATIENCE };
             let Ok(batch) = tokio::time::timeout(wait, source.recv(10)).await else { break };
@@ -101,7 +101,7 @@ impl<B: Books> World<B> {
 fn tiers(broker: &dyn Broker, subscription: &Subscription) -> Result<Vec<Subscription>, BoxError> {
     let mut tiers = Vec::new();
     for delay in subscription.retry.tiers() {
-        // Where there is none, the source itself keeps what waits.
+        // Brokers without retry tiers delay messages in the source.
         let Some(copy) = broker.again(subscription, Message::default(), delay) else { continue };
         let to = copy.destination;
         let place = if to.routing_key.is_empty() { to.name } else { to.routing_key };
@@ -110,7 +110,7 @@ fn tiers(broker: &dyn Broker, subscription: &Subscription) -> Result<Vec<Subscri
     Ok(tiers)
 }
 
-/// Lets the stage's time pass until the trial's runtime ends, where it does not by itself.
+/// Advances the stage's clock, if it is virtual, until the runtime stops.
 async fn tick(stage: Arc<dyn Stage>) {
     loop {
         stage.pass(Duration::from_millis(20)).await;

@@ -1,4 +1,4 @@
-//! H20: a message that ends whichever process handles it.
+//! H20: a message that crashes every process that handles it.
 
 use std::process::Stdio;
 
@@ -21,8 +21,8 @@ pub(crate) async fn without_id(product: Product) -> Done {
     is_parked_alone(product, Message::new(ID)).await
 }
 
-/// With a supervisor that starts a consumer again whenever it dies: the message is given up after its starts, and the nineteen
-/// that were out with it are applied.
+/// Restarts the consumer whenever it dies. The message is dead-lettered at its start limit, and the nineteen delivered
+/// with it are applied.
 async fn is_parked_alone(product: Product, fatal: Message) -> Done {
     let place = Place::new(product, "fatal", subscription).await?;
     let others: Vec<_> = (0..19).map(|number| format!("m{number:02}")).collect();
@@ -52,7 +52,7 @@ async fn is_parked_alone(product: Product, fatal: Message) -> Done {
 }
 
 fn start(place: &Place) -> Result<Child, BoxError> {
-    // What a dead consumer had is its own for as long as this, and so is what a live one has that is silent.
+    // The session timeout bounds how long a dead or unresponsive consumer keeps its partitions.
     let url = match place.product {
         Product::Kafka => format!("{}?session_timeout=12000", place.url),
         Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => place.url.clone(),
@@ -66,7 +66,7 @@ fn start(place: &Place) -> Result<Child, BoxError> {
     Ok(child)
 }
 
-/// Whether the consumer gave the message up; `false`: it died of it.
+/// Returns `true` if the consumer dead-lettered the message, `false` if it crashed.
 async fn is_parked_by(consumer: &mut Child) -> Result<bool, BoxError> {
     use std::os::unix::process::ExitStatusExt as _;
 

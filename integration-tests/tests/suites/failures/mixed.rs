@@ -1,4 +1,4 @@
-//! Messages that fail in every way, among thousands that do not.
+//! Every class of failure, among thousands of healthy messages.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use sqlx::postgres::PgConnection;
 use super::Done;
 use super::place::{Place, all_named, attempts, class, id};
 
-/// Thousands show what is miscounted; ten thousand, on one product, what is slow.
+/// 2,000 messages expose miscounts; 10,000 on one broker expose slowness.
 const fn messages(product: Product) -> usize {
     if matches!(product, Product::RabbitMq) { 10_000 } else { 2_000 }
 }
 
-/// One in twenty for each way to fail.
+/// Each kind other than `Fine` is one message in twenty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Heals,
@@ -53,7 +53,7 @@ fn subscription(name: &str) -> Subscription {
     Subscription::new(name, name).expect("plain names").with_retry(tiers)
 }
 
-/// Applied, rejected and parked are all that was published, exactly.
+/// Applied, rejected and dead-lettered messages add up to exactly those published.
 pub(crate) async fn accounted_for(product: Product) -> Done {
     let (counted, messages) = (Counted::install(), messages(product));
     let ids = |of: fn(Kind) -> bool| ids(messages, of);
@@ -64,7 +64,7 @@ pub(crate) async fn accounted_for(product: Product) -> Done {
 
     let outcome = |outcome| counted.of(place.name(), metric::MESSAGES, outcome);
     let count = || ["applied", "rejected", "parked"].map(&outcome).iter().sum::<u64>();
-    // However slow a machine is, something has to happen.
+    // The timeout applies to progress, not to the total time.
     let mut ended = count();
     while ended < messages as u64 {
         until_true(&format!("more than {ended} come to their end"), PATIENCE, || count() > ended).await;

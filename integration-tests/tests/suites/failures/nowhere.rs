@@ -1,5 +1,5 @@
-//! Where there is no place for a message that failed: it stays, others go on, somebody is told, and all is well after the
-//! repair, without a restart.
+//! The destination of a failed message is missing. The message stays unsettled, others proceed, health reports the
+//! problem, and the consumer recovers after the repair without a restart.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::place::{Place, all_named, id, named};
 
 const TIER: Duration = Duration::from_secs(1);
 
-/// Others than the failing one, before the repair.
+/// Healthy messages published before the repair.
 const OTHERS: usize = 200;
 
 fn subscription(name: &str) -> Subscription {
@@ -25,7 +25,7 @@ fn subscription(name: &str) -> Subscription {
     Subscription::new(name, name).expect("plain names").with_retry(tier)
 }
 
-/// H21: the dead letters' place is gone.
+/// H21: the dead-letter destination is deleted.
 pub(crate) async fn letters(product: Product) -> Done {
     let place = Place::new(product, "letters", subscription).await?;
     let gone = place.broker.dead_letter(&place.subscription);
@@ -38,11 +38,11 @@ pub(crate) async fn letters(product: Product) -> Done {
     Ok(())
 }
 
-/// The tier is gone.
+/// The retry tier is deleted.
 pub(crate) async fn tier(product: Product) -> Done {
     let place = Place::new(product, "tier", subscription).await?;
     let Some(copy) = place.broker.again(&place.subscription, Message::default(), TIER) else {
-        // It has none: what failed waits in its queue.
+        // This broker has no retry tiers: failed messages wait in the source.
         return Ok(());
     };
     let running = start(&place, Failure::transient).await?;

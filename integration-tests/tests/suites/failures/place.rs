@@ -1,4 +1,4 @@
-//! A source of one's own on a product, and a database of one's own.
+//! The fixture: a private source and database schema.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Declared with what `with` makes of the subscription.
+    /// Declares the subscription that `with` builds from a unique name.
     pub(crate) async fn new(
         product: Product,
         test: &str,
@@ -49,7 +49,7 @@ impl Place {
         products::publish(&*self.publisher, &self.to, messages).await;
     }
 
-    /// The dead letters by id, once there are so many of them and then nothing comes for a while.
+    /// Reads exactly `count` dead letters, by id, and waits briefly for unexpected ones.
     pub(crate) async fn letters(&self, count: usize) -> Result<BTreeMap<String, Message>, BoxError> {
         let all = self.subscription.clone().with_prefetch(u16::MAX)?;
         let mut source = self.broker.dead_letters(&all).await?;
@@ -63,7 +63,7 @@ impl Place {
         }
         let letters: BTreeMap<_, _> =
             found.iter().map(|letter| (id(&letter.message), (*letter.message).clone())).collect();
-        // Unsettled, they stay where they are.
+        // Closing without settling leaves them queued.
         source.close().await?;
         if found.len() != count || letters.len() != count {
             return Err(format!("{} letters of {} messages, not {count}", found.len(), letters.len()).into());
@@ -84,7 +84,7 @@ pub(crate) fn named(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
 }
 
-/// What a header of ours says.
+/// The text of a header.
 pub(crate) fn says<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
     message.headers.get(name).and_then(HeaderValue::as_str)
 }
@@ -93,7 +93,7 @@ pub(crate) fn class(message: &Message) -> &str {
     says(message, header::CLASS).unwrap_or("none")
 }
 
-/// Typed on products whose headers have types, else text.
+/// An integer on brokers with typed headers, otherwise text.
 pub(crate) fn attempts(message: &Message) -> i64 {
     let said = message.headers.get(header::ATTEMPTS);
     said.and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok())).unwrap_or(0)

@@ -1,4 +1,4 @@
-//! An operator who deletes a queue or a topic, or ends leases.
+//! Operator actions: deleting a queue or topic, and expiring leases.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl Place {
         Ok(())
     }
 
-    /// Ends the leases of dead consumers, where there are any. Elsewhere the server sees to that.
+    /// Expires sqlqueue's leases. Other brokers detect dead consumers themselves.
     pub(crate) async fn forget_the_dead(&self) -> Result<(), BoxError> {
         if self.product == Product::SqlQueue {
             let mut file = self.file().await?;

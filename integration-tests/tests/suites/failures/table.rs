@@ -1,5 +1,4 @@
-//! One message of each class, and what happened to it: when it was tried, what it carried, and in which order the broker was
-//! told.
+//! Follows one message of each failure class: the timing of its attempts, its content and the order of broker calls.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -18,14 +17,13 @@ use sqlx::postgres::PgConnection;
 use super::Done;
 use super::place::{Place, attempts, class, id, named};
 
-/// A row of the table.
 struct Row {
     id: &'static str,
-    /// What the handler says, again and again.
+    /// The failure that the handler returns.
     fails: fn() -> Failure,
-    /// How often it says so before it is content.
+    /// How often the handler fails before it succeeds.
     times: usize,
-    /// How often it is called.
+    /// The expected number of handler calls.
     calls: usize,
     /// The class of its dead letter.
     letter: Option<&'static str>,
@@ -49,7 +47,7 @@ const ROWS: [Row; 6] = [
         calls: 1,
         letter: Some("invariant"),
     },
-    // It costs no attempt, however often.
+    // Infrastructure failures never count as attempts.
     Row { id: "outage", fails: || Failure::infrastructure("our own"), times: 5, calls: 6, letter: None },
 ];
 
@@ -112,7 +110,7 @@ fn effects(row: &Row) -> Vec<String> {
     if row.letter.is_none() { vec![row.id.to_owned()] } else { Vec::new() }
 }
 
-/// Not before its tier is over, less the tenth that keeps messages apart and what a broker's clock may be off.
+/// Asserts that no retry precedes its tier's delay, allowing for 10% jitter and broker clock error.
 fn came_in_time(row: &Row, seen: &[(Instant, Message)]) {
     if row.id == "outage" {
         return;
@@ -150,7 +148,7 @@ async fn told_in_order(place: &Place, row: &Row, script: &Script) -> Result<(), 
     if row.letter.is_none() {
         wanted.extend(settled);
     }
-    // On a busy machine a copy may come, and fail, before the answer for its original is there.
+    // On a busy machine a copy may arrive and fail before the original's acknowledgement returns.
     let at = |point| told.iter().enumerate().filter(move |(_, told)| **told == point).map(|(at, _)| at);
     let is_confirmed_first =
         at((Seam::Publish, Side::After)).zip(at(settled[0])).all(|(copy, ack)| copy < ack);

@@ -1,4 +1,4 @@
-//! An operator with a Python client, and what he finds in a message.
+//! Publishes, inspects and moves messages with a Python client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -23,7 +23,7 @@ impl Operator {
         Self { product, source: source.to_owned(), consumer: format!("billing-{}", product.name()) }
     }
 
-    /// A message with all that this client can write.
+    /// Publishes a message with every field that the client can set.
     pub(crate) async fn publish(&self, id: &str) -> Seen {
         self.does(&["publish", &self.source, id]).await
     }
@@ -32,19 +32,19 @@ impl Operator {
         self.does(&["look", at]).await
     }
 
-    /// Publishes the first dead letter there, as it is. `end`: whether to `keep` it where it was, or to `remove` it.
+    /// Republishes the first dead letter unchanged. `end` is `keep` or `remove`, and applies to the original.
     pub(crate) async fn move_back(&self, to: &str, end: &str) -> Seen {
         let letters = self.place("dead");
         let group = if self.product == Product::Kafka { &letters } else { &self.consumer };
         self.does(&["back", group, &letters, to, end]).await
     }
 
-    /// Where messages wait for an hour, as the docs name it.
+    /// The documented name of the one-hour retry tier.
     pub(crate) fn tier(&self) -> String {
         if self.product == Product::Pulsar { self.place("retry") } else { self.place("retry.1h") }
     }
 
-    /// What is published here comes to this consumer alone, as the docs say.
+    /// The documented destination that reaches only this consumer.
     pub(crate) fn straight(&self) -> String {
         if self.product == Product::RabbitMq { self.source.clone() } else { self.place("retry") }
     }
@@ -64,7 +64,7 @@ impl Operator {
         let script = Script::start_with(python, "shovel.py", &[&[name, &url], step].concat());
         let said = script.ends_well(PATIENCE).await;
         let mut seen: Seen = serde_json::from_str(said.last().expect("an answer")).expect("a message");
-        // How RabbitMQ's publisher knows what is returned to it: of this copy alone, and nobody else's business.
+        // The RabbitMQ publisher's nonce only correlates returns and differs for each copy.
         seen.ours.retain(|(name, _)| name != "nonce");
         seen.has_types = self.product == Product::RabbitMq;
         seen.consumer.clone_from(&self.consumer);
@@ -72,14 +72,14 @@ impl Operator {
     }
 }
 
-/// A message as a foreign client has it.
+/// A message as the Python client sees it.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Seen {
-    /// Headers of ours without their prefix.
+    /// The aftercommit headers, without their prefix.
     ours: Vec<(String, Value)>,
-    /// All the rest, with its types.
+    /// All other fields, with their types.
     foreign: Value,
-    /// Where the broker put it, as headers of ours say that.
+    /// The message's position at the broker, keyed like the aftercommit headers.
     #[serde(default)]
     origin: BTreeMap<String, Value>,
     #[serde(skip)]
@@ -88,7 +88,7 @@ pub(crate) struct Seen {
     consumer: String,
 }
 
-/// Why it is where it is.
+/// The expected failure diagnostics.
 pub(crate) struct Failed {
     pub(crate) id: &'static str,
     pub(crate) class: &'static str,
@@ -97,7 +97,7 @@ pub(crate) struct Failed {
 }
 
 impl Seen {
-    /// It is this message, byte for byte, with one set of headers that say how it failed, and the docs name all of them.
+    /// Asserts that this is `sent` byte for byte, with one set of failure headers, all of them documented.
     pub(crate) fn is(&self, sent: &Self, failed: &Failed) {
         assert_eq!(self.foreign, sent.foreign);
         let attempts = failed.attempts;

@@ -1,4 +1,4 @@
-//! Somebody between a member and the broker who understands what they say, and meddles.
+//! A Kafka protocol proxy that can drop requests and forge or alter responses.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::Done;
 use crate::fixtures::kafka::server::Door;
 
-/// Which request it is, by the protocol's numbers.
+/// A request's API key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kind {
     pub(crate) key: u16,
@@ -32,23 +32,23 @@ impl Kind {
     }
 }
 
-/// The number that an answer has of its request.
+/// The correlation id at the start of `frame`.
 fn number(frame: &[u8]) -> [u8; 4] {
     frame[..4].try_into().expect("four bytes")
 }
 
-/// What becomes of a request.
+/// What the proxy does with a request.
 pub(crate) enum Fate {
     Passed,
     Swallowed,
-    /// In the broker's place: all of the frame after its length.
+    /// Responds in place of the broker with this frame, excluding its length prefix.
     Answered(Vec<u8>),
 }
 
 pub(crate) trait Meddler: Send + Sync + 'static {
     fn request(&self, kind: Kind, request: &[u8]) -> Fate;
 
-    /// What the client gets for this answer.
+    /// Rewrites a response before the client receives it.
     fn answer(&self, _: Kind, answer: Vec<u8>) -> Vec<u8> {
         answer
     }
@@ -56,7 +56,7 @@ pub(crate) trait Meddler: Send + Sync + 'static {
 
 pub(crate) struct Between {
     door: Door,
-    /// Ends the connections that there are; on later ones nobody meddles.
+    /// Closes the existing connections; later ones pass through unaltered.
     pub(crate) cut: CancellationToken,
     accepting: JoinHandle<()>,
 }
@@ -84,7 +84,7 @@ impl Between {
                     let connection = Connection { meddler, kinds: Mutex::default() };
                     let ((from, back), (answers, to)) = (client.into_split(), server.into_split());
                     let back = Mutex::new(back);
-                    // However one ends, the connection does.
+                    // The connection closes when either direction ends.
                     tokio::select! {
                         _ = connection.requests(from, to, &back) => {}
                         _ = connection.answers(answers, &back) => {}
@@ -103,7 +103,7 @@ impl Between {
 
 struct Connection {
     meddler: Option<Arc<dyn Meddler>>,
-    /// Of what is not answered yet, by number.
+    /// Outstanding requests by correlation id.
     kinds: Mutex<HashMap<[u8; 4], Kind>>,
 }
 

@@ -1,4 +1,4 @@
-//! Closing a source: what was confirmed stays confirmed, and nothing hangs.
+//! Closing a source keeps confirmed settlements and never hangs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,13 +29,13 @@ trials! { "close":
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-/// What comes on top: asking the broker what it has, and leaving the group, on a busy machine.
+/// Extra time to query committed offsets and leave the group on a busy machine.
 const MORE: Duration = Duration::from_secs(60);
 
-/// Who is taken for dead has nothing to commit.
+/// A long session timeout, because an evicted member has nothing to commit.
 const ALIVE: Duration = Duration::from_secs(30);
 
-/// How long the client's own threads take to end once the broker answers.
+/// How long the client's threads may take to exit once the broker responds.
 const GIVEN_UP: Duration = Duration::from_secs(120);
 
 async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
@@ -65,7 +65,6 @@ async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
     let mut source = place.source(place.config()).await?;
     let mut again = BTreeSet::<String>::new();
     loop {
-        // Until then more must come.
         let is_all = kept.iter().all(|(kept, _)| again.contains(kept));
         let wait = if is_all { QUIET } else { PATIENCE };
         let Ok(batch) = timeout(wait, source.recv(100)).await else { break };
@@ -108,13 +107,13 @@ async fn with_a_silent_broker() -> Done {
         Ok(())
     })
     .await?;
-    // The client waits for the answer to its commit for as long as connections are accepted.
+    // The client waits for its commit response as long as connections are accepted.
     way.proxy().end_blackhole();
     threads::until_gone(&place.topic, GIVEN_UP).await;
     Ok(())
 }
 
-/// The source's threads are not waited for where no connection is taken: they may live until the client has an answer.
+/// Does not wait for the source's threads, which may live until the broker responds.
 async fn with_a_broker_that_refuses() -> Done {
     let place = Place::new(2).await?;
     let way = place.server.way()?;
@@ -127,9 +126,9 @@ async fn with_a_broker_that_refuses() -> Done {
 
 async fn with_a_broker_frozen_killed_and_stopped() -> Done {
     let server = Server::own().await?;
-    // Threads are counted by topic, and those of the topic before may still be there.
+    // One topic per case: threads are counted by topic, and earlier ones may still exist.
     let place = || Place::on(Arc::clone(&server), 2, &[]);
-    // Stopping a broker takes its time.
+    // Stopping a broker is slow.
     let patient = |place: &Place| place.config().with_session_timeout(ALIVE * 4);
     let first = place().await?;
     closes_though(&first, patient(&first)?, server.does(|node| node.freeze())).await?;
@@ -146,7 +145,7 @@ fn take_away(way: &Way) {
     way.proxy().cut();
 }
 
-/// Takes the broker away between the deliveries and their settlements, and closes.
+/// Makes the broker unavailable between delivery and settlement, then closes the source.
 async fn closes_though(
     place: &Place,
     config: aftercommit_kafka::Config,
@@ -165,7 +164,7 @@ async fn closes_though(
         let begun = Instant::now();
         (source.close().await, begun.elapsed())
     };
-    // In this order, so that the settlements are noted before the source closes.
+    // In this order, so that the settlements are recorded before the source closes.
     let (acks, (closed, took)) = join(join_all(taken.into_iter().map(ack)), closing).await;
     assert!(took < CLOSE_WITHIN + MORE, "it took {took:?}");
     let Err(SourceError::Backend { what, .. }) = closed else {
@@ -173,7 +172,7 @@ async fn closes_though(
     };
     assert!(what.contains("could not be committed"), "it says {what:?}");
     for settled in acks {
-        // Behind one that is open, it could only be noted.
+        // An acknowledgement behind an unsettled offset can only be staged.
         let nothing = matches!(settled, Ok(Settled::Staged) | Err(SettleError::Lost { .. }));
         assert!(nothing, "nothing was committed: {settled:?}");
     }
@@ -184,7 +183,7 @@ async fn closes_though(
     Ok(())
 }
 
-/// A rebalance waits for a message that nobody settles, longer than closing may take.
+/// A rebalance waits for an unsettled message for longer than the close timeout.
 async fn while_partitions_are_being_taken() -> Done {
     let place = Place::new(2).await?;
     place.send(0, ["0"]).await?;

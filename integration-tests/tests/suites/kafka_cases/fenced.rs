@@ -1,6 +1,6 @@
-//! A static member whose name the group gives to somebody who is not there any more: late requests of its own after a cut
-//! connection, a broker that forgets the newest membership when it is killed. To the client all are one, and it ends for
-//! good; the source does not.
+//! A static member is fenced by an instance that no longer exists, as after its own late requests on a cut connection,
+//! or when a killed broker loses the latest membership. Fencing is fatal to librdkafka's client, but the source
+//! recovers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,8 +22,7 @@ trials! { "fenced":
 
 const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one");
 
-/// Who has taken the name has it for so long after its death. The member waits for longer than that: for a session
-/// of its own.
+/// The fencing instance's session timeout. The fenced member waits for its own, which is longer.
 const GHOSTLY: Duration = Duration::from_secs(6);
 const PATIENT: Duration = Duration::from_secs(16);
 
@@ -67,11 +66,11 @@ async fn comes_back(assignor: Assignor) -> Done {
     Ok(())
 }
 
-/// What was out when it was fenced is lost, and closing waits neither for the name nor for those who hold it.
+/// Deliveries in flight at the fencing are lost, and closing waits for neither the instance id nor their holders.
 async fn a_source_that_was_fenced_can_be_closed() -> Done {
     let place = Place::new(1).await?;
     place.send(0, ["0"]).await?;
-    // Somebody who has the name for longer than this ends the first.
+    // The first source would fail if the instance id stayed taken for longer than this.
     let config = || NAMED(at(&place.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
     let mut first = place.source(config()?).await?;
     let of_first = take(&mut first, 1).await?.remove(0);

@@ -1,4 +1,4 @@
-//! A client that knows nothing of this project: Python's `confluent_kafka`.
+//! An independent client: Python's `confluent_kafka`.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -10,7 +10,6 @@ use tokio::process::Command;
 
 use super::place::Place;
 
-/// One record, as the foreign client writes it.
 pub(crate) fn record(partition: i32, key: Option<&str>, value: Option<&str>, headers: &Value) -> Value {
     json!({"partition": partition, "key": key, "value": value, "headers": headers})
 }
@@ -32,7 +31,7 @@ pub(crate) fn read(topic: &str) -> Value {
     json!({"do": "read", "topic": topic})
 }
 
-/// Does these steps; answers what the reads found.
+/// Runs the steps and returns the records of each read.
 pub(crate) async fn does(place: &Place, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
     let python = xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
     let mut child = Command::new(python)

@@ -1,5 +1,5 @@
-//! Brokers that name no broker, as they do while they start or stop: the client's library forgets all it knew, those of
-//! its settings with them, and would speak to nobody any more.
+//! A starting or stopping broker may return metadata without brokers. librdkafka then forgets all brokers, including
+//! the bootstrap servers, and would never reconnect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,13 +20,13 @@ async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
     let place = Place::new(1).await?;
     let silence = Arc::<Silence>::default();
     let between = Between::stand_in(place.server.door()?, silence.clone()).await?;
-    // A client that has forgotten all brokers cannot leave its group: the next one waits for the end of its session.
+    // A client without brokers cannot leave its group, so its replacement waits for the session timeout.
     let mut source = place.source(at(&between.bootstrap()).with_session_timeout(SHORT_SESSION)?).await?;
     let settling = async {
         loop {
             for delivery in source.recv(1).await? {
                 match ack(delivery).await {
-                    // What is lost with its client comes again, unless the answer alone was lost.
+                    // A lost delivery is redelivered, unless only the commit response was lost.
                     Ok(_) | Err(SettleError::Lost { .. }) => {}
                     Err(error) => return Err::<(), BoxError>(error.into()),
                 }
@@ -55,7 +55,7 @@ async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> Done {
     let place = Place::new(1).await?;
     let silence = Arc::<Silence>::default();
     let between = Between::stand_in(place.server.door()?, silence.clone()).await?;
-    // Whoever waits for the deadline of one publish, waits for too long.
+    // Recovery must not depend on a publish reaching its deadline.
     let config = at(&between.bootstrap()).with_publish_deadline(PATIENCE * 2)?;
     let publisher = until("a publisher", PATIENCE, || async {
         let opened = async { broker(config.clone()).await?.publisher().await };
@@ -73,10 +73,10 @@ async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> Done {
     Ok(())
 }
 
-/// Whether the library comes out of it by itself is a matter of chance.
+/// Repeated because librdkafka sometimes recovers by chance.
 const TIMES: usize = 12;
 
-/// Takes the brokers out of what is said of the cluster.
+/// Removes the brokers from metadata responses.
 #[derive(Default)]
 struct Silence {
     is_kept: AtomicBool,
@@ -107,16 +107,16 @@ impl Meddler for Silence {
     }
 }
 
-/// The answer of version 9 or later without its brokers.
+/// Empties the broker list of a metadata response of version 9 or later.
 fn without_brokers(kind: Kind, answer: &[u8]) -> Vec<u8> {
     assert!(kind.version >= 9, "version {} has another answer", kind.version);
-    // Number, tags, and how long it is throttled.
+    // Correlation id, tagged fields and throttle time.
     let (head, mut rest) = answer.split_at(4 + 1 + 4);
     for _ in 0..length(&mut rest) {
         skip(&mut rest, 4);
         text(&mut rest);
         skip(&mut rest, 4);
-        // The rack, and tags, of which there are none.
+        // The rack, then empty tagged fields.
         text(&mut rest);
         assert_eq!(rest[0], 0, "tags");
         skip(&mut rest, 1);
@@ -128,7 +128,7 @@ fn skip(rest: &mut &[u8], bytes: usize) {
     *rest = &rest[bytes..];
 }
 
-/// One less than the number that is written, in bytes of seven bits.
+/// Reads a compact length: an unsigned varint minus one.
 fn length(rest: &mut &[u8]) -> usize {
     let (mut number, mut shift) = (0, 0);
     loop {

@@ -1,4 +1,4 @@
-//! H24 and H25: what a message is and what it carries on its way through tiers, dead letters and back.
+//! H24 and H25: a message's content and headers through retry tiers, dead-lettering and replay.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ trials! { "hops":
     h25_what_came_compressed_goes_on_compressed,
 }
 
-/// So many dead letters with their messages; replayed, if so wished.
+/// Reads `count` dead letters with their messages, and replays them if `replays` is set.
 async fn letters(
     place: &Place,
     config: Config,
@@ -34,7 +34,7 @@ async fn letters(
     replays: Option<&Database>,
 ) -> Result<Vec<(Letter, Arc<Message>)>, aftercommit_core::BoxError> {
     let letters = DeadLetters::new(broker(config).await?, place.subscription()).silence(PATIENCE);
-    // The last one is not followed by a silence, which would have to be long on a busy machine.
+    // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
     let filter = Filter::new().limit(count);
     let mut found = Vec::new();
     if let Some(database) = replays {
@@ -56,14 +56,14 @@ async fn letters(
     Ok(found)
 }
 
-/// How many dead letters there ever were.
+/// The total number of dead letters ever written.
 async fn parked(place: &Place) -> Result<i64, aftercommit_core::BoxError> {
     let letters = place.letters();
     let ends = place.server.operate(move |operator| operator.ends(&letters)).await?;
     Ok(ends.values().map(|ends| ends.end).sum())
 }
 
-/// A handler that fails for these ids until the answer is set to `false`.
+/// A handler that fails for these ids until the returned flag is cleared.
 fn broken(ids: &'static [&'static str], words: &str) -> (Business, Arc<AtomicBool>) {
     let (is_broken, words) = (Arc::new(AtomicBool::new(true)), words.to_owned());
     let fails = Arc::clone(&is_broken);
@@ -108,13 +108,13 @@ async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
     Ok(())
 }
 
-/// The names of the headers that are ours. Each is there once, and all of them are small.
+/// Returns the names of the aftercommit headers, asserting that each is unique and within its size limit.
 fn ours(message: &Message) -> BTreeSet<String> {
     let ours = || message.headers.iter().filter(|(name, _)| name.starts_with(HEADER_PREFIX));
     let names: BTreeSet<_> = ours().map(|(name, _)| name.to_owned()).collect();
     assert_eq!(names.len(), ours().count(), "{:?}", message.headers);
     for (name, value) in ours() {
-        // Cut within a character it would be no text.
+        // Truncation inside a character would leave invalid UTF-8.
         let text = value.as_str().unwrap_or_else(|| panic!("{name} is {value:?}"));
         assert!(text.len() <= if name == header::ERROR { MAX_ERROR } else { MAX_FIELD }, "{name}: {text}");
     }
@@ -123,7 +123,7 @@ fn ours(message: &Message) -> BTreeSet<String> {
 
 const ATTEMPTS: usize = 20;
 
-/// One of them is nearly as large as the broker takes: there is room for few words beside it.
+/// One message is close to the broker's size limit, leaving little room for diagnostics.
 async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics() -> Done {
     let tiers: Vec<_> = (0..ATTEMPTS as u64 - 1).map(|n| Duration::from_millis(200 + 50 * (n % 4))).collect();
     let (place, database) = (Place::new(1).await?.with_tiers(&tiers).await?, database().await?);
@@ -171,7 +171,7 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
     Ok(())
 }
 
-/// Five megabytes that travel in few, beyond what a topic takes: the consumer has to be told that such come.
+/// Five megabytes that fit the topic only when compressed. The consumer's size limit must be raised.
 async fn h25_what_came_compressed_goes_on_compressed() -> Done {
     let place = Place::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
     let database = database().await?;

@@ -1,4 +1,4 @@
-//! H23: later messages are done while an earlier one is not, and the process is killed.
+//! H23: the process is killed while an earlier message is unsettled and later ones are applied.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,7 +23,7 @@ trials! { "h23":
 
 const LANES: Tune = |consumer| consumer.lanes(4).max_batch(1);
 
-/// All but the sixth are applied; the offset is looked at all the while.
+/// Waits until all but the sixth message are applied, checking the committed offset throughout.
 async fn others_are_applied(place: &Place, database: &Database) -> Done {
     until("all others are applied", PATIENCE, || async {
         let committed = place.committed().await.map_err(|error| error.to_string())?;
@@ -34,7 +34,7 @@ async fn others_are_applied(place: &Place, database: &Database) -> Done {
         }
     })
     .await;
-    // The commits before it have their time, and come no further.
+    // Commits advance up to the unsettled message and no further.
     until("the offset is at the open message", PATIENCE, || async {
         match place.committed().await.map_err(|error| error.to_string())?.get(&0) {
             Some(5) => Ok(()),
@@ -90,7 +90,7 @@ async fn the_committed_offset_stays_behind_an_unconfirmed_copy_for_a_tier() -> D
     stays_behind_its_copy(place, || Step::Fail).await
 }
 
-/// What a member publishes arrives nowhere, and once it is dead, nothing does.
+/// Drops produce requests, and all requests once the member is dead.
 #[derive(Default)]
 struct Unheard {
     published: AtomicUsize,

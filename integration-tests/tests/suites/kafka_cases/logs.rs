@@ -1,4 +1,4 @@
-//! What a log contains besides messages: gaps of compaction, transactions of others, markers.
+//! Offsets without deliverable records: compaction gaps, aborted transactions and transaction markers.
 
 use aftercommit_core::Settled;
 use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
@@ -31,7 +31,7 @@ async fn gaps_of_compaction_are_passed() -> Done {
         |number: usize| named(&format!("m{number:03}"), 0, Some(&format!("k{}", number % 7)), Some("v"));
     foreign::does(&place, vec![send(&place.topic, &(0..40).map(keyed).collect::<Vec<_>>())]).await?;
     let mut next = 40;
-    // Each further message makes a segment that can be cleaned of the last.
+    // Each further record rolls the active segment, so that it can be compacted.
     let left = until("gaps", PATIENCE, || {
         next += 1;
         let steps = vec![send(&place.topic, &[keyed(next)]), read(&place.topic)];
@@ -89,7 +89,7 @@ async fn aborted_transactions_are_not_handed_out() -> Done {
     Ok(())
 }
 
-/// And never while a message before them is open.
+/// Markers are not committed while an earlier message is unsettled.
 async fn markers_at_the_end_are_passed() -> Done {
     let place = Place::new(1).await?;
     let topic = &place.topic;

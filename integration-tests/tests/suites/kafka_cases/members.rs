@@ -1,4 +1,4 @@
-//! Several members of one group: what is in work when partitions move, and static members.
+//! Groups with several members: rebalances with messages in flight, and static membership.
 
 use std::time::Duration;
 
@@ -32,21 +32,21 @@ async fn come_and_go_while_messages_are_in_work_cooperatively() -> Done {
 
 async fn come_and_go(assignor: Assignor) -> Done {
     let (place, database) = (Place::new(6).await?, database().await?);
-    // There is work for longer than two changes take: members hear of each other by their heartbeats.
+    // Enough work to outlast two rebalances, which members learn of only through heartbeats.
     let business = Business::new(|_| Step::Slow(Duration::from_millis(50)));
     let mut all = Vec::new();
     for partition in 0..6 {
         let ids: Vec<_> = (0..160).map(|number| format!("{partition}-{number}")).collect();
-        // Without a key lanes share a partition: one that had yet to begin when it left would leave a gap, and what another
-        // one had done behind that would come again.
+        // Without a key, lanes share a partition. A lane that had not started at the revocation would leave a gap, and
+        // messages applied after the gap would be redelivered.
         place.send_in_order(partition, &ids).await?;
         all.extend(ids);
     }
-    // So long that a busy machine exceeds neither: what a member has that is taken for dead comes again.
+    // Long enough for a busy machine, because an evicted member's messages are redelivered.
     let (session, drain) = (Duration::from_secs(20), Duration::from_secs(60));
     let config = || {
         let config = place.shared().with_assignor(assignor).with_session_timeout(session);
-        // A look at the topics in the middle of a rebalance can cost a member its partitions: see docs/kafka.md.
+        // A metadata refresh during a rebalance can cost a member its partitions: see docs/kafka.md.
         let config = config.and_then(|config| config.with_metadata_refresh(Duration::from_secs(600)));
         config.and_then(|config| config.with_drain(drain)).expect("times that are allowed")
     };
@@ -61,7 +61,7 @@ async fn come_and_go(assignor: Assignor) -> Done {
     database.has_one_effect_each(&all, PATIENCE).await;
     place.until_no_lag().await;
     end(first).await?;
-    // The bound sufficed each time: nothing had to be given to somebody else half done.
+    // Each drain finished in time, so no message changed owner while in flight.
     business.was_called_once_each(&all);
     let (duplicates, lost) =
         (outcomes(&place.consumer(), "duplicate"), settlements(&place.consumer(), "lost"));
@@ -70,7 +70,7 @@ async fn come_and_go(assignor: Assignor) -> Done {
     Ok(())
 }
 
-/// By range, any rebalance takes all partitions from all members.
+/// With the range assignor, any rebalance revokes all partitions from all members.
 fn fixed(place: &Place, instance: &str) -> Config {
     let config = place.shared().with_assignor(Assignor::Range).with_group_instance_id(instance);
     config.with_drain(Duration::from_millis(200)).unwrap()

@@ -1,4 +1,4 @@
-//! A topic and a group of one's own, and what is seen of them from outside.
+//! The fixture: a private topic and consumer group, with helpers to inspect them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,29 +20,27 @@ use xtask::services::kafka::{Group, Lag, Operator};
 
 use crate::fixtures::kafka::server::{Server, Way, with_time};
 
-/// Long enough for a busy machine with many trials at once: a member that is taken for dead loses what it holds.
-/// In a quarter of it members hear of each other.
+/// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
 const SESSION: Duration = Duration::from_secs(10);
 
-/// Of a member that meets no other, and does not die.
+/// For a sole member that is never killed.
 const LONG_SESSION: Duration = Duration::from_secs(60);
 
-/// For trials that wait for its end, and do not mind when it comes too early.
+/// For tests that wait for the session to expire and tolerate an early expiry.
 pub(crate) const SHORT_SESSION: Duration = Duration::from_millis(1500);
 
-/// After so long without a message none is expected any more, once those have come that must.
+/// How long to wait for unexpected messages after the expected ones.
 pub(crate) const QUIET: Duration = Duration::from_secs(2);
 
 pub(crate) struct Place {
     pub(crate) server: Arc<Server>,
     pub(crate) topic: String,
-    /// What the place's consumers do after a failure.
     pub(crate) retry: RetryPolicy,
     publisher: Box<dyn Publisher>,
 }
 
 impl Place {
-    /// On the node that all share.
+    /// On the shared node.
     pub(crate) async fn new(partitions: i32) -> Result<Self, BoxError> {
         Self::on(Server::shared().await?, partitions, &[]).await
     }
@@ -52,11 +50,11 @@ impl Place {
         partitions: i32,
         settings: &'static [(&'static str, &'static str)],
     ) -> Result<Self, BoxError> {
-        // Short: a thread's name has fifteen letters, five of which are "kafka".
+        // Short, because thread names are limited to 15 bytes and start with "kafka".
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let topic = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let name = topic.clone();
-        // A node that has just started, or that a busy machine lets wait, has no broker for a moment.
+        // A node that has just started or is starved of CPU may briefly report no brokers.
         until("a topic", PATIENCE, || async {
             let (name, subscription) =
                 (name.clone(), Subscription::new(&*name, &*name).expect("plain names"));
@@ -67,7 +65,7 @@ impl Place {
             server.operate(make).await.map_err(|error| error.to_string())?;
             let outside =
                 broker(with_time(at(&server.bootstrap()))).await.map_err(|error| error.to_string())?;
-            // The one for dead letters, too.
+            // Also creates the dead-letter topic.
             outside.declare(&subscription).await.map_err(|error| error.to_string())
         })
         .await;
@@ -76,7 +74,7 @@ impl Place {
         Ok(Self { publisher: outside.publisher().await?, server, topic, retry })
     }
 
-    /// The same with these delays, all of them waited out in topics.
+    /// Retries with these delays, all through retry topics.
     pub(crate) async fn with_tiers(mut self, delays: &[Duration]) -> Result<Self, BoxError> {
         self.retry = RetryPolicy::new(delays)?.with_held(Duration::ZERO);
         let subscription = self.subscription().with_retry(self.retry.clone());
@@ -84,7 +82,7 @@ impl Place {
         Ok(self)
     }
 
-    /// Named like its topic, so that its figures are its own.
+    /// Named after its topic, so that its metrics are unique to this test.
     pub(crate) fn consumer(&self) -> String {
         self.topic.clone()
     }
@@ -101,23 +99,23 @@ impl Place {
         format!("{0}.{0}.dead", self.topic)
     }
 
-    /// The topic where messages of the place's consumer wait that long, or through which they come at once.
+    /// The retry topic for this delay, or for immediate redelivery.
     pub(crate) fn tier(&self, delay: Option<&str>) -> String {
         let end = delay.map(|delay| format!(".{delay}")).unwrap_or_default();
         format!("{0}.{0}.retry{end}", self.topic)
     }
 
-    /// The settings of a member without a proxy that has the group for itself.
+    /// Settings for the group's only member, without a proxy.
     pub(crate) fn config(&self) -> Config {
         self.shared().with_session_timeout(LONG_SESSION).expect("a session that the server allows")
     }
 
-    /// The same for one of several members.
+    /// Settings for one of several members.
     pub(crate) fn shared(&self) -> Config {
         with_time(at(&self.server.bootstrap()))
     }
 
-    /// As soon as the broker answers in the time that these settings give it, which may be short.
+    /// Opens a source, retrying because the timeouts in `config` may be short.
     pub(crate) async fn source(&self, config: Config) -> Result<Box<dyn Source>, BoxError> {
         let opened = until("a source", PATIENCE, || async {
             let opened = async { broker(config.clone()).await?.source(&self.subscription()).await };
@@ -147,7 +145,7 @@ impl Place {
         self.send_all(partition, ids, |message| message).await
     }
 
-    /// The same with the partition as key: its messages are handled one after the other.
+    /// Like `send`, with the partition as key, so that the messages are handled in order.
     pub(crate) async fn send_in_order<I: AsRef<str>>(
         &self,
         partition: i32,
@@ -169,7 +167,7 @@ impl Place {
             let message = change(Message::new(id.clone()).with_id(id));
             sends.push(self.publisher.publish(Outgoing::new(to.clone(), message)));
         }
-        // They are sent in order, and all are under way before the first is answered.
+        // Sent in order, with all in flight before the first is acknowledged.
         try_join_all(sends).await?;
         Ok(())
     }
@@ -193,7 +191,7 @@ impl Place {
         .await;
     }
 
-    /// Waits until the broker counts as many members, each with partitions.
+    /// Waits until the group has `count` members, each with partitions.
     pub(crate) async fn until_members(&self, count: usize) {
         let each = |group: &Group| {
             group.members.len() == count && group.members.iter().all(|member| !member.partitions.is_empty())
@@ -201,7 +199,7 @@ impl Place {
         self.until_group(&format!("{count} members with partitions"), each).await;
     }
 
-    /// Waits until the members have as many partitions together.
+    /// Waits until `count` partitions are assigned in total.
     pub(crate) async fn until_assigned(&self, count: usize) {
         let all = |group: &Group| {
             group.members.iter().map(|member| member.partitions.len()).sum::<usize>() == count
@@ -281,7 +279,7 @@ pub(crate) async fn start_killable(
     Killable::start(async move { start(&place, config, &database, &business, tune).await }, disconnect).await
 }
 
-/// Takes exactly so many.
+/// Receives exactly `count` deliveries.
 pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Result<Vec<Delivery>, BoxError> {
     let (mut taken, deadline) = (Vec::new(), Instant::now() + PATIENCE);
     while taken.len() < count {
@@ -291,7 +289,7 @@ pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Result<V
     Ok(taken)
 }
 
-/// Takes until nothing comes any more.
+/// Receives until the source is idle.
 pub(crate) async fn take_all(source: &mut Box<dyn Source>) -> Result<Vec<Delivery>, BoxError> {
     let mut taken = Vec::new();
     while let Ok(batch) = tokio::time::timeout(QUIET, source.recv(100)).await {
@@ -300,8 +298,7 @@ pub(crate) async fn take_all(source: &mut Box<dyn Source>) -> Result<Vec<Deliver
     Ok(taken)
 }
 
-/// What settling by hand answers.
-#[expect(clippy::disallowed_methods, reason = "these trials are about the answer, not about a handler")]
+#[expect(clippy::disallowed_methods, reason = "these tests check the result of settling directly")]
 pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     delivery.into_acker().ack().await
 }

@@ -51,7 +51,7 @@ async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> Done {
     Ok(())
 }
 
-/// The last header of the name.
+/// The last header with this name.
 fn header(record: &Value, name: &str) -> Option<String> {
     let headers = record["headers"].as_array().unwrap();
     let found = headers.iter().rev().find(|header| header[0] == name)?;
@@ -65,7 +65,7 @@ async fn h03_a_null_header_is_no_id() -> Done {
         [json!([]), json!([["messageId", null]]), json!([["messageId", ""]]), json!([["messageId", "   "]])];
     let mut records = Vec::new();
     for (number, headers) in nameless.iter().enumerate() {
-        // Twice the same: two legitimate messages may look alike.
+        // Two distinct messages may have identical content.
         records.extend([record(0, None, Some("same"), headers), record(0, None, Some("same"), headers)]);
         records.push(named(&format!("m{number:03}"), 0, None, Some("same")));
     }
@@ -141,7 +141,7 @@ fn seen(business: &Business, of: &str) -> Message {
     business.seen().into_iter().find(|message| id(message) == of).expect("it was handled")
 }
 
-/// A compacted topic takes none without a key, so there are two topics.
+/// Uses two topics, because a compacted topic rejects records without a key.
 async fn h24_null_and_empty_are_told_apart() -> Done {
     let (plain, database) = (Place::new(1).await?, database().await?);
     let compacted = Place::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
@@ -187,7 +187,7 @@ async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> Done {
     let letter = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0).remove(0);
     assert_eq!((&letter["key"], &letter["value"]), (&json!("k"), &Value::Null));
     assert_eq!(header(&letter, "messageId").as_deref(), Some("gone"));
-    // By hand: the letter as it is, to where it came from.
+    // A manual replay: the unchanged dead letter goes to its source topic.
     broken.store(false, Ordering::SeqCst);
     let again = json!({"key": letter["key"], "value": letter["value"], "headers": letter["headers"]});
     foreign::does(&place, vec![send(&place.topic, &[again])]).await?;

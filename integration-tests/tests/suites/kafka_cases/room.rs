@@ -1,4 +1,4 @@
-//! How far a partition runs ahead of an open message, and how partitions share the prefetch.
+//! How far a partition runs ahead of an unsettled message, and how partitions share the prefetch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,6 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
     let mut source = narrow(&place).await?;
     let (mut open, mut seen) = (None, BTreeMap::<char, usize>::new());
     loop {
-        // Until then more must come.
         let is_all = seen.get(&'1') == Some(&200) && seen.get(&'0') >= Some(&AHEAD);
         let wait = if is_all { QUIET } else { PATIENCE };
         let Ok(batch) = timeout(wait, source.recv(5)).await else { break };
@@ -53,7 +52,7 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
     }
     let stopped = seen[&'0'];
     assert_eq!(seen[&'1'], 200, "the other partition stopped, too");
-    // What was laid ready when the last of them was settled comes on top.
+    // Deliveries already buffered when the limit is reached add to it.
     assert!((AHEAD..=AHEAD + usize::from(PREFETCH) + 1).contains(&stopped), "it stopped after {stopped}");
     assert_eq!(place.committed().await?.get(&0).copied().unwrap_or_default(), 0);
     ack(open.unwrap()).await?;
@@ -68,7 +67,7 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
     Ok(())
 }
 
-/// Whichever is looked at first.
+/// Holds whichever partition is polled first.
 async fn partitions_take_turns_where_there_is_room_for_one_message() -> Done {
     let place = Place::new(3).await?;
     for partition in 0..3 {
@@ -80,7 +79,7 @@ async fn partitions_take_turns_where_there_is_room_for_one_message() -> Done {
         let delivery = take(&mut source, 1).await?.remove(0);
         let partition = id(&delivery.message)[..1].to_owned();
         there.insert(partition.clone());
-        // From when the first of each was fetched.
+        // Counts only once every partition has been fetched.
         if there.len() == 3 {
             *turns.entry(partition).or_default() += 1;
         }

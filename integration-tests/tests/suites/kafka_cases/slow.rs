@@ -1,4 +1,4 @@
-//! H22: handlers that take longer than `max.poll.interval.ms`, and members that come and go meanwhile.
+//! H22: handlers that exceed `max.poll.interval.ms`, while members join and leave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ trials! { "h22":
     the_next_owner_sees_a_duplicate,
 }
 
-/// It must be longer than the session.
+/// Must exceed the session timeout.
 const POLL_INTERVAL: Duration = Duration::from_secs(7);
 const SESSION: Duration = Duration::from_secs(6);
 const SLOW: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ async fn send(place: &Place) -> Result<Vec<String>, aftercommit_core::BoxError> 
 }
 
 async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() -> Done {
-    // A busy machine must not keep the member from asking for that long.
+    // A margin, so that a busy machine does not delay polling beyond the interval.
     const MORE: Duration = Duration::from_secs(8);
     let (place, database, business) = (Place::new(3).await?, database().await?, business(SLOW + MORE));
     let all = send(&place).await?;
@@ -56,13 +56,13 @@ async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() 
     let member = start(&place, config, &database, &business, |consumer| consumer).await?;
     business.until_called_for("slow").await;
     place.until_members(1).await;
-    // All the time: nobody expels it, and what comes is handled.
+    // The member must stay in the group and healthy throughout.
     until("the slow message is applied", PATIENCE, || async {
         let group = place.group();
         let group = place.server.operate(move |operator| operator.group(&group)).await.unwrap().unwrap();
         assert!(group.state == "Stable" && group.members.len() == 1, "{group:?}");
         let says = member.health().not_ready();
-        // On a busy machine that one may have to be waited for.
+        // On a busy machine the database may be slow.
         assert!(says.iter().all(|complaint| complaint.part == "database"), "{says:?}");
         match database.number("SELECT count(*) FROM effects WHERE message_id = 'slow'").await {
             1 => Ok(()),
@@ -103,14 +103,14 @@ async fn comes_and_goes(assignor: Assignor) -> Done {
     database.has_one_effect_each(&all, PATIENCE).await;
     place.until_no_lag().await;
     end(first).await?;
-    // Whoever got the slow message next, waited for its claim and saw a duplicate.
+    // The slow message's next owner waited for its claim and saw a duplicate.
     business.was_called_once_each(&all);
     database.no_attempt_was_spent().await;
     forget(database).await;
     Ok(())
 }
 
-/// By range, the one partition goes to the member whose name comes first.
+/// The range assignor gives the only partition to the member whose name sorts first.
 fn named(config: Config, name: &str) -> Config {
     config.with_assignor(Assignor::Range).with_client_id(name)
 }
@@ -135,7 +135,7 @@ async fn what_is_settled_after_a_revocation_is_not_committed() -> Done {
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
     }
     assert_eq!(place.committed().await?[&0], 3, "a revoked partition's results were committed");
-    // It comes back, and is read from where the other one committed: not from this one's own place.
+    // The returned partition resumes from the other member's commit, not from this member's old position.
     let mut settled = first.into_iter();
     assert_eq!(ack(settled.next().unwrap()).await?, Settled::Confirmed);
     early.close().await?;
@@ -163,7 +163,7 @@ async fn the_next_owner_sees_a_duplicate() -> Done {
     let late = start(&place, config, &database, &business, tune).await?;
     database.has_one_effect_each(&["m000", "m002", "m003"].map(str::to_owned), PATIENCE).await;
     let early = start(&place, named(place.shared(), "a"), &database, &business, tune).await?;
-    // It knows the later ones, and waits for the claim of the one that is held.
+    // The new owner sees the later messages as duplicates and waits for the blocked one's claim.
     until_true("the next owner sees duplicates", PATIENCE, || outcomes(&place.consumer(), "duplicate") == 2)
         .await;
     assert_eq!(place.committed().await?[&0], 1);

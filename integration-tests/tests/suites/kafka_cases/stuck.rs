@@ -1,5 +1,5 @@
-//! A coordinator that moves or restarts, or a connection that ends, just when a member asks for the place in its new
-//! partitions: the client's library does not ask again, and would never read them.
+//! The coordinator moves or restarts, or the connection drops, while a member fetches the committed offsets of new
+//! partitions. librdkafka does not retry, and would never read those partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -71,18 +71,17 @@ async fn is_asked_for_again_after_a_loss(assignor: Assignor) -> Done {
     Ok(())
 }
 
-/// Makes trouble when committed offsets are asked for.
+/// Disrupts offset fetch requests.
 struct Vain {
     trouble: Trouble,
     asked: AtomicUsize,
 }
 
-/// What becomes of a question.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trouble {
-    /// The first ones are answered in the broker's place: it is not the coordinator.
+    /// The first requests get a forged `NOT_COORDINATOR` response.
     NotCoordinator,
-    /// None is answered.
+    /// All requests are dropped.
     Silence,
 }
 
@@ -108,7 +107,7 @@ impl Meddler for Vain {
     }
 }
 
-/// The answer to a question of version 6 or later.
+/// A `NOT_COORDINATOR` response to an offset fetch of version 6 or later.
 fn not_coordinator(kind: Kind, request: &[u8]) -> Vec<u8> {
     let (version, correlation) = (kind.version, &request[4..8]);
     assert!(version >= 6, "version {version} has another answer");

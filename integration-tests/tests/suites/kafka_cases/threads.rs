@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use aftercommit_integration_tests::until::until_true;
 
-/// How many threads work for sources of a topic.
+/// The number of source threads for a topic.
 pub(crate) fn of(topic: &str) -> usize {
     let ours = [format!("kafka {topic}"), format!("kafka {topic} commit")];
-    // What a thread is called in full is not kept.
+    // Linux truncates thread names.
     let ours = ours.map(|name| name.chars().take(15).collect::<String>());
     let tasks = fs::read_dir("/proc/self/task").expect("the process's threads");
     let names = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("comm")).ok());

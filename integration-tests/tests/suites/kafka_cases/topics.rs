@@ -1,4 +1,4 @@
-//! Topics that change under a consumer, and brokers that are away.
+//! Topic changes and broker outages under a running consumer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ async fn make_again(place: &Place) -> Done {
 }
 
 async fn create(place: &Place) -> Done {
-    // The old one's files may be on their way out.
+    // The old topic's deletion may still be in progress.
     until("the topic is there again", PATIENCE, || async {
         let topic = place.topic.clone();
         let made = place.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
@@ -52,7 +52,7 @@ async fn create(place: &Place) -> Done {
     Ok(())
 }
 
-/// The broker forgets what groups committed in a topic that is deleted.
+/// Deleting a topic also deletes its committed offsets.
 async fn made_again_while_nobody_runs(messages: usize) -> Done {
     let place = Place::new(1).await?;
     place.send(0, ids(0..10)).await?;
@@ -73,7 +73,7 @@ async fn made_again_while_nobody_runs(messages: usize) -> Done {
     place.send(0, ids(100..100 + messages)).await?;
     let mut source = place.source(place.config()).await?;
     let found = take(&mut source, messages).await?;
-    // A publisher that finds its topic gone tries again message by message, which need not keep the order.
+    // After a missing-topic error the publisher retries messages individually, which may reorder them.
     let mut names: Vec<_> = found.iter().map(|found| id(&found.message)).collect();
     names.sort();
     assert_eq!(names, ids(100..100 + messages));
@@ -99,7 +99,7 @@ async fn made_again_while_a_consumer_runs() -> Done {
     })
     .await;
     create(&place).await?;
-    // More than the old one had: its offsets mean nothing here.
+    // More messages than the old topic had, whose offsets must not be reused.
     place.send(0, ids(100..130)).await?;
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..130)).collect();
     database.has_one_effect_each(&all, PATIENCE).await;
@@ -111,14 +111,14 @@ async fn made_again_while_a_consumer_runs() -> Done {
     Ok(())
 }
 
-/// Before the consumer looks at the topic again. Its place is behind the end of the new one.
+/// The topic is recreated before the next metadata refresh, and the consumer's position is beyond its end.
 async fn made_again_at_once_with_fewer_messages() -> Done {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..104)).collect();
     made_again_at_once(4, &all).await
 }
 
-/// The client does not tell the new topic from the old one, and reads on where it was: what lies below is missed,
-/// unless it looked while the new one was still shorter. The book says so.
+/// A documented limit: the client cannot tell the new topic from the old one and resumes at its old position. Earlier
+/// records are missed unless it fetched while the new topic was still shorter.
 async fn made_again_at_once_and_longer_than_before() -> Done {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(110..130)).collect();
     made_again_at_once(30, &all).await
@@ -133,7 +133,7 @@ async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
     database.has_one_effect_each(&ids(0..10), PATIENCE).await;
     place.until_no_lag().await;
     make_again(&place).await?;
-    // In one request: the new topic is as long as it gets when it is looked at first.
+    // One request, so that the consumer first sees the new topic at its full length.
     let records = ids(100..100 + messages)
         .iter()
         .map(|id| foreign::named(id, 0, None, Some("new")))
@@ -158,7 +158,7 @@ async fn messages_deleted_below_the_committed_offset_are_not_missed() -> Done {
     deleted(3, 5..20).await
 }
 
-/// By retention or by hand: they are nowhere any more. What is still there is handed out from the earliest on.
+/// Records deleted by retention or an operator are skipped, and delivery resumes at the earliest remaining one.
 async fn messages_deleted_above_the_committed_offset_are_skipped() -> Done {
     deleted(12, 12..20).await
 }
@@ -192,7 +192,7 @@ async fn a_partition_added_is_read_from_its_beginning() -> Done {
     database.has_one_effect_each(&ids(0..5), PATIENCE).await;
     let topic = place.topic.clone();
     place.server.operate(move |operator| operator.add_partitions(&topic, 2)).await?;
-    // Another client: the publisher here may not know the partition for as long as the consumer.
+    // Uses another client, because this publisher may not know the new partition yet.
     let records = ids(5..10).iter().map(|id| foreign::named(id, 1, None, Some("new"))).collect::<Vec<_>>();
     foreign::does(&place, vec![foreign::send(&place.topic, &records)]).await?;
     database.has_one_effect_each(&ids(0..10), PATIENCE).await;
@@ -203,10 +203,10 @@ async fn a_partition_added_is_read_from_its_beginning() -> Done {
     Ok(())
 }
 
-/// Twice the time for a request, on a busy machine.
+/// Two request timeouts, with a margin for a busy machine.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// In the short time that there is for a request, a busy machine may not answer at once.
+/// Retries, because a busy machine may exceed the short request timeout.
 async fn connected(config: &Config) -> Arc<dyn Broker> {
     until("a connection", PATIENCE, || async {
         broker(config.clone()).await.map_err(|error| error.to_string())
@@ -267,7 +267,7 @@ async fn a_broker_away_for_longer_than_everything() -> Done {
     .await
 }
 
-/// Longer than the session and than the client tries to commit. Meanwhile handlers end, and more is published.
+/// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
 async fn away(
     go: fn(&crate::fixtures::kafka::server::Way),
     come: fn(&crate::fixtures::kafka::server::Way) -> Done,

@@ -1,4 +1,4 @@
-//! Entries of many messages, as other clients write them: a broker hears of a whole entry only.
+//! Batched entries from other clients. The broker only receives acknowledgements of whole entries.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ async fn crash(size: usize, compression: &str) -> Done {
         Business::new(move |id| if id == "m0000" { Step::Apply } else { Step::Wait(Arc::clone(&permits)) });
     let member = start_killable(&place, |config| config, &database, &first, ONE_BY_ONE).await?;
     database.has_one_effect_each(&all[..1], PATIENCE).await;
-    // It holds the second when it dies.
+    // Kill it while it handles the second message.
     until("the second is at work", PATIENCE, || async {
         if first.count() == 2 { Ok(()) } else { Err(format!("{} calls", first.count())) }
     })
@@ -51,7 +51,7 @@ async fn crash(size: usize, compression: &str) -> Done {
     place.until_entries(1).await;
     let second = Business::new(|_| Step::Apply);
     let member = start(&place, place.config(), &database, &second, |consumer| consumer).await?;
-    // All others were with a process that died: each of them is begun alone, in commits of its own.
+    // Slow: the others were held by a crashed process, so each now runs in its own transaction.
     database.has_one_effect_each(&all, PATIENCE * 2).await;
     place.until_no_backlog().await;
     end(member).await?;
@@ -61,7 +61,7 @@ async fn crash(size: usize, compression: &str) -> Done {
     Ok(())
 }
 
-/// The client library does not put chunks together: no piece is passed off as a message, nothing is acknowledged.
+/// The client library does not reassemble chunks. They must be neither delivered nor acknowledged.
 async fn a_message_in_chunks_is_left_and_the_others_flow() -> Done {
     let (place, database) = (Place::new(None).await?, database().await?);
     let before = ids(0..5).iter().map(|id| named(id)).collect::<Vec<_>>();

@@ -22,7 +22,7 @@ trials! { "changes":
 const KEYS: usize = 20;
 const EACH: usize = 100;
 
-/// Publishes and consumes at once, with what happens in the middle of it.
+/// Publishes and consumes concurrently, and runs `happens` halfway.
 async fn stream<F: Future<Output = Done>>(
     place: &Place,
     kind: SubscriptionType,
@@ -49,7 +49,7 @@ async fn stream<F: Future<Output = Done>>(
     end(two).await
 }
 
-/// What is applied of each key, in the order in which it was applied.
+/// Asserts that each key's messages were applied in order.
 async fn in_order(database: &Database) {
     let mut conn = database.connect().await;
     let ids: Vec<String> =
@@ -83,12 +83,12 @@ async fn a_broker_is_killed_under_2000_messages() -> Done {
     Ok(())
 }
 
-/// A key may go to another partition then: there is no order to speak of.
+/// Keys may move to another partition, so order is not checked.
 async fn partitions_are_added_under_2000_messages() -> Done {
     let place = Place::new(Some(1)).await?;
     let add = || async {
         place.operate(|operator, topic| operator.add_partitions(topic, 4)).await?;
-        // Each has something to be read, however far the publishing has come.
+        // Gives each partition a message, however far publishing has progressed.
         place.repeat_first(4).await
     };
     let database = database().await?;
@@ -103,7 +103,7 @@ async fn partitions_are_added_under_2000_messages() -> Done {
     Ok(())
 }
 
-/// Each partition has one member that is sent its messages; the successor goes on where that one had come to.
+/// Each partition has one active consumer, and its successor resumes where it stopped.
 async fn an_active_member_dies_under_2000_messages() -> Done {
     let kind = SubscriptionType::Failover;
     let place = Arc::new(Place::new(Some(3)).await?.blocking_keys());

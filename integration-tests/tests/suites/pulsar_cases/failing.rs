@@ -1,5 +1,4 @@
-//! H26: a message that always fails comes back as slowly as our own backoff says and is given up by our own count, whatever
-//! the subscription's type; the others flow.
+//! H26: on every subscription type, a failing message follows our backoff and attempt limit while others proceed.
 
 use aftercommit_integration_tests::member::{Business, Step, database, end, forget, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
@@ -38,7 +37,7 @@ async fn given_up(kind: SubscriptionType) -> Done {
     let fails = bad.clone();
     let business = Business::new(move |id| if id == fails { Step::Fail } else { Step::Apply });
     place.send_by_key(5, 20).await?;
-    // A copy whose confirmation comes later than this is published again.
+    // A long deadline, because a copy whose confirmation times out is published again.
     let config = place.config().with_subscription_type(kind).with_publish_deadline(PATIENCE)?;
     let member = start(&place, config, &database, &business, |consumer| consumer.max_batch(1)).await?;
     until_true("it is parked", PATIENCE, || outcomes(place.consumer(), "parked") == 1).await;
@@ -50,7 +49,7 @@ async fn given_up(kind: SubscriptionType) -> Done {
     let calls = business.call_times(&bad);
     assert_eq!(calls.len(), 3, "as many attempts as the policy has");
     for pair in calls.windows(2) {
-        // The core takes up to a tenth off, so that messages that failed together do not come back together.
+        // Jitter shortens the delay by up to 10%.
         assert!(pair[1] - pair[0] >= BACKOFF * 9 / 10, "again after {:?}", pair[1] - pair[0]);
     }
     let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);

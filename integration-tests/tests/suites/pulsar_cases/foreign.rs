@@ -1,4 +1,4 @@
-//! A client that knows nothing of this project: Python's `pulsar-client`.
+//! An independent client: Python's `pulsar-client`.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -21,17 +21,17 @@ pub(crate) fn named(id: &str) -> Value {
     message(id.as_bytes(), &json!({"messageId": id}))
 }
 
-/// Each an entry of its own.
+/// One entry per message.
 pub(crate) fn send(topic: &str, messages: &[Value]) -> Value {
     json!({"do": "send", "topic": topic, "messages": messages})
 }
 
-/// One entry for so many messages.
+/// One entry per `size` messages.
 pub(crate) fn send_batches(topic: &str, size: usize, compression: &str, messages: &[Value]) -> Value {
     json!({"do": "send", "topic": topic, "batch": size, "compression": compression, "messages": messages})
 }
 
-/// A message that is too large for one entry is sent in several.
+/// Splits messages that are too large for one entry into chunks.
 pub(crate) fn send_chunks(topic: &str, messages: &[Value]) -> Value {
     json!({"do": "send", "topic": topic, "chunked": true, "messages": messages})
 }
@@ -48,7 +48,7 @@ pub(crate) fn property<'a>(read: &'a Value, name: &str) -> Option<&'a str> {
     read["properties"][name].as_str()
 }
 
-/// Does these steps; answers what the reads found.
+/// Runs the steps and returns the messages of each read.
 pub(crate) async fn does(place: &Place, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
     let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
     let url = place.server.url();

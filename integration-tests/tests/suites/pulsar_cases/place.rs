@@ -1,4 +1,4 @@
-//! A topic and a subscription of one's own, and what is seen of them from outside.
+//! The fixture: a private topic and subscription, with helpers to inspect them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,7 +16,7 @@ use xtask::services::pulsar::{Backlog, Operator};
 
 use crate::fixtures::pulsar::server::{Server, Way, with_time};
 
-/// Between two attempts, of which there are three.
+/// The delay between the three attempts.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(400);
 
 pub(crate) struct Place {
@@ -26,7 +26,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// On the node that all share.
+    /// On the shared node.
     pub(crate) async fn new(partitions: Option<u32>) -> Result<Self, BoxError> {
         Self::on(Server::shared().await?, partitions).await
     }
@@ -37,18 +37,18 @@ impl Place {
         let topic = format!("p{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let place = Self { server, topic, retry: RetryPolicy::new([BACKOFF; 2])? };
         place.operate(move |operator, topic| operator.create_topic(topic, partitions)).await?;
-        // The subscription, and the topic for dead letters.
+        // Creates the subscription and the dead-letter topic.
         broker(place.config()).await?.declare(&place.subscription()).await?;
         Ok(place)
     }
 
-    /// Without it, what a busy database sends back is overtaken by later messages of its key.
+    /// Keeps later messages of a key from overtaking one that is redelivered because the database was busy.
     pub(crate) fn blocking_keys(mut self) -> Self {
         self.retry = self.retry.blocking_keys();
         self
     }
 
-    /// Named like its topic, so that its figures are its own.
+    /// Named after its topic, so that its metrics are unique to this test.
     pub(crate) fn consumer(&self) -> &str {
         &self.topic
     }
@@ -74,7 +74,7 @@ impl Place {
         self.server.operate(move |operator| act(operator, &topic)).await
     }
 
-    /// Publishes these ids in this order, each as body and key `KEY-NUMBER` has; an answer that is unknown is tried again.
+    /// Publishes `each` messages per key in order, with `KEY-NUMBER` as id and body. Retries on retryable errors.
     pub(crate) async fn send_by_key(&self, keys: usize, each: usize) -> Result<(), BoxError> {
         let publisher = broker(self.config()).await?.publisher().await?;
         let to = Destination::new(&self.topic);
@@ -100,7 +100,7 @@ impl Place {
         Ok(())
     }
 
-    /// Publishes the first message once more, to each of so many partitions.
+    /// Republishes the first message to each partition.
     pub(crate) async fn repeat_first(&self, partitions: u32) -> Result<(), BoxError> {
         let publisher = broker(self.config()).await?.publisher().await?;
         for partition in 0..partitions {
@@ -116,7 +116,6 @@ impl Place {
         self.operate(|operator, topic| operator.backlog(topic, topic)).await
     }
 
-    /// Waits until the broker knows of nothing that is not acknowledged.
     pub(crate) async fn until_no_backlog(&self) {
         self.until_entries(0).await;
     }

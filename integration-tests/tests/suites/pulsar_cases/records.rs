@@ -25,12 +25,12 @@ async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
     let nameless = [json!({}), json!({"messageId": ""}), json!({"messageId": "   "})];
     let mut messages = Vec::new();
     for (number, properties) in nameless.iter().enumerate() {
-        // Twice the same: two legitimate messages may look alike.
+        // Two distinct messages may have identical content.
         messages.extend([message(b"same", properties), message(b"same", properties)]);
         messages.push(named(&format!("m{number:04}")));
     }
     let topic = &place.topic;
-    // Each alone, and all in one entry.
+    // Once unbatched, and once as a single batch.
     let steps = vec![send(topic, &messages), send_batches(topic, messages.len(), "LZ4", &messages)];
     foreign::does(&place, steps).await?;
     place.until_entries(10).await;
@@ -56,7 +56,7 @@ struct Order {
     id: String,
 }
 
-/// Business that has to read its messages.
+/// A handler that decodes its messages.
 fn reading() -> Router<PgInbox> {
     let write = typed(|db: &mut PgConnection, order: &Order, message: &Message| {
         let position = message.origin.position.as_deref().unwrap_or_default();
@@ -76,7 +76,7 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
         (b"{\"orderId\": ", known, version, "does not decode"),
         (b"{\"orderId\": 7}", known, version, "does not decode"),
         (b"\x00\x00\x00\x00\x07avro", known, version, "does not decode"),
-        // Compressed by its producer, of which nobody here knows.
+        // A body gzipped by the application, which the consumer does not decompress.
         (b"\x1f\x8b\x08\x00\x00", known, version, "does not decode"),
         (b"", known, version, "the body is empty"),
         (b"{\"orderId\": \"x\"}", "order.dreamt", version, "no handler for type"),
@@ -95,7 +95,7 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
             .iter()
             .map(|id| message(json!({"orderId": id}).to_string().as_bytes(), &envelope(id, known, version))),
     );
-    // An entry with both kinds.
+    // One entry with both valid and invalid messages.
     foreign::does(&place, vec![send_batches(&place.topic, messages.len(), "ZSTD", &messages)]).await?;
     place.until_entries(1).await;
     Counted::install();
