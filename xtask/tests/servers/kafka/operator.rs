@@ -43,7 +43,7 @@ fn topics(node: &Node, operator: &Operator) {
     assert_eq!(operator.ends("topic").unwrap()[&0], Ends { first: 0, stable: 0, end: 0 });
 }
 
-/// An open transaction holds the stable end back; its end, by commit or abort, takes an offset too.
+/// An open transaction holds back the last stable offset. Its commit or abort marker takes an offset too.
 fn transactions(node: &Node, operator: &Operator) {
     operator.create_topic("transactions", 1, &[]).unwrap();
     let settings = format!("bootstrap.servers={} transactional.id=t", node.bootstrap());
@@ -97,7 +97,7 @@ import os; sys.stdout.flush(); os._exit(0)
     operator.delete_group("group").expect_err("it has a member");
 }
 
-/// The broker drops what is too old within seconds.
+/// Retention deletes expired records within seconds.
 fn retention(node: &Node, operator: &Operator) {
     operator.create_topic("retention", 1, &[]).unwrap();
     send(&node.bootstrap(), "retention", 5);
@@ -105,7 +105,7 @@ fn retention(node: &Node, operator: &Operator) {
     until("old messages to be dropped", || operator.ends("retention").unwrap()[&0].first == 5);
 }
 
-/// The broker compacts within seconds all but the last segment.
+/// All but the active segment are compacted within seconds.
 fn compaction(node: &Node, operator: &Operator) {
     let eager = [("cleanup.policy", "compact"), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0.01")];
     operator.create_topic("compacted", 1, &eager).unwrap();

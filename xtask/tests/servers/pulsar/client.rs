@@ -137,7 +137,7 @@ fn text(name: u64, content: &str) -> Vec<u8> {
     field(name, content.as_bytes())
 }
 
-/// Each field's name, number and bytes, of which it has one.
+/// Decodes protobuf fields as (field number, varint value or length, bytes).
 fn fields(mut rest: &[u8]) -> Vec<(u64, u64, &[u8])> {
     let mut found = Vec::new();
     while !rest.is_empty() {
