@@ -186,7 +186,7 @@ fn the_time_is_the_header_or_else_the_timestamp() {
     assert_eq!(over_the_wire(&far).0.occurred_at, None, "no panic, and nothing invented");
 }
 
-/// H19: the broker would trust a republished `x-death`, whoever wrote it.
+/// H19: the broker would trust a republished `x-death` from any client.
 #[test]
 fn what_commands_a_broker_comes_in_as_commands_and_is_never_sent() {
     let names = [

@@ -76,8 +76,8 @@ impl LeaseRenewer {
             .read(move |conn| Box::pin(async move { starts_in_future(conn, status.queue).await }))
             .await?;
         if jumped {
-            let mended = file.write(ResetClock { queue: status.queue }).await?;
-            tracing::warn!(mended, "the system clock jumped back; restarted the affected leases and delays");
+            let reset = file.write(ResetClock { queue: status.queue }).await?;
+            tracing::warn!(mended = reset, "the system clock jumped back; restarted the affected leases and delays");
         }
         Ok(true)
     }

@@ -15,7 +15,7 @@ cases! { "counter":
     starts_are_counted,
     starts_are_forgotten_without_the_failures,
     a_handled_message_is_not_started,
-    what_is_forgotten_begins_anew,
+    what_is_forgotten_begins_restarted,
     h12_any_error_text_can_be_stored,
 }
 
@@ -131,7 +131,7 @@ async fn a_handled_message_is_not_started<S: InboxStore>(stage: Stage<S>) -> Tes
     Ok(())
 }
 
-async fn what_is_forgotten_begins_anew<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn what_is_forgotten_begins_restarted<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     for text in ["1", "2"] {
@@ -140,10 +140,10 @@ async fn what_is_forgotten_begins_anew<S: InboxStore>(stage: Stage<S>) -> TestRe
     }
     session.forget_attempts(&ctx.consumer, &id("1")?).await?;
     session.forget_attempts(&ctx.consumer, &id("never counted")?).await?;
-    let anew = session.record_failure(&ctx.consumer, &id("1")?, "x").await?;
+    let restarted = session.record_failure(&ctx.consumer, &id("1")?, "x").await?;
     let kept = session.record_failure(&ctx.consumer, &id("2")?, "x").await?;
-    ensure!(anew.count == 1, "a cleared counter has {} failures", anew.count);
-    ensure!(anew.first_at == anew.last_at, "a cleared counter kept its first_at");
+    ensure!(restarted.count == 1, "a cleared counter has {} failures", restarted.count);
+    ensure!(restarted.first_at == restarted.last_at, "a cleared counter kept its first_at");
     ensure!(kept.count == 2, "clearing one counter changed another");
     let starts = session.record_start(&ctx.consumer, &id("1")?).await?;
     ensure!(starts == 1, "starts were not cleared: {starts}");

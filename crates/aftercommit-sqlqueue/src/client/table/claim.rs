@@ -131,7 +131,7 @@ impl Write for ResetClock {
     type Answer = u64;
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<u64, sqlx::Error> {
-        let mended = sqlx::query(RESET_CLOCK).bind(self.queue).bind(clock::now()).execute(conn).await?;
-        Ok(mended.rows_affected())
+        let reset = sqlx::query(RESET_CLOCK).bind(self.queue).bind(clock::now()).execute(conn).await?;
+        Ok(reset.rows_affected())
     }
 }
