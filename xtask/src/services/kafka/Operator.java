@@ -21,7 +21,7 @@ import org.apache.kafka.common.TopicPartitionInfo;
 import org.apache.kafka.common.config.ConfigResource;
 
 /**
- * Does what each line of its input says, a JSON object, and answers it with one: its "id" with "ok" or "error".
+ * Executes one JSON request per input line, and responds with its "id" and either "ok" or "error".
  * Arguments: HOST:PORT and the deadline of each order in milliseconds. Ends with its input.
  */
 public final class Operator {
