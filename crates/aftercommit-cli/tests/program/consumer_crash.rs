@@ -66,7 +66,7 @@ fn ten_runs_have_one_log_on_either_database() {
     assert_eq!(logs.len(), 10);
     let first = &logs[0];
     assert!(first.contains("timestamp=<ts> ") && first.contains("durationMs=<ms> "), "{first}");
-    assert!(logs.iter().all(|log| log == first), "they differ");
+    assert!(logs.iter().all(|log| log == first), "the logs differ");
     servers.are_clean();
 }
 

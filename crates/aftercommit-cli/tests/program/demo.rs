@@ -59,7 +59,7 @@ fn confirming_first_loses_orders_and_says_so() {
     let ended = home.run(&["demo", "--order", "confirm-first", "--seed", "226"]).expect(1);
     assert!(ended.out.contains("the guarantee was violated: "), "{}", ended.all());
     let lost = ended.lines("lost")[0].split_whitespace().nth(1).unwrap().parse::<u64>().unwrap();
-    assert_eq!(lost, 4, "each death loses one: {}", ended.all());
+    assert_eq!(lost, 4, "each crash should lose one order: {}", ended.all());
     home.is_clean();
 }
 
@@ -78,8 +78,8 @@ fn a_frozen_process_does_not_make_the_run_silent() {
     let mut until = |text: &str| {
         let deadline = Instant::now() + Duration::from_secs(120);
         while !stderr.contains(text) {
-            assert!(Instant::now() < deadline, "not said in two minutes: {text}\n{stderr}");
-            assert!(steps.read_line(&mut stderr).unwrap() > 0, "it ended by itself: {stderr}");
+            assert!(Instant::now() < deadline, "not printed within two minutes: {text}\n{stderr}");
+            assert!(steps.read_line(&mut stderr).unwrap() > 0, "exited early: {stderr}");
         }
     };
     until("crash 4");
@@ -107,7 +107,7 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
         let mut steps = BufReader::new(child.stderr.take().unwrap());
         let mut err = String::new();
         while !err.lines().any(|line| line.starts_with(step)) {
-            assert!(steps.read_line(&mut err).unwrap() > 0, "it ended by itself: {err}");
+            assert!(steps.read_line(&mut err).unwrap() > 0, "exited early: {err}");
         }
         signal_role(&home, &child, Signal::KILL);
         steps.read_to_string(&mut err).unwrap();

@@ -156,7 +156,7 @@ fn an_interrupted_run_leaves_the_rest() {
     let child = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let end = std::time::Instant::now() + std::time::Duration::from_secs(120);
     while !letters.listed(&home, &[]).is_empty() {
-        assert!(std::time::Instant::now() < end, "it does nothing");
+        assert!(std::time::Instant::now() < end, "the replay made no progress");
     }
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     let ended = child.wait_with_output().unwrap();

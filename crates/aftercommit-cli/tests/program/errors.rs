@@ -215,7 +215,7 @@ fn a_folder_that_cannot_be_written_is_found_before_the_run() {
     }
     home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "other"]).expect(0);
     let stored = std::fs::read_dir(home.path("other/sqlqueue-sqlite-consumer-crash")).unwrap();
-    assert_eq!(stored.count(), 1, "what was written to try is gone");
+    assert_eq!(stored.count(), 1, "the write probe should be removed");
     home.is_clean();
 }
 

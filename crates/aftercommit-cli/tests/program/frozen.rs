@@ -110,7 +110,7 @@ pub(crate) fn interrupted(
 
 fn read_until(steps: &mut impl BufRead, stderr: &mut String, text: &str) {
     while !stderr.lines().any(|line| line.starts_with(text)) {
-        assert!(steps.read_line(stderr).unwrap() > 0, "it ended by itself: {stderr}");
+        assert!(steps.read_line(stderr).unwrap() > 0, "exited early: {stderr}");
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn names_all(stderr: &str, left: &[String], places: [u16; 2]) {
     for name in left {
         let named =
             |line: &&&str| line.contains(&format!(" {name} on ")) && line.contains("remove it with: ");
-        let line = lines.iter().find(named).unwrap_or_else(|| panic!("{name} is not named: {stderr}"));
+        let line = lines.iter().find(named).unwrap_or_else(|| panic!("{name} is not listed: {stderr}"));
         assert!(places.iter().any(|port| line.contains(&format!("127.0.0.1:{port}"))), "{line}");
         assert!(line.split("remove it with: ").nth(1).unwrap().contains(name.as_str()), "{line}");
     }
@@ -136,7 +136,7 @@ fn a_broker_that_is_frozen_costs_no_schema_and_all_of_it_is_named() {
     let ((broker, url), database) = (through(&servers.broker()), servers.database());
     let (stderr, _) = interrupted(1, &url, &database, &|| servers.left().len() >= 3, &broker);
     let left = servers.left();
-    assert!(left.iter().all(|name| name.starts_with("orders.demo.")), "the schema is left: {left:?}");
+    assert!(left.iter().all(|name| name.starts_with("orders.demo.")), "the schema was not removed: {left:?}");
     assert_eq!(left.len(), 3, "queue, dead letters, exchange: {left:?}");
     names_all(&stderr, &left, [broker.port, port(&database)]);
 }
@@ -147,7 +147,7 @@ fn a_database_that_is_frozen_costs_no_queue_and_is_named() {
     let (broker, (database, url)) = (servers.broker(), through(&servers.database()));
     let (stderr, _) = interrupted(1, &broker, &url, &|| servers.left().len() >= 3, &database);
     let left = servers.left();
-    assert_eq!(left.len(), 1, "only the schema is left: {left:?}");
+    assert_eq!(left.len(), 1, "only the schema should remain: {left:?}");
     names_all(&stderr, &left, [database.port, port(&broker)]);
 }
 
@@ -158,6 +158,6 @@ fn a_second_ctrl_c_ends_it_at_once() {
     let (stderr, took) = interrupted(2, &url, &database, &|| servers.left().len() >= 3, &broker);
     assert!(took < AT_ONCE, "{took:?}");
     let left = servers.left();
-    assert!(left.len() >= 3, "the broker removed nothing: {left:?}");
+    assert!(left.len() >= 3, "broker resources should remain: {left:?}");
     names_all(&stderr, &left, [broker.port, port(&database)]);
 }

@@ -30,11 +30,11 @@ pub(crate) fn wait_for_crash(
     let mut stderr = String::new();
     while !stderr.lines().last().is_some_and(|line| line.starts_with(&format!("crash {number}"))) {
         let read = steps.read_line(&mut stderr).unwrap();
-        assert!(read > 0, "it ended by itself; if a server is missing: `cargo xtask services up`\n{stderr}");
+        assert!(read > 0, "exited early; if a server is missing: `cargo xtask services up`\n{stderr}");
     }
     // Suspend the run, which could otherwise finish while the servers respond.
     let suspended = Suspended::new(&child);
-    assert!(there(), "what it made is there while it runs");
+    assert!(there(), "the run's resources should exist while it runs");
     drop(suspended);
     (child, steps)
 }
@@ -132,7 +132,7 @@ fn a_run_that_is_killed_leaves_no_process() {
     child.wait().unwrap();
     let end = Instant::now() + Duration::from_secs(30);
     while !home.processes().is_empty() {
-        assert!(Instant::now() < end, "still there: {:?}", home.processes());
+        assert!(Instant::now() < end, "still running: {:?}", home.processes());
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -52,7 +52,7 @@ impl Broker for Kafka {
         }
         let end = Instant::now() + Duration::from_secs(60);
         while !node::left("orders.demo", run).is_empty() {
-            assert!(Instant::now() < end, "still there: {:?}", node::left("orders.demo", run));
+            assert!(Instant::now() < end, "not removed: {:?}", node::left("orders.demo", run));
         }
     }
 

@@ -95,7 +95,7 @@ impl Letters {
             while !is_last(&got) {
                 let batch = tokio::time::timeout(TIMEOUT, source.recv(100)).await;
                 let batch = batch.unwrap_or_else(|_| {
-                    panic!("{:?} is subscribed, and only this came: {got:?}", source.health())
+                    panic!("timed out with health {:?}; received {got:?}", source.health())
                 });
                 got.extend(batch.unwrap().into_iter().map(|delivery| Arc::clone(&delivery.message)));
             }

@@ -47,7 +47,7 @@ fn a_url_that_names_no_file_is_refused() {
         let ended = home.run(&["migrate", "--database", url]).expect(2);
         assert!(ended.err.contains(says) && ended.err.contains("--database: "), "{url}: {}", ended.all());
     }
-    assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), 1, "only the folder for temporary files");
+    assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), 1, "only tmp should exist");
     let absolute = format!("sqlite://{}", home.path("a%20b.db").display());
     home.run(&["migrate", "--database", &absolute]).expect(0);
     assert!(home.path("a b.db").exists());

@@ -24,7 +24,7 @@ async fn one_has_left(file: &Path) {
         OR attempts > 0 AND routing_key = 'nowhere' AND last_error LIKE '%no queue%'";
     let (mut conn, end) = (open(file).await, Instant::now() + Duration::from_secs(60));
     while sqlx::query_scalar::<_, i64>(sql).fetch_one(&mut conn).await.unwrap() < 2 {
-        assert!(Instant::now() < end, "the events are where they were");
+        assert!(Instant::now() < end, "the relay did not process the events");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

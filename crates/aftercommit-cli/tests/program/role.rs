@@ -17,7 +17,7 @@ pub(crate) fn signal_role(home: &Home, run: &Child, signal: Signal) -> Pid {
             return role;
         }
         drop(suspended);
-        assert!(Instant::now() < end, "no process");
+        assert!(Instant::now() < end, "no child process found");
         // Let the run start a child.
         std::thread::sleep(Duration::from_millis(10));
     }

@@ -16,7 +16,7 @@ fn ten_runs_of_consumer_crash_hold_and_have_one_log() {
     let runs = fs::read_dir(home.path("runs/sqlqueue-sqlite-consumer-crash")).unwrap();
     let logs: Vec<_> = runs.map(|run| fs::read(run.unwrap().path().join("log.txt")).unwrap()).collect();
     assert_eq!(logs.len(), 10);
-    assert_eq!(logs.iter().collect::<BTreeSet<_>>().len(), 1, "they differ");
+    assert_eq!(logs.iter().collect::<BTreeSet<_>>().len(), 1, "the logs differ");
     home.is_clean();
 }
 

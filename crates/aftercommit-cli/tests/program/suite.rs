@@ -101,7 +101,7 @@ fn run_in(database: &Database) -> Option<String> {
 }
 
 fn assert_no_secret<B: Broker>(output: &str) {
-    assert!(B::secret().is_none_or(|secret| !output.contains(&secret)), "the secret shows: {output}");
+    assert!(B::secret().is_none_or(|secret| !output.contains(&secret)), "the secret leaked: {output}");
 }
 
 pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>() {
@@ -160,7 +160,7 @@ pub(crate) fn ten_runs_have_one_log_on_either_database<B: Broker>() {
     home.run(&["lab", B::NAME, "consumer-crash", "--broker", &url, "--out", "runs"]).expect(0);
     let logs = logs(&home.path("runs"));
     assert_eq!(logs.len(), 10);
-    assert!(logs.iter().all(|log| *log == logs[0]), "they differ");
+    assert!(logs.iter().all(|log| *log == logs[0]), "the logs differ");
     home.is_clean();
 }
 
@@ -244,7 +244,7 @@ fn frozen<B: Broker>(proxy: usize, times: u8, database: &Database) -> (String, D
 pub(crate) fn printed_commands_remove_what_is_left<B: Broker>() {
     let database = Database::new();
     let (stderr, _, run) = frozen::<B>(0, 1, &database);
-    assert_eq!(database.left(), [""; 0], "PostgreSQL was available");
+    assert_eq!(database.left(), [""; 0], "the schema should be removed");
     let commands = stderr.lines().filter_map(|line| line.split("remove it with: ").nth(1));
     B::clean_up(&commands.filter(|command| command.starts_with(B::NAME)).collect::<Vec<_>>(), &run);
     assert_eq!(B::left("orders.demo", &run), [""; 0]);

@@ -88,5 +88,5 @@ fn a_folder_for_temporary_files_may_have_any_name() {
 fn a_log_filter_that_is_not_understood_is_said_once() {
     let home = Home::new();
     let ended = run(&home, &["completions", "bash"], &[("RUST_LOG", OsStr::new("a=b=c"))]).expect(0);
-    assert_eq!(ended.err.matches("RUST_LOG").count(), 2, "the name and an example: {}", ended.err);
+    assert_eq!(ended.err.matches("RUST_LOG").count(), 2, "expected the name and an example: {}", ended.err);
 }

@@ -55,7 +55,7 @@ impl Imitation {
                 assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
             }
         };
-        timeout(PATIENCE, sending).await.expect("the publisher goes on");
+        timeout(PATIENCE, sending).await.expect("the publisher should recover");
     }
 }
 
@@ -128,7 +128,7 @@ async fn a_broker_that_is_gone_leaves_it_open_by_the_deadline() {
     let Err(PublishError::Unknown { reason, .. }) = &found else { panic!("{found:?}") };
     // By default the client retries for five minutes.
     assert!(since.elapsed() < DEADLINE * 10, "{:?}", since.elapsed());
-    assert!(reason.contains('('), "it names the connection's trouble: {reason}");
+    assert!(reason.contains('('), "the cause should be included: {reason}");
     imitation.cluster.broker_up(1).unwrap();
     imitation.goes_on().await;
 }
@@ -151,5 +151,5 @@ async fn a_queue_that_stays_full_refuses_what_was_not_sent() {
             answer => panic!("{answer:?}"),
         }
     }
-    assert!(open > 50 && refused > 10, "{open} open, {refused} refused");
+    assert!(open > 50 && refused > 10, "{open} unknown, {refused} refused");
 }

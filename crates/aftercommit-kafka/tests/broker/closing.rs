@@ -31,9 +31,9 @@ async fn a_commit_that_was_made_and_not_answered_is_confirmed() {
     let (source, delivery) = place.source_and_delivery().await;
     let lost = place.way.proxy().swallow_answers_after(commit());
     let settled = ack(delivery);
-    timeout(PATIENCE, lost.fired()).await.expect("nothing is committed");
+    timeout(PATIENCE, lost.fired()).await.expect("no commit was sent");
     place.until_committed().await;
-    closed(source).await.expect("the broker has it");
+    closed(source).await.expect("close should confirm the commit");
     assert_eq!(settled.await.unwrap().unwrap(), Settled::Confirmed);
 }
 
@@ -44,10 +44,8 @@ async fn a_commit_that_nobody_speaks_of_is_told_with_its_position() {
     let lost = place.way.proxy().cut_before(Direction::ToServer, commit());
     place.way.proxy().refuse();
     let settled = ack(delivery);
-    timeout(PATIENCE, lost.fired()).await.expect("nothing is committed");
-    let Err(SourceError::Backend { what, .. }) = closed(source).await else {
-        panic!("the broker has nothing")
-    };
+    timeout(PATIENCE, lost.fired()).await.expect("no commit was sent");
+    let Err(SourceError::Backend { what, .. }) = closed(source).await else { panic!("close should fail") };
     assert!(
         what.contains("could not be committed within 1s: partition 0 up to 1; a commit has had"),
         "{what}"
@@ -73,7 +71,7 @@ fn ack(delivery: Delivery) -> Answer {
 async fn closed(source: Box<dyn Source>) -> Result<(), SourceError> {
     let begun = Instant::now();
     let closed = source.close().await;
-    assert!(begun.elapsed() < CLOSE_WITHIN + MORE, "it took {:?}", begun.elapsed());
+    assert!(begun.elapsed() < CLOSE_WITHIN + MORE, "took {:?}", begun.elapsed());
     closed
 }
 
@@ -118,7 +116,7 @@ impl Place {
             self.server.operate(ask)
         };
         while committed().await.unwrap().get(&0) != Some(&1) {
-            assert!(Instant::now() < deadline, "the broker has not committed");
+            assert!(Instant::now() < deadline, "the offset was not committed");
             sleep(Duration::from_millis(20)).await;
         }
     }

@@ -54,7 +54,7 @@ async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
     let mut out = take(&mut source, 4).await;
     out.remove(0).give_back(Redelivery::Now).await.unwrap();
     let again = take(&mut source, 1).await.remove(0);
-    assert_eq!((body(&again).as_str(), again.redelivered), ("0", Redelivered::Yes), "it was here");
+    assert_eq!((body(&again).as_str(), again.redelivered), ("0", Redelivered::Yes), "released locally");
     // It was released by a process that survived.
     out.remove(2).give_back(Redelivery::Now).await.unwrap();
     source.close().await.unwrap();
@@ -123,7 +123,7 @@ async fn after_a_crash_what_may_have_been_out_is_suspected_and_what_came_later_i
     }
     let unknown = |number| (number, Redelivered::Unknown);
     assert!(suspected.starts_with(&[1, 2, 3, 4].map(unknown)), "{suspected:?}");
-    assert!(suspected.len() < 100, "it was never so far ahead: {suspected:?}");
+    assert!(suspected.len() < 100, "too many possible redeliveries: {suspected:?}");
     source.close().await.unwrap();
 }
 

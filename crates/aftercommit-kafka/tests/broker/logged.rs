@@ -43,5 +43,5 @@ pub(crate) async fn until_said(words: &[&str]) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("nobody said {words:?}"));
+    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("no log line contains {words:?}"));
 }

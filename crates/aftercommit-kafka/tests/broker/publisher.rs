@@ -111,7 +111,7 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
         }
     };
     for _ in 0..3 {
-        timeout(PATIENCE, until_kept()).await.expect("it publishes");
+        timeout(PATIENCE, until_kept()).await.expect("publishing should succeed");
     }
     let name = topic.0.clone();
     operate(move |operator| operator.delete_topic(&name)).await;
@@ -121,7 +121,7 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
     assert!(not_kept, "{answer:?}");
     let name = topic.0.clone();
     operate(move |operator| operator.create_topic(&name, 1, &[])).await;
-    timeout(PATIENCE, until_kept()).await.expect("the publisher recovers");
+    timeout(PATIENCE, until_kept()).await.expect("the publisher should recover");
     assert!(count(&topic.0).await >= 1);
     topic.end().await;
 }
@@ -140,7 +140,7 @@ async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
             answer => panic!("{number}: {answer:?}"),
         }
     }
-    assert_eq!(count(&topic.0).await, 90, "each of the others is kept once");
+    assert_eq!(count(&topic.0).await, 90, "every other message should be stored once");
     topic.end().await;
 }
 
@@ -207,7 +207,7 @@ async fn h25_a_message_of_exactly_the_brokers_limit_is_named_too_large_or_kept()
         match send(&*publisher, topic.to(), Message::new(incompressible(1_048_588 - less))).await {
             Ok(_) => assert_eq!(count(&topic.0).await, before + 1),
             Err(PublishError::TooLarge { .. }) if less < 200 => assert_eq!(count(&topic.0).await, before),
-            answer => panic!("{less} less: {answer:?}"),
+            answer => panic!("{less} bytes under the limit: {answer:?}"),
         }
     }
     topic.end().await;
@@ -249,7 +249,7 @@ async fn many_at_once_have_each_their_own_answer() {
     let mut positions: Vec<_> = sent.await.into_iter().map(|sent| sent.unwrap().position.unwrap()).collect();
     positions.sort();
     positions.dedup();
-    assert_eq!(positions.len(), 2000, "no position twice");
+    assert_eq!(positions.len(), 2000, "positions should be unique");
     assert_eq!(count(&topic.0).await, 2000);
     topic.end().await;
 }

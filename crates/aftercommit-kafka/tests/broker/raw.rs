@@ -17,7 +17,7 @@ pub(crate) async fn produce(topic: &str, headers: &[Header<'_>], body: &[u8]) {
     // Correlation id, one topic, its name, one partition, its number: then the error code.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
     let code = i16::from_be_bytes(answer[at..at + 2].try_into().unwrap());
-    assert_eq!(code, 0, "the broker's error code");
+    assert_eq!(code, 0, "the broker returned an error code");
 }
 
 fn ask(request: &[u8]) -> Vec<u8> {

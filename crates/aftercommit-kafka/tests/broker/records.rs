@@ -74,5 +74,5 @@ async fn a_message_of_long_ago_has_the_time_of_its_sending() {
     message.native.append("timestamp", HeaderValue::I64(1));
     let record = sent(message).await;
     let at = record.timestamp().to_millis().unwrap();
-    assert!(at >= before && at < before + 60_000, "{at}, and it was {before}");
+    assert!(at >= before && at < before + 60_000, "timestamp {at}, test started at {before}");
 }

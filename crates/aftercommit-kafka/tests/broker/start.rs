@@ -72,9 +72,9 @@ async fn partitions_added_later_are_read_from_their_beginning() {
     };
     add(1).await;
     let mut source = crate::support::broker(latest()).await.source(&subscription).await.unwrap();
-    assert_eq!(consume(&mut source, 1).await, ["added"], "while the group was stopped");
+    assert_eq!(consume(&mut source, 1).await, ["added"], "added while the group was stopped");
     add(2).await;
-    assert_eq!(consume(&mut source, 1).await, ["added"], "while it ran");
+    assert_eq!(consume(&mut source, 1).await, ["added"], "added while the group was running");
     source.close().await.unwrap();
     forget(&subscription).await;
 }

@@ -28,8 +28,8 @@ const START: &str = "The tests need Kafka: start it with `cargo xtask services u
 
 pub(crate) fn config() -> Config {
     let url = xtask::services::kafka::url().expect("AFTERCOMMIT_PORT_BASE");
-    let config = with_time(Config::new(&url).expect("the shared server's URL"));
-    config.with_session_timeout(SESSION).expect("a session that the server allows")
+    let config = with_time(Config::new(&url).expect("invalid shared server URL"));
+    config.with_session_timeout(SESSION).expect("the session timeout should be valid")
 }
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
@@ -105,7 +105,7 @@ pub(crate) async fn send(
     to: Destination,
     message: Message,
 ) -> Result<Receipt, PublishError> {
-    tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("no answer")
+    tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
 }
 
 /// The records of a partition from its beginning, as rdkafka returns them.
@@ -138,7 +138,7 @@ pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Deli
     let mut taken = Vec::new();
     while taken.len() < count {
         let batch = tokio::time::timeout(PATIENCE, source.recv(count - taken.len())).await;
-        taken.extend(batch.unwrap_or_else(|_| panic!("{} of {count} came", taken.len())).unwrap());
+        taken.extend(batch.unwrap_or_else(|_| panic!("received {} of {count}", taken.len())).unwrap());
     }
     taken
 }

@@ -47,7 +47,7 @@ async fn defer(
     delivery: Delivery,
     after: Duration,
 ) -> Instant {
-    let copy = broker.again(of, (*delivery.message).clone(), after).expect("there are tiers");
+    let copy = broker.again(of, (*delivery.message).clone(), after).expect("no retry tier");
     let since = Instant::now();
     publisher.publish(copy).await.unwrap();
     ack(delivery).await.unwrap();
@@ -69,19 +69,19 @@ async fn a_message_comes_again_at_its_time_and_to_its_consumer_alone() {
     for after in [SHORT, SHORT, LONG, Duration::ZERO] {
         let since = defer(&*broker, &*publisher, &ours, delivery, after).await;
         delivery = take(&mut source, 1).await.remove(0);
-        assert!(since.elapsed() >= after, "{:?} after {after:?}", since.elapsed());
+        assert!(since.elapsed() >= after, "redelivered after {:?}, expected {after:?}", since.elapsed());
         assert_eq!((body(&delivery).as_str(), delivery.message.key.as_deref()), ("m", Some(&b"k"[..])));
     }
     ack(delivery).await.unwrap();
     ack(take(&mut other, 1).await.remove(0)).await.unwrap();
     for source in [&mut source, &mut other] {
-        assert!(timeout(QUIET, source.recv(1)).await.is_err(), "it came once too often");
+        assert!(timeout(QUIET, source.recv(1)).await.is_err(), "unexpected redelivery");
     }
     source.close().await.unwrap();
     other.close().await.unwrap();
     let broker = crate::support::broker(config()).await;
     let mut again = broker.source(&ours).await.unwrap();
-    assert!(timeout(QUIET, again.recv(1)).await.is_err(), "it was settled in its tiers, too");
+    assert!(timeout(QUIET, again.recv(1)).await.is_err(), "retry tiers should be committed too");
     again.close().await.unwrap();
     forget(&[&ours, &theirs]).await;
 }
@@ -110,7 +110,7 @@ async fn others_go_on_meanwhile() {
     for _ in 0..2 {
         let delivery = take(&mut source, 1).await.remove(0);
         let what = body(&delivery);
-        assert!(what != "short" || since.elapsed() >= SHORT, "it came after {:?}", since.elapsed());
+        assert!(what != "short" || since.elapsed() >= SHORT, "redelivered after only {:?}", since.elapsed());
         came.insert(what);
         ack(delivery).await.unwrap();
     }
@@ -160,7 +160,7 @@ async fn members_come_and_die(assignor: Assignor) {
     }
     // Publishing may have taken as long as the delay. Anything delivered is unsettled and will be redelivered.
     if let Ok(early) = timeout(SHORT, dying.recv(1)).await {
-        assert!(since.elapsed() >= wait, "nothing is due after {:?}: {early:?}", since.elapsed());
+        assert!(since.elapsed() >= wait, "delivered early, after {:?}: {early:?}", since.elapsed());
     }
     let mut source = second.source(&ours).await.unwrap();
     let joined = async {
@@ -168,14 +168,14 @@ async fn members_come_and_die(assignor: Assignor) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(Duration::from_secs(60), joined).await.expect("two members with two partitions each");
+    timeout(Duration::from_secs(60), joined).await.expect("two members should get two partitions each");
     way.proxy().refuse();
     way.proxy().cut();
     drop(dying);
     let mut came = BTreeSet::new();
     while came.len() < numbers.len() {
         let delivery = take(&mut source, 1).await.remove(0);
-        assert!(since.elapsed() >= wait, "{} came after {:?}", body(&delivery), since.elapsed());
+        assert!(since.elapsed() >= wait, "{} arrived after only {:?}", body(&delivery), since.elapsed());
         let number = body(&delivery);
         match ack(delivery).await {
             Ok(_) => drop(came.insert(number)),
@@ -232,7 +232,7 @@ async fn made_again(assignor: Assignor) {
     logged::until_said(&[&tier, "retry topic does not exist"]).await;
     send(&*publisher, Destination::new(&ours.source), Message::new("other")).await.unwrap();
     let other = take(&mut source, 1).await.remove(0);
-    assert_eq!(body(&other), "other", "the rest goes on");
+    assert_eq!(body(&other), "other", "the main topic should still be consumed");
     ack(other).await.unwrap();
     broker.declare(&ours).await.unwrap();
     defer(10..20).await;

@@ -58,7 +58,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
             let topic = retry.clone();
             move |operator| operator.ends(&topic)
         });
-        assert_eq!(ends.await.len(), 4, "{retry}: keys stay spread");
+        assert_eq!(ends.await.len(), 4, "{retry}: wrong partition count");
         for (name, value) in [
             ("retention.ms", "604800000"),
             ("retention.bytes", "-1"),
@@ -136,7 +136,7 @@ async fn a_missing_topic_is_not_opened() {
     let broker = broker(config()).await;
     let subscription = subscription("unopened");
     for opened in [broker.source(&subscription).await, broker.dead_letters(&subscription).await] {
-        let error = opened.err().expect("it does not exist");
+        let error = opened.err().expect("opening a missing source should fail");
         let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
         assert!(place.contains(&subscription.source) && reason.contains("does not exist"), "{error}");
     }

@@ -40,7 +40,7 @@ impl Server {
     fn start(proxied: usize) -> Result<Self, String> {
         let options = NodeOptions { proxied, ..NodeOptions::default() };
         let node = Node::start(options)
-            .map_err(|error| format!("no private Kafka node: {error}; `cargo xtask setup` installs Kafka"))?;
+            .map_err(|error| format!("no private Kafka node: {error}; `cargo xtask setup` installs it"))?;
         let operator = Operator::at(&node.bootstrap(), ANSWERED).map_err(|error| error.to_string())?;
         let free = Mutex::new(node.proxied().iter().copied().collect());
         Ok(Self { node, operator, free })
@@ -76,7 +76,7 @@ impl Server {
 
     /// A route to the node through a proxy that the caller provides.
     pub(crate) fn door(self: &Arc<Self>) -> Result<Door, BoxError> {
-        let listener = self.free().pop_front().ok_or("more trials at once than listeners")?;
+        let listener = self.free().pop_front().ok_or("more concurrent tests than listeners")?;
         Ok(Door { server: Arc::clone(self), listener })
     }
 
@@ -90,7 +90,7 @@ pub(crate) fn with_time(config: Config) -> Config {
     config
         .with_request_timeout(ANSWERED)
         .and_then(|config| config.with_publish_deadline(ANSWERED))
-        .expect("settings that are allowed")
+        .expect("the timeouts should be valid")
 }
 
 /// A listener of the node, behind a proxy.

@@ -57,7 +57,7 @@ async fn consume(broker: &dyn Broker, server: &MemoryBroker, applied: &Applied) 
     source.close().await.ok()
 }
 
-#[expect(clippy::disallowed_methods, reason = "this consumer stands for the inbox")]
+#[expect(clippy::disallowed_methods, reason = "this consumer replaces the inbox")]
 async fn ack(delivery: Delivery) -> Option<Settled> {
     delivery.into_acker().ack().await.ok()
 }
@@ -120,7 +120,7 @@ async fn a_dead_letter_is_confirmed_before_its_original_is_settled() {
     let at = |wanted: &dyn Fn(&Event) -> bool| events.iter().position(wanted).unwrap();
     let published =
         at(&|event| matches!(event, Event::Published { queues, .. } if queues == &["orders.billing.dead"]));
-    let Event::Published { position: letter, .. } = events[published] else { panic!("just found") };
+    let Event::Published { position: letter, .. } = events[published] else { panic!("expected Published") };
     let confirmed = at(&|event| matches!(event, Event::Confirmed { position } if *position == letter));
     let settled = at(&|event| matches!(event, Event::Settled { id: Some(id), .. } if id == BAD));
     assert!(published < confirmed && confirmed < settled, "{events:#?}");

@@ -41,12 +41,12 @@ fn table(all: &Names) -> BTreeMap<String, Names> {
         let Some(head) = lines.next() else { continue };
         let named: Names = lines.map(str::to_owned).collect();
         let unknown: Vec<_> = named.difference(all).collect();
-        assert!(unknown.is_empty(), "{head} names trials that do not exist: {unknown:?}");
+        assert!(unknown.is_empty(), "{head} lists unknown tests: {unknown:?}");
         let (switch, names) = match head.strip_suffix(": all but") {
             Some(switch) => (switch, all.difference(&named).cloned().collect()),
             None => (head, named),
         };
-        assert!(table.insert(switch.to_owned(), names).is_none(), "{switch} stands there twice");
+        assert!(table.insert(switch.to_owned(), names).is_none(), "{switch} is listed twice");
     }
     table
 }
@@ -78,20 +78,20 @@ fn each_switch_turns_exactly_its_trials_red() {
     for (switch, red) in &found {
         let red: Names = red.keys().cloned().collect();
         let expected = table.get(switch).cloned().unwrap_or_default();
-        assert!(!red.is_empty() || !expected.is_empty(), "no trial sees {switch}");
+        assert!(!red.is_empty() || !expected.is_empty(), "no test detects {switch}");
         if red != expected {
             let more: Vec<_> = red.difference(&expected).collect();
             let less: Vec<_> = expected.difference(&red).collect();
-            wrong.push_str(&format!("{switch}:\n  red, not in the table: {more:?}\n"));
-            wrong.push_str(&format!("  in the table, green: {less:?}\n"));
+            wrong.push_str(&format!("{switch}:\n  failed, but not in the table: {more:?}\n"));
+            wrong.push_str(&format!("  in the table, but passed: {less:?}\n"));
         }
     }
     let gone: Vec<_> = table.keys().filter(|switch| !found.contains_key(*switch)).collect();
-    assert!(gone.is_empty(), "the table names switches that do not exist: {gone:?}");
+    assert!(gone.is_empty(), "the table lists unknown switches: {gone:?}");
     assert!(wrong.is_empty(), "{wrong}");
     let seen: Names = found.values().flat_map(|red| red.keys().cloned()).collect();
     let never: Vec<_> = all.difference(&seen).collect();
-    assert!(never.is_empty(), "no switch turns these red, so nothing shows that they can fail: {never:?}");
+    assert!(never.is_empty(), "no switch makes these tests fail: {never:?}");
 }
 
 #[test]

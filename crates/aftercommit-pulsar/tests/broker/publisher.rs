@@ -52,7 +52,7 @@ async fn keys_choose_the_partition_that_java_clients_choose() {
         found.push(partition(&send(&*publisher, topic.to(), Message::new("x")).await.unwrap()));
     }
     found.sort_unstable();
-    assert_eq!(found, [0, 1, 2, 3, 4, 5, 6], "without a key, each in turn");
+    assert_eq!(found, [0, 1, 2, 3, 4, 5, 6], "keyless messages should be sent round-robin");
     topic.end().await;
 }
 
@@ -199,7 +199,7 @@ async fn a_full_topic_refuses_for_now() {
             }
         }
     };
-    let (later, reason) = tokio::time::timeout(PATIENCE, full).await.expect("it is full");
+    let (later, reason) = tokio::time::timeout(PATIENCE, full).await.expect("not full");
     assert!(later && reason.contains("is full"), "{reason}");
     // The quota has room again.
     let name = topic.0.clone();
@@ -207,7 +207,7 @@ async fn a_full_topic_refuses_for_now() {
     let before = topic.count().await;
     let copies = send_again(&*publisher, &topic.to(), "there is room").await;
     let more = topic.count().await - before;
-    assert!((1..=copies).contains(&more), "{more} more are there: what was refused was not kept");
+    assert!((1..=copies).contains(&more), "{more} more stored: refused messages must not be stored");
     topic.end().await;
 }
 
@@ -226,7 +226,7 @@ async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
             answer => panic!("{number}: {answer:?}"),
         }
     }
-    assert_eq!(topic.count().await, 90, "each of the others is kept once");
+    assert_eq!(topic.count().await, 90, "every other message should be stored once");
     topic.end().await;
 }
 
@@ -249,7 +249,7 @@ async fn a_limit_that_comes_later_refuses_one_message_and_harms_no_other() {
         }
     }
     let answer = send(&*publisher, topic.to(), Message::new(body(20))).await;
-    assert!(matches!(answer, Err(PublishError::TooLarge { .. })), "now it is known: {answer:?}");
+    assert!(matches!(answer, Err(PublishError::TooLarge { .. })), "known limit: {answer:?}");
     assert_eq!(topic.count().await, 50);
     topic.end().await;
 }
@@ -288,7 +288,7 @@ async fn a_thousand_at_once_are_kept_once_and_in_order() {
         let mut parts = position.split(':').map(|part| part.parse().unwrap_or_default());
         places.push((parts.next().unwrap(), parts.next().unwrap()));
     }
-    assert!(places.is_sorted(), "each receipt is of its own message");
+    assert!(places.is_sorted(), "receipts should be in publish order");
     assert_eq!(topic.count().await, 1000);
     topic.end().await;
 }
@@ -313,7 +313,7 @@ async fn an_unloaded_topic_keeps_one_copy_at_most_of_what_was_in_flight() {
         }
     }
     let count = topic.count().await;
-    assert!((kept..=kept + open).contains(&count), "{kept} kept, {open} open, {count} are there");
+    assert!((kept..=kept + open).contains(&count), "{kept} confirmed, {open} unknown, {count} stored");
     send_again(&*publisher, &topic.to(), "y").await;
     topic.end().await;
 }

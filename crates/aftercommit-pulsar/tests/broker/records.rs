@@ -39,7 +39,7 @@ async fn fields_travel_where_the_readme_says() {
     tombstone.key = Some((&b"\x00\xff"[..]).into());
     send(&*publisher, topic.to(), tombstone).await.unwrap();
 
-    let [(first, body), (second, nothing)] = &read(&topic, 2).await[..] else { panic!("two were sent") };
+    let [(first, body), (second, nothing)] = &read(&topic, 2).await[..] else { panic!("expected two") };
     let mut properties: Vec<_> =
         first.properties.iter().map(|pair| (pair.key.as_str(), pair.value.as_str())).collect();
     properties.sort_unstable();
@@ -54,7 +54,7 @@ async fn fields_travel_where_the_readme_says() {
     assert_eq!((first.event_time, body.as_slice()), (Some(1_700_000_000_000), &b"body"[..]));
     assert_eq!((second.partition_key.as_deref(), second.partition_key_b64_encoded()), (Some("AP8="), true));
     assert!(nothing.is_empty());
-    assert!(first.num_messages_in_batch.is_none(), "each is an entry of its own");
+    assert!(first.num_messages_in_batch.is_none(), "messages should not be batched");
     topic.end().await;
 }
 

@@ -22,7 +22,7 @@ pub(crate) const KEEPER: &str = "keeper";
 
 pub(crate) fn config() -> Config {
     let url = xtask::services::pulsar::url().expect("AFTERCOMMIT_PORT_BASE");
-    with_time(Config::new(&url).expect("the shared server's URL"))
+    with_time(Config::new(&url).expect("invalid shared server URL"))
 }
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
@@ -123,7 +123,7 @@ pub(crate) async fn send(
     to: Destination,
     message: Message,
 ) -> Result<Receipt, PublishError> {
-    tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("no answer")
+    tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
 }
 
 pub(crate) fn refused(answer: Result<Receipt, PublishError>) -> (bool, String) {
@@ -144,5 +144,5 @@ pub(crate) async fn send_again(publisher: &dyn Publisher, to: &Destination, body
         }
         copies
     };
-    tokio::time::timeout(PATIENCE, again).await.expect("the publisher recovers")
+    tokio::time::timeout(PATIENCE, again).await.expect("the publisher should recover")
 }

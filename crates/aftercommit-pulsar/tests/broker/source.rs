@@ -107,7 +107,7 @@ async fn no_more_than_the_prefetch_is_out_over_all_partitions() {
     ack(out.remove(0)).await.unwrap();
     out.remove(0).give_back(Redelivery::After(Duration::from_secs(300))).await.unwrap();
     out.extend(many(&mut source, 1).await);
-    assert!(all_within(&mut source, SILENCE).await.is_empty(), "the one that is held makes no room");
+    assert!(all_within(&mut source, SILENCE).await.is_empty(), "held messages use the prefetch");
     out.remove(0).give_back(Redelivery::Now).await.unwrap();
     out.extend(many(&mut source, 1).await);
     assert!(all_within(&mut source, SILENCE).await.is_empty());
@@ -128,7 +128,7 @@ async fn a_backlog_is_read_to_its_end_in_single_steps() {
         let mut most = 0;
         while seen.len() < 2000 {
             let mut delivery = many(&mut source, 1).await;
-            assert!(seen.insert(number(&delivery[0])), "it came twice");
+            assert!(seen.insert(number(&delivery[0])), "duplicate delivery");
             ack(delivery.remove(0)).await.unwrap();
             if batch.is_none() && seen.len() % 100 == 0 {
                 let unacked = topic.operate(|operator, name| operator.backlog(name, "tester")).await.unacked;
@@ -213,6 +213,6 @@ async fn a_second_member_of_an_exclusive_subscription_is_refused() {
     let config = topic.config().with_subscription_type(SubscriptionType::Exclusive);
     let _first = topic.source_by(config.clone(), 10).await;
     let broker = aftercommit_pulsar::Pulsar::connect(config).await.unwrap();
-    let error = broker.source(&topic.subscription(10)).await.err().expect("it is taken");
+    let error = broker.source(&topic.subscription(10)).await.err().expect("should fail");
     assert!(matches!(error, BrokerError::Topology { .. }), "{error:?}");
 }

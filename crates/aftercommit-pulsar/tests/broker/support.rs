@@ -159,11 +159,11 @@ pub(crate) async fn until(what: &str, is: impl AsyncFn() -> bool) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
+    tokio::time::timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
 pub(crate) async fn in_time<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("nothing within the time allowed")
+    tokio::time::timeout(PATIENCE, future).await.expect("timed out")
 }
 
 /// Receives exactly this many deliveries.
@@ -193,7 +193,7 @@ pub(crate) fn numbers(deliveries: &[Delivery]) -> BTreeSet<usize> {
     deliveries.iter().map(number).collect()
 }
 
-#[expect(clippy::disallowed_methods, reason = "this test is about settling itself")]
+#[expect(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     in_time(delivery.into_acker().ack()).await
 }
@@ -204,9 +204,9 @@ pub(crate) async fn ack_all(deliveries: Vec<Delivery>) -> Vec<Result<Settled, Se
 }
 
 pub(crate) async fn until_up(health: &Signal) {
-    until("the source to be subscribed", async || health.is_up()).await;
+    until("health to go up", async || health.is_up()).await;
 }
 
 pub(crate) async fn until_down(health: &Signal) {
-    until("the source to notice", async || !health.is_up()).await;
+    until("health to go down", async || !health.is_up()).await;
 }

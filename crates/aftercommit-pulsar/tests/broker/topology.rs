@@ -30,7 +30,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
         Ok((partitions, backlog(&source)?, backlog(&dead)?))
     })
     .await;
-    assert_eq!(seen, ((4, 0, 0), 1, 1), "what was published is kept for who comes later");
+    assert_eq!(seen, ((4, 0, 0), 1, 1), "messages should be retained for a later consumer");
     forget(&subscription).await;
 }
 
@@ -129,7 +129,7 @@ async fn a_missing_topic_or_subscription_is_not_opened() {
     for (subscription, what) in
         [(&subscription("unopened"), "topic "), (&unsubscribed, "subscription tester")]
     {
-        let error = broker.source(subscription).await.err().expect("it does not exist");
+        let error = broker.source(subscription).await.err().expect("opening a missing source should fail");
         let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
         assert!(place.starts_with(what) && place.contains(&subscription.source), "{error}");
         assert!(reason.contains("does not exist"), "{error}");
@@ -137,7 +137,7 @@ async fn a_missing_topic_or_subscription_is_not_opened() {
     }
     let name = topic.0.clone();
     let subscribed = operate(move |operator| operator.subscriptions(&name)).await;
-    assert_eq!(subscribed, ["keeper"], "nothing was made by asking");
+    assert_eq!(subscribed, ["keeper"], "opening should not create a subscription");
     topic.end().await;
 }
 

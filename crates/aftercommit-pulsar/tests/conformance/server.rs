@@ -75,7 +75,7 @@ impl Server {
 
     /// A route to the node through private proxies.
     pub(crate) fn way(self: &Arc<Self>) -> Result<Way, BoxError> {
-        let listener = self.free().pop_front().ok_or("more trials at once than listeners")?;
+        let listener = self.free().pop_front().ok_or("more concurrent tests than listeners")?;
         let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let proxies = [
             Proxy::start_on(listener.advertised, local(listener.port))?,
@@ -96,14 +96,14 @@ pub(crate) fn with_time(config: Config) -> Config {
         .and_then(|config| config.with_request_timeout(ANSWERED))
         .and_then(|config| config.with_publish_deadline(ANSWERED))
         .and_then(|config| config.with_close_within(ANSWERED))
-        .expect("settings that are allowed")
+        .expect("the timeouts should be valid")
 }
 
 /// Starts a node and warms it up. Blocks.
 pub(crate) fn started(options: NodeOptions<'_>) -> Result<Node, String> {
     let node = Node::start(options)
-        .map_err(|error| format!("no private Pulsar node: {error}; `cargo xtask setup` installs Pulsar"))?;
-    warm(&node).map_err(|error| format!("the private Pulsar node does not get warm: {error}"))?;
+        .map_err(|error| format!("no private Pulsar node: {error}; `cargo xtask setup` installs it"))?;
+    warm(&node).map_err(|error| format!("failed to warm up the private Pulsar node: {error}"))?;
     Ok(node)
 }
 
@@ -136,7 +136,7 @@ pub(crate) struct Way {
 
 impl Way {
     pub(crate) fn proxies(&self) -> &[Proxy; 2] {
-        self.proxies.as_ref().expect("they are there until this is dropped")
+        self.proxies.as_ref().expect("the proxies have been stopped")
     }
 
     /// Stops the proxies, so that the caller can put its own in front of the listener.
@@ -151,7 +151,7 @@ impl Way {
     }
 
     pub(crate) fn config(&self) -> Config {
-        with_time(Config::new(&self.url()).expect("the node's URL"))
+        with_time(Config::new(&self.url()).expect("invalid node URL"))
     }
 }
 

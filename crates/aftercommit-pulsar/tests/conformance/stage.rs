@@ -272,7 +272,7 @@ impl Stage for PulsarStage {
             }
         };
         let looked = tokio::time::timeout(self.patience(), looking).await;
-        looked.map_err(|_| format!("not all that were subscribed are again: {before:?}, {now:?}"))?
+        looked.map_err(|_| format!("not all consumers resubscribed: {before:?}, {now:?}"))?
     }
 
     async fn take_down(&self) -> Result<(), BoxError> {

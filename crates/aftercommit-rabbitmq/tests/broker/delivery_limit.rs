@@ -155,7 +155,7 @@ async fn the_end_of_the_dead_letters_comes_from_the_broker() {
     let queue = dead_letters(5, 12).await;
     let mut source = read(&queue).await;
     let window = many(&mut source, 10).await;
-    assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "two wait behind a full window");
+    assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "two exceed the prefetch");
     for delivery in window {
         ack(delivery).await.unwrap();
     }

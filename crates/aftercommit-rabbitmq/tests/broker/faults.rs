@@ -34,7 +34,7 @@ impl Proxied {
         let direct = Queue::new(what).await;
         let mut url = Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
         let upstream = format!("{}:{}", url.host_str().unwrap(), url.port().unwrap_or(5672));
-        let proxy = Proxy::start(upstream.parse::<SocketAddr>().expect("an address of numbers")).unwrap();
+        let proxy = Proxy::start(upstream.parse::<SocketAddr>().expect("not an IP address")).unwrap();
         url.set_port(Some(proxy.addr().port())).unwrap();
         let broker = broker(configure(patient(Config::new(url.as_str()).unwrap()))).await;
         Self { proxy: Arc::new(proxy), direct, broker }
@@ -49,7 +49,7 @@ impl Proxied {
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(5)).await;
     }
 }

@@ -58,13 +58,13 @@ async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
         let mut deliveries = Vec::new();
         for _ in 0..=count {
             let delivery = one(&mut source).await;
-            assert_eq!(delivery.redelivered, Redelivered::No, "the subscription was lost over {delivery:?}");
+            assert_eq!(delivery.redelivered, Redelivered::No, "the subscription was lost at {delivery:?}");
             deliveries.push(delivery);
         }
         assert_eq!(text(&deliveries[count]), "last");
         let message = |n: usize| &deliveries[n].message;
         assert_eq!(message(0).id.as_deref(), Some(&b"\xff\xfe-1"[..]));
-        assert_eq!(message(1).id.as_deref(), Some(&b"\xff\xfd-1"[..]), "ids that are not text stay apart");
+        assert_eq!(message(1).id.as_deref(), Some(&b"\xff\xfd-1"[..]), "non-UTF-8 ids should stay distinct");
         assert!(IdPolicy::default().resolve(message(0)).is_err());
         assert_eq!(message(2).event_type.as_deref(), Some("?"));
         assert_eq!(message(3).headers.get("na?me"), Some(&HeaderValue::Bool(true)));
@@ -130,6 +130,6 @@ async fn lapin_alone_loses_its_connection_over_such_a_message() {
     let table = lapin::types::FieldTable::default();
     let mut consumer = channel.basic_consume(name.as_str().into(), "".into(), options, table).await.unwrap();
     let next = consumer.next().await.unwrap();
-    assert!(next.is_err(), "lapin can read it: {next:?}");
+    assert!(next.is_err(), "lapin unexpectedly decoded it: {next:?}");
     assert!(!connection.status().connected());
 }

@@ -164,9 +164,9 @@ async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_conf
         });
         for (n, bad, answer) in join_all(publishes).await {
             match answer {
-                Ok(_) => assert!(!bad, "{name}: {n} was returned and is booked as sent"),
+                Ok(_) => assert!(!bad, "{name}: {n} was returned but reported as sent"),
                 Err(PublishError::Unroutable { .. }) => {
-                    assert!(bad, "{name}: {n} was taken and is not booked")
+                    assert!(bad, "{name}: {n} was routed but reported as unroutable")
                 }
                 Err(error) => panic!("{name}: {n}: {error}"),
             }

@@ -23,8 +23,8 @@ async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
         });
         for (n, good, answer) in join_all(publishes).await {
             match answer {
-                Ok(_) => assert!(good, "{n} was returned"),
-                Err(PublishError::Unroutable { .. }) => assert!(!good, "{n} was taken"),
+                Ok(_) => assert!(good, "{n} should be unroutable"),
+                Err(PublishError::Unroutable { .. }) => assert!(!good, "{n} should be confirmed"),
                 Err(error) => panic!("{n}: {error}"),
             }
         }
@@ -109,7 +109,7 @@ async fn an_exchange_deleted_later_leaves_the_open_ones_unknown_and_is_refused_n
     while bodies.last().is_none_or(|body| body != "last") {
         bodies.push(text(&one(&mut source).await));
     }
-    assert!(bodies.len() > kept, "{kept} were confirmed, {bodies:?} are there");
+    assert!(bodies.len() > kept, "{kept} confirmed, received {bodies:?}");
 }
 
 /// H17: nacks that come with `multiple`, acks and returns all mixed on one channel.
@@ -147,7 +147,7 @@ async fn h17_a_full_queue_rejects_and_exactly_the_accepted_are_there() {
         let mut there = HashSet::new();
         while there.len() < accepted.len() {
             let delivery = one(&mut source).await;
-            assert!(there.insert(text(&delivery)), "{kind}: twice");
+            assert!(there.insert(text(&delivery)), "{kind}: duplicate delivery");
             ack(delivery).await.unwrap();
         }
         assert_eq!(there, accepted, "{kind}");

@@ -21,7 +21,7 @@ pub(crate) fn config() -> Config {
     Config::new(&xtask::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"))
         .and_then(|config| config.with_management(&management))
         .map(patient)
-        .expect("the shared server's URLs")
+        .expect("invalid shared server URLs")
 }
 
 /// Without the management API, so policies are invisible.
@@ -130,7 +130,7 @@ pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Deli
 
 pub(crate) async fn nothing(source: &mut Box<dyn Source>) {
     if let Ok(batch) = timeout(QUIET, source.recv(1)).await {
-        panic!("nothing was to come: {batch:?}");
+        panic!("unexpected delivery: {batch:?}");
     }
 }
 

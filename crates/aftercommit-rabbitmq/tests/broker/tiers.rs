@@ -103,11 +103,11 @@ async fn what_has_waited_comes_back_whole_to_this_consumer_alone_and_not_early()
             let passed = started.elapsed() + delay / 100 + Duration::from_millis(2);
             assert!(passed >= delay, "{:?}", started.elapsed());
             assert_eq!(kept(&delivery), first);
-            assert_eq!(delivery.redelivered, Redelivered::No, "nobody had this copy before");
-            assert_eq!(deaths(&delivery), 1, "the deaths of the first way were sent again");
+            assert_eq!(delivery.redelivered, Redelivered::No, "a retry copy is a first delivery");
+            assert_eq!(deaths(&delivery), 1, "earlier x-death entries were republished");
             assert!(delivery.message.headers.iter().all(|(name, _)| !name.contains("death")));
             let origin = delivery.message.headers.get(header::DESTINATION).and_then(HeaderValue::as_str);
-            assert_eq!(origin, Some(&*exchange), "where it was published first");
+            assert_eq!(origin, Some(&*exchange), "the original destination should be kept");
         }
         ack(delivery).await.unwrap();
         nothing(&mut source).await;
@@ -248,7 +248,7 @@ async fn headers_that_fill_a_frame_are_retried_and_dead_lettered_whole() {
     assert_eq!(letter.message.headers.get(header::ERROR).and_then(HeaderValue::as_str), Some("bad"));
 
     let own = send(&*publisher, queue.destination(), Message::clone(&first.message)).await;
-    assert!(matches!(own, Err(PublishError::TooLarge { .. })), "only copies are changed to fit");
+    assert!(matches!(own, Err(PublishError::TooLarge { .. })), "only copies may be repacked to fit");
 }
 
 #[tokio::test]

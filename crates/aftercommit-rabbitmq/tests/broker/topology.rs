@@ -96,7 +96,7 @@ async fn a_missing_binding_is_refused_with_the_command_that_mends_it() {
     management::unbind(&source, &exchange, "order.created");
     let wider = Subscription::new("tester", &source).unwrap().with_binding(&exchange, "order.*");
     broker.declare(&wider).await.unwrap();
-    assert_eq!(checked(&*broker, &subscription).await, [], "the same messages arrive");
+    assert_eq!(checked(&*broker, &subscription).await, [], "a wildcard binding should be accepted");
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn names_beyond_255_bytes_are_refused_before_anything_is_sent() {
         for result in [broker.declare(&subscription).await, broker.check(&subscription).await.map(|_| ())] {
             assert!(matches!(result, Err(BrokerError::Config(_))), "{result:?}");
         }
-        assert!(broker.source(&subscription).await.is_err(), "the queue itself was not made either");
+        assert!(broker.source(&subscription).await.is_err(), "the source queue should not exist either");
     }
 }
 

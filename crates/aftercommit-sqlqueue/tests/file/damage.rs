@@ -45,7 +45,7 @@ async fn damaged_and_restored(damage: impl FnOnce(&mut Vec<u8>)) {
         assert!(text.contains("queue.db") && text.contains("damaged") && text.contains("restore"), "{text}");
     };
     tokio::select! {
-        batch = source.recv(1) => panic!("nothing should have come, and {batch:?} did"),
+        batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
         () = until("the source is down", || !health.is_up()) => {}
     }
     is_said(&health.reason().unwrap());
@@ -107,7 +107,7 @@ async fn tables_that_vanish_are_said_and_come_back() {
     let health = source.health();
     world.tamper("ALTER TABLE aftercommit_queue_contents RENAME TO gone").await;
     tokio::select! {
-        batch = source.recv(1) => panic!("nothing should have come, and {batch:?} did"),
+        batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
         () = until("the source is down", || !health.is_up()) => {}
     }
     let reason = health.reason().unwrap();

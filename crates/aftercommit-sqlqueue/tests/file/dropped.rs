@@ -53,7 +53,7 @@ async fn recv_loses_nothing_and_keeps_the_order() {
             break;
         }
     }
-    assert!(cut > 5, "only {cut} calls were dropped");
+    assert!(cut > 5, "only {cut} calls were cancelled");
     assert_eq!(world.total().await, 0);
 }
 
@@ -70,17 +70,17 @@ async fn publishes_are_there_once_or_not_at_all_and_harm_no_other() {
             None => cut += 1,
         }
     }
-    assert!(cut > 5 && answered.len() > 5, "{cut} were dropped, {} answered", answered.len());
+    assert!(cut > 5 && answered.len() > 5, "{cut} cancelled, {} confirmed", answered.len());
     let mut source = world.source().await;
     let mut there = HashSet::new();
     while world.total().await > 0 {
         for delivery in source.recv(50).await.unwrap() {
             let text = String::from_utf8(body(&delivery).to_vec()).unwrap();
-            assert!(there.insert(text.clone()), "{text} is there twice");
+            assert!(there.insert(text.clone()), "{text} was stored twice");
             ack(delivery).await.unwrap();
         }
     }
-    assert!(answered.iter().all(|number| there.contains(number)), "an answered publish is not there");
+    assert!(answered.iter().all(|number| there.contains(number)), "a confirmed publish is missing");
 }
 
 /// A cancelled settlement either takes effect or leads to a redelivery. Other messages are unaffected.
@@ -95,16 +95,16 @@ async fn settlements_take_effect_or_not_and_touch_no_neighbour() {
     let mut settled = HashSet::new();
     while world.total().await > 0 {
         let Ok(batch) = timeout(PATIENCE, source.recv(10)).await else {
-            panic!("{} messages are left and none comes", world.total().await);
+            panic!("{} messages remain but none is delivered", world.total().await);
         };
         for delivery in batch.unwrap() {
             let text = String::from_utf8(body(&delivery).to_vec()).unwrap();
-            assert!(!settled.contains(&text), "{text} came again after its ack was answered");
+            assert!(!settled.contains(&text), "{text} was redelivered after a confirmed ack");
             if let Some(answer) = polled(times.next().unwrap(), ack(delivery)).await {
                 answer.unwrap();
                 settled.insert(text);
             }
         }
     }
-    assert!(settled.len() > 5, "{} were answered", settled.len());
+    assert!(settled.len() > 5, "only {} acks were confirmed", settled.len());
 }

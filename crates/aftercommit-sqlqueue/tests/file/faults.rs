@@ -53,15 +53,15 @@ async fn a_lock_that_is_held_too_long_is_said_and_nothing_is_lost() {
     // Reads still succeed.
     assert_eq!(world.total().await, 1);
     tokio::select! {
-        batch = source.recv(1) => panic!("nothing should have come, and {batch:?} did"),
+        batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
         () = until("a source that cannot claim is down", || !health.is_up()) => {}
     }
-    let reason = health.reason().expect("a reason");
+    let reason = health.reason().expect("health should be down");
     assert!(reason.contains("queue.db") && reason.contains("write lock"), "{reason}");
     holder.close().await.unwrap();
     assert_eq!(body(&take(&mut source).await), b"1");
     until_up(&health).await;
-    assert_eq!(world.total().await, 1, "the second was told to be unknown, and is not there");
+    assert_eq!(world.total().await, 1, "the failed publish should not be stored");
 }
 
 /// With no message to claim, a write probe detects it.
@@ -134,7 +134,7 @@ async fn a_deleted_file_takes_no_message() {
     assert!(matches!(error, PublishError::Unknown { .. }) && error.to_string().contains("gone"), "{error}");
     until("the source is down", || source.health().reason().is_some_and(|reason| reason.contains("gone")))
         .await;
-    assert!(!world.path().exists(), "only connecting makes a file");
+    assert!(!world.path().exists(), "only connect may create the file");
     // A new connection creates an empty file, which all users then share.
     let anew = SqlQueue::connect(Config::at(world.path()).unwrap()).await.unwrap();
     anew.declare(&world.subscription).await.unwrap();

@@ -20,8 +20,8 @@ async fn a_long_handler_keeps_its_message() {
         }
     };
     tokio::select! {
-        renewed = tokio::time::timeout(crate::support::PATIENCE, renewed) => renewed.expect("a renewed lease"),
-        batch = other.recv(1) => panic!("nothing should have come, and {batch:?} did"),
+        renewed = tokio::time::timeout(crate::support::PATIENCE, renewed) => renewed.expect("lease not renewed"),
+        batch = other.recv(1) => panic!("unexpected delivery: {batch:?}"),
     }
     assert!(!delivery.is_lost());
     assert_eq!(ack(delivery).await.unwrap(), Settled::Confirmed);
@@ -38,9 +38,9 @@ async fn a_lease_that_was_taken_over_is_lost_and_settles_nothing() {
     world.tamper("UPDATE aftercommit_queue_messages SET token = zeroblob(16)").await;
     // The table decides even before the source notices.
     assert!(matches!(ack(one).await, Err(SettleError::Lost { .. })));
-    until("the source has found out at its next renewal", || two.is_lost()).await;
+    until("the next renewal detects the lost lease", || two.is_lost()).await;
     assert!(matches!(two.give_back(Redelivery::Now).await, Err(SettleError::Lost { .. })));
-    assert_eq!(world.total().await, 2, "nothing was settled");
+    assert_eq!(world.total().await, 2, "nothing should be settled");
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_delivery_that_is_dropped_comes_again_while_its_source_lives() {
     let start = Instant::now();
     drop(take(&mut source).await);
     let again = take(&mut source).await;
-    assert!(start.elapsed() >= VISIBILITY * 9 / 10, "it came after {:?}", start.elapsed());
+    assert!(start.elapsed() >= VISIBILITY * 9 / 10, "redelivered after only {:?}", start.elapsed());
     assert_eq!(again.redelivered, Redelivered::Yes);
     ack(again).await.unwrap();
 }
@@ -133,7 +133,7 @@ async fn a_lease_does_not_write_the_body_again_and_an_ack_takes_it_along() {
     delivery.give_back(Redelivery::Now).await.unwrap();
     let delivery = take(&mut source).await;
     let log = world.folder.path().join("queue.db-wal").metadata().unwrap().len();
-    assert!((1..200_000).contains(&log), "{log} bytes in the log");
+    assert!((1..200_000).contains(&log), "{log} bytes in the WAL");
     ack(delivery).await.unwrap();
     let left: i64 = sqlx::query_scalar("SELECT count(*) FROM aftercommit_queue_contents")
         .fetch_one(&mut world.foreign().await)

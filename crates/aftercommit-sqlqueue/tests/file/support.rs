@@ -80,11 +80,11 @@ impl World {
 }
 
 pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
-    let batch = timeout(PATIENCE, source.recv(1)).await.expect("a delivery in time").unwrap();
+    let batch = timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap();
     batch.into_iter().next().unwrap()
 }
 
-#[expect(clippy::disallowed_methods, reason = "these tests settle by hand")]
+#[expect(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     delivery.into_acker().ack().await
 }
@@ -97,7 +97,7 @@ pub(crate) fn body(delivery: &Delivery) -> &[u8] {
 pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
     let end = Instant::now() + PATIENCE;
     while let Some(reason) = health.reason() {
-        assert!(Instant::now() < end, "not up within {PATIENCE:?}: {reason}");
+        assert!(Instant::now() < end, "still down after {PATIENCE:?}: {reason}");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -105,7 +105,7 @@ pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
 pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !holds() {
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -118,7 +118,7 @@ pub(crate) async fn until_depth(world: &World, holds: impl Fn(Depth) -> bool) {
         if holds(depth) {
             return;
         }
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {depth:?}");
+        assert!(Instant::now() < end, "timed out after {PATIENCE:?} at {depth:?}");
         sleep(Duration::from_millis(10)).await;
     }
 }

@@ -126,12 +126,12 @@ impl World {
 
     /// Waits until everything is applied, and checks the cost.
     async fn ends_well(&self, running: Running) {
-        until("an empty queue", async || self.left().await == 0).await;
+        until("the queue is empty", async || self.left().await == 0).await;
         running.shut_down();
         running.ended().await.unwrap();
         assert_eq!(self.number("SELECT count(*) FROM effects").await, MESSAGES);
         assert_eq!(self.number("SELECT count(DISTINCT id) FROM effects").await, MESSAGES);
-        assert_eq!(self.number("SELECT count(*) FROM spent").await, 0, "attempts were spent");
+        assert_eq!(self.number("SELECT count(*) FROM spent").await, 0, "retry attempts were counted");
         assert_eq!(self.queue.depth("orders.billing.dead").await.unwrap().total(), 0, "dead letters");
     }
 }
@@ -139,7 +139,7 @@ impl World {
 async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !holds().await {
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -147,7 +147,7 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 /// Waits until consumption has paused with these words in the reason.
 async fn says(running: &Running, words: &[&str]) {
     let health = running.health();
-    until(&format!("it says {words:?}"), async || {
+    until(&format!("health reports {words:?}"), async || {
         let complaints = health.not_ready();
         let of_database = complaints.iter().filter(|complaint| complaint.part == "database");
         of_database
@@ -167,7 +167,7 @@ async fn a_full_disk() {
     world.publish().await;
     says(&running, &["disk is full"]).await;
     // More often than the limit for a handler that breaks its connection every time.
-    until("it is tried often", async || business.calls.load(Ordering::SeqCst) >= 9).await;
+    until("the handler has been retried", async || business.calls.load(Ordering::SeqCst) >= 9).await;
     says(&running, &["disk is full"]).await;
     assert_eq!(world.number("SELECT count(*) FROM effects").await, 0);
     world.run("DELETE FROM filler").await;
@@ -205,7 +205,7 @@ async fn a_lock_that_is_held_for_long() {
     let mut holder = world.other().await;
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut holder).await.unwrap();
     world.publish().await;
-    until("something is given back", async || world.queue.depth("orders").await.unwrap().waiting > 0).await;
+    until("a message is released", async || world.queue.depth("orders").await.unwrap().waiting > 0).await;
     holder.close().await.unwrap();
     world.ends_well(running).await;
 }

@@ -54,14 +54,14 @@ pub(crate) async fn on_a_full_disk(folder: &Path) {
             Err(error) => break error,
         }
     };
-    assert!(kept > 3, "only {kept} found room");
+    assert!(kept > 3, "only {kept} messages fitted");
     assert!(matches!(error, PublishError::Unknown { .. }) && error.is_retryable(), "{error:?}");
     let text = error.to_string();
     assert!(
         text.contains("queue.db") && text.contains("disk is full") && text.contains("free some space"),
         "{text}"
     );
-    assert_eq!(queue.depth("orders").await.unwrap().total(), kept, "what was answered, and no more");
+    assert_eq!(queue.depth("orders").await.unwrap().total(), kept, "stored versus confirmed");
 
     fs::remove_file(&filler).unwrap();
     publish().await.unwrap();
@@ -69,7 +69,7 @@ pub(crate) async fn on_a_full_disk(folder: &Path) {
     for position in 0..=kept {
         let delivery = source.recv(1).await.unwrap().into_iter().next().unwrap();
         assert_eq!(delivery.message.body.as_deref(), Some([7; 100_000].as_slice()), "message {position}");
-        #[expect(clippy::disallowed_methods, reason = "this test settles by hand")]
+        #[expect(clippy::disallowed_methods, reason = "this test settles deliveries directly")]
         delivery.into_acker().ack().await.unwrap();
     }
     assert_eq!(queue.depth("orders").await.unwrap().total(), 0);

@@ -42,9 +42,7 @@ fn main() -> ExitCode {
 fn trial(name: &str, body: fn() -> LocalBoxFuture<'static, Done>) -> Trial {
     let run = move || {
         let ended = trial::runtime()?.block_on(async { tokio::time::timeout(DEADLINE, body()).await });
-        ended
-            .map_err(|_| format!("it did not end within {DEADLINE:?}"))?
-            .map_err(|error| error.to_string().into())
+        ended.map_err(|_| format!("timed out after {DEADLINE:?}"))?.map_err(|error| error.to_string().into())
     };
     Trial::test(name, run)
 }

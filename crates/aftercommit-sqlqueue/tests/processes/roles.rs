@@ -93,7 +93,7 @@ async fn worker(file: PathBuf, inbox: PathBuf, script: Script, business: Busines
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        ended = running.ended() => panic!("the consumer ended: {ended:?}"),
+        ended = running.ended() => panic!("the consumer stopped: {ended:?}"),
         () = hesitating => {}
     }
 }
@@ -186,5 +186,5 @@ async fn maker(file: PathBuf) {
 /// Waits for a line on standard input.
 async fn told() {
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lock().lines().next());
-    line.await.unwrap().expect("a line").unwrap();
+    line.await.unwrap().expect("stdin was closed").unwrap();
 }

@@ -23,7 +23,7 @@ pub(crate) async fn killed() -> Done {
         worker.kill().await;
         out += world.queue.depth("orders").await?.unsettled;
     }
-    assert!(out > 0, "each was killed with nothing out");
+    assert!(out > 0, "no worker was killed with deliveries in flight");
     let _last = world.start("worker");
     world.until_empty().await;
     world.each_once(3000).await;
@@ -57,9 +57,9 @@ pub(crate) async fn killed_anywhere() -> Done {
     world.until_empty().await;
     let effects = world.ids().await;
     let different: HashSet<_> = effects.iter().cloned().collect();
-    assert_eq!(effects.len(), different.len(), "effects and different ones");
+    assert_eq!(effects.len(), different.len(), "duplicate effects");
     let lost: Vec<_> = answered.iter().filter(|id| !different.contains(*id)).collect();
-    assert!(lost.is_empty(), "{} of {} answered publishes are lost: {lost:?}", lost.len(), answered.len());
+    assert!(lost.is_empty(), "{} of {} confirmed publishes are lost: {lost:?}", lost.len(), answered.len());
     world.nothing_is_spent().await;
     Ok(())
 }
@@ -95,7 +95,7 @@ pub(crate) async fn lost() -> Done {
     holder.signal(Signal::CONT);
     holder.tell().await;
     holder.says("lost").await;
-    assert_eq!(world.queue.depth("orders").await?.total(), 1, "it settled what was not its own");
+    assert_eq!(world.queue.depth("orders").await?.total(), 1, "a stale acker settled the message");
     drop(taken);
     Ok(())
 }
@@ -129,7 +129,7 @@ pub(crate) async fn h09() -> Done {
     }
     assert_eq!(calls, 5000, "handlers were called again after a conflict");
     // A low threshold: on a busy machine the pruner rarely gets the lock between the two workers.
-    assert!(pruner.number("rounds").await > pruned + 20, "it was not pruned all the time");
+    assert!(pruner.number("rounds").await > pruned + 20, "pruning stalled");
     Ok(())
 }
 

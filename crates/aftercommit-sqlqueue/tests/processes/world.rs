@@ -90,17 +90,17 @@ impl World {
     }
 
     pub(crate) async fn until_effects(&self, least: i64) {
-        until(&format!("{least} effects"), async || self.effects().await >= least).await;
+        until(&format!("there are {least} effects"), async || self.effects().await >= least).await;
     }
 
     pub(crate) async fn until_empty(&self) {
-        until("an empty queue", async || self.queue.depth("orders").await.unwrap().total() == 0).await;
+        until("the queue is empty", async || self.queue.depth("orders").await.unwrap().total() == 0).await;
     }
 
     /// One effect for each of the ids `0`, `1`, …, with no attempt spent and no dead letter.
     pub(crate) async fn each_once(&self, count: i64) {
         assert_eq!(self.effects().await, count, "effects");
-        assert_eq!(self.number("SELECT count(DISTINCT id) FROM effects").await, count, "different effects");
+        assert_eq!(self.number("SELECT count(DISTINCT id) FROM effects").await, count, "distinct effects");
         self.nothing_is_spent().await;
     }
 
@@ -118,7 +118,7 @@ impl World {
     /// Stops a process outside a write to the queue: one that is frozen inside holds the lock until it is continued.
     pub(crate) async fn freeze(&self, process: &Process) {
         let impatient = SqliteConnectOptions::new().filename(self.file()).busy_timeout(Duration::ZERO);
-        until("a moment without a write", async || {
+        until("the process is stopped outside a write", async || {
             process.stand_still();
             let mut conn = impatient.connect().await.unwrap();
             let free = sqlx::raw_sql("BEGIN IMMEDIATE; ROLLBACK").execute(&mut conn).await.is_ok();
@@ -162,9 +162,9 @@ impl Process {
                     return;
                 }
             }
-            panic!("it ended and did not say {wanted:?}");
+            panic!("exited without printing {wanted:?}");
         };
-        timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("it did not say {wanted:?}"));
+        timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("timed out waiting for {wanted:?}"));
     }
 
     /// Requests a number and waits for the line that carries it.
@@ -176,9 +176,9 @@ impl Process {
                     return number.parse().unwrap();
                 }
             }
-            panic!("it ended and did not say how many {what}");
+            panic!("exited without printing the number of {what}");
         };
-        timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("it did not say how many {what}"))
+        timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("timed out reading the {what} count"))
     }
 
     /// Resumes it where it waits for input.
@@ -202,8 +202,8 @@ impl Process {
     }
 
     pub(crate) async fn line(&mut self) -> String {
-        let line = timeout(PATIENCE, self.said.next_line()).await.expect("a line in time");
-        line.unwrap().expect("it ended")
+        let line = timeout(PATIENCE, self.said.next_line()).await.expect("timed out waiting for a line");
+        line.unwrap().expect("the process exited")
     }
 
     /// Kills it, and returns the complete lines that it printed.
@@ -224,7 +224,7 @@ impl Process {
 pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !holds().await {
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(20)).await;
     }
 }

@@ -162,7 +162,7 @@ impl Stage for QueueStage {
     }
 
     async fn go_on(&self) -> Result<(), BoxError> {
-        let mut holder = self.stalled.lock().await.take().ok_or("it is not stalled")?;
+        let mut holder = self.stalled.lock().await.take().ok_or("the queue is not stalled")?;
         sqlx::raw_sql("COMMIT").execute(&mut holder).await?;
         Ok(holder.close().await?)
     }

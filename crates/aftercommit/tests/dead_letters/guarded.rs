@@ -64,7 +64,7 @@ impl Shop {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
-        assert!(waited.await.is_ok(), "not yet: {what}; {} effects", self.effects().await);
+        assert!(waited.await.is_ok(), "timed out waiting until {what}; {} effects", self.effects().await);
     }
 }
 
@@ -77,7 +77,7 @@ async fn what_failed_is_applied_once_however_often_it_is_replayed() {
     let publisher = shop.broker.publisher().await.unwrap();
     publisher.publish(shop.broker.again(&subscription(), message, Duration::ZERO).unwrap()).await.unwrap();
     let depth = async |queue| shop.broker.depth(queue).unwrap().total();
-    shop.until("parked", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
+    shop.until("dead-lettered", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
     mended.store(true, Ordering::SeqCst);
     let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
     let letter = taking.next().await.unwrap().unwrap();

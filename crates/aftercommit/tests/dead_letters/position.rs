@@ -94,7 +94,7 @@ impl Source for InOrder {
             self.next += 1;
             delivery.map_acker(|inner| Box::new(Counted { inner, number, settled }))
         });
-        Ok(Batch::new(counted.collect()).expect("as many as there were"))
+        Ok(Batch::new(counted.collect()).expect("the batch is not empty"))
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
@@ -110,10 +110,7 @@ struct Counted {
 
 #[async_trait]
 impl Acker for Counted {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a decorator passes on what somebody else was allowed to do"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "this decorator forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, number, settled } = *self;
         let covered = {

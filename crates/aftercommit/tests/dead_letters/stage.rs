@@ -52,7 +52,7 @@ pub(crate) async fn park_all(broker: &dyn Broker, ids: &[&str]) {
 /// Reads a queue without removing anything.
 pub(crate) async fn content(broker: &MemoryBroker, queue: &str) -> Vec<Arc<Message>> {
     let depth = broker.depth(queue).unwrap();
-    assert_eq!(depth.unsettled, 0, "somebody has {queue} in hand");
+    assert_eq!(depth.unsettled, 0, "{queue} has unsettled deliveries");
     let mut source = broker.source(&Subscription::new("reader", queue).unwrap()).await.unwrap();
     let mut found = Vec::new();
     while found.len() < depth.total() {

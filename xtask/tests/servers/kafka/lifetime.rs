@@ -20,7 +20,7 @@ fn a_node_keeps_messages_and_offsets_over_stop_and_kill() {
         let text = operator.ends("kept").unwrap_err().to_string();
         assert!(text.contains(&node.bootstrap()), "{text}");
         // A responsive broker that is still fenced would be given 20 s.
-        assert!(start.elapsed() < Duration::from_secs(15), "a broker that is down is told at once");
+        assert!(start.elapsed() < Duration::from_secs(15), "a stopped broker should fail fast");
         node.start_again().unwrap();
         let lag = operator.lag("group", "kept").unwrap()[&0];
         let sent = (i64::try_from(round).unwrap() + 1) * 10;
@@ -55,7 +55,7 @@ fn a_killed_test_leaves_no_process_and_no_folder() {
         operator.create_topic("left", 1, &[]).unwrap();
         (node, operator)
     });
-    let operator = operator_of(child.process.id()).expect("the process of the operator");
+    let operator = operator_of(child.process.id()).expect("the operator process should exist");
     assert!(child.folder.join("server.properties").exists());
     child.kill(PATIENCE);
     until("the operator to exit", || !runs(operator));

@@ -35,7 +35,7 @@ fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
     for proxied in node.proxied() {
         let there = place(&format!("bootstrap.servers=127.0.0.1:{}", proxied.port));
         assert_eq!(there, format!("127.0.0.1:{}", proxied.advertised));
-        TcpListener::bind(("127.0.0.1", proxied.advertised)).expect("it is free for the proxy");
+        TcpListener::bind(("127.0.0.1", proxied.advertised)).expect("the advertised port should be free");
     }
     for node in [&node, &other] {
         let there = place(&format!("bootstrap.servers={}", node.bootstrap()));
@@ -62,11 +62,11 @@ fn logins_and_certificates_are_looked_at() {
         key.display()
     );
     place(&mutual);
-    refused(&tls, "an authority nobody trusts");
+    refused(&tls, "an untrusted CA should be rejected");
     let other_name = tls.replace("localhost", "127.0.0.1");
     let strict = "ssl.endpoint.identification.algorithm=https";
     place(&format!("{tls} {trusting} {strict}"));
-    refused(&format!("{other_name} {trusting} {strict}"), "a name that is not in the certificate");
+    refused(&format!("{other_name} {trusting} {strict}"), "a hostname mismatch should be rejected");
 
     for (security, protocol) in [(Security::Sasl, "sasl_plaintext"), (Security::SaslTls, "sasl_ssl")] {
         let login = |name: &str, password: &str| {
@@ -76,7 +76,7 @@ fn logins_and_certificates_are_looked_at() {
         };
         assert_eq!(place(&login("alice", "wonderland")), at(security));
         assert_eq!(place(&login("bob", "builder")), at(security));
-        refused(&login("alice", "builder"), "a wrong password");
+        refused(&login("alice", "builder"), "a wrong password should be rejected");
     }
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         scram(&node, mechanism, "wonderland").unwrap();

@@ -27,7 +27,7 @@ fn topics(node: &Node, operator: &Operator) {
 
     let big = "send(Producer(settings), 'topic', 0, [(b'k', bytes(2000))])";
     let servers = format!("bootstrap.servers={}", node.bootstrap());
-    let text = python(&servers, big).expect_err("a message that is too large");
+    let text = python(&servers, big).expect_err("an oversized message should be rejected");
     assert!(text.contains("MSG_SIZE_TOO_LARGE"), "{text}");
     operator.configure_topic("topic", &[("max.message.bytes", "3000")]).unwrap();
     python(&servers, big).unwrap();
@@ -56,7 +56,7 @@ send(producer, 'transactions', 0, [(b'k', b'v')] * 3)
     python(&settings, &format!("{begin}producer.abort_transaction(60)")).unwrap();
     // The abort returns before its marker is written.
     let aborted = Ends { first: 0, stable: 4, end: 4 };
-    until("the marker of the abort", || operator.ends("transactions").unwrap()[&0] == aborted);
+    until("the abort marker", || operator.ends("transactions").unwrap()[&0] == aborted);
     // A transaction left open by a crash.
     python(&settings, &format!("{begin}import os; os._exit(0)")).unwrap();
     assert_eq!(operator.ends("transactions").unwrap()[&0], Ends { first: 0, stable: 4, end: 7 });
@@ -94,7 +94,7 @@ import os; sys.stdout.flush(); os._exit(0)
     members[0].partitions.sort();
     assert_eq!((members[0].client.as_str(), members[0].instance.as_deref()), ("reader", Some("one")));
     assert_eq!(members[0].partitions, [("groups".to_owned(), 0), ("groups".to_owned(), 1)]);
-    operator.delete_group("group").expect_err("it has a member");
+    operator.delete_group("group").expect_err("the group still has a member");
 }
 
 /// Retention deletes expired records within seconds.

@@ -75,7 +75,7 @@ impl Client {
     /// The id of the next message, as it is sent.
     pub(crate) fn message(&mut self) -> Vec<u8> {
         let message = self.messages.pop_front().unwrap_or_else(|| self.await_kind(MESSAGE));
-        bytes(&message, 2).expect("an id").to_vec()
+        bytes(&message, 2).expect("missing message id").to_vec()
     }
 
     /// Acknowledges a message. Acks have no response, so a following lookup confirms that it was read.
@@ -154,7 +154,7 @@ fn fields(mut rest: &[u8]) -> Vec<(u64, u64, &[u8])> {
 fn take_varint(rest: &mut &[u8]) -> u64 {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (first, after) = rest.split_first().expect("a number");
+        let (first, after) = rest.split_first().expect("truncated varint");
         *rest = after;
         value |= u64::from(first & 0x7F) << shift;
         if first & 0x80 == 0 {

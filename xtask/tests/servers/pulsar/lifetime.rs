@@ -32,7 +32,7 @@ fn a_node_keeps_messages_over_stop_and_kill_and_acknowledgements_over_a_stop() {
         let (start, patient) = (Instant::now(), node.operator().with_deadline(PATIENCE * 5));
         let text = patient.backlog("kept", "s").unwrap_err().to_string();
         assert!(text.contains(&node.admin_url()), "{text}");
-        assert!(start.elapsed() < PATIENCE, "a broker that is down is told at once");
+        assert!(start.elapsed() < PATIENCE, "a stopped broker should fail fast");
         node.start_again().unwrap();
         let after = backlog(&operator);
         assert!(after == left || (!graceful && after > left && after <= published), "{after}, not {left}");

@@ -18,7 +18,7 @@ fn an_operator_sees_and_changes_what_there_is() {
 
 fn topics(operator: &Operator) {
     operator.stats("none").unwrap_err();
-    assert_eq!(operator.topics("public/default").unwrap(), Vec::<String>::new(), "nothing by itself");
+    assert_eq!(operator.topics("public/default").unwrap(), Vec::<String>::new(), "on a new node");
     operator.create_topic("plain", None).unwrap();
     let text = operator.create_topic("plain", None).unwrap_err().to_string();
     assert!(text.contains("409"), "{text}");
@@ -33,9 +33,9 @@ fn topics(operator: &Operator) {
     let name = |topic: &str| format!("persistent://public/default/{topic}");
     let all = ["parts-partition-0", "parts-partition-1", "parts-partition-2", "plain"].map(name);
     assert_eq!(topics, all);
-    operator.publish("none", &["m"]).expect_err("a topic that nobody made");
+    operator.publish("none", &["m"]).expect_err("the topic does not exist");
     operator.terminate("plain").unwrap();
-    operator.publish("plain", &["m"]).expect_err("nothing more comes into it");
+    operator.publish("plain", &["m"]).expect_err("the topic is terminated");
     operator.delete_topic("plain").unwrap();
     operator.delete_topic("parts").unwrap();
     operator.delete_topic("plain").unwrap_err();
@@ -89,7 +89,7 @@ fn consumers(node: &Node, operator: &Operator) {
     assert_eq!((consumer.name.as_str(), consumer.unacked), ("somebody", 2));
     assert!(consumer.address.starts_with("127.0.0.1:") && !consumer.connected_since.is_empty());
     drop(client);
-    until("it to go", || operator.consumers("taken", "s").unwrap().is_empty());
+    until("the consumer to disconnect", || operator.consumers("taken", "s").unwrap().is_empty());
     assert_eq!(operator.backlog("taken", "s").unwrap(), Backlog { entries: 4, unacked: 0 });
 }
 

@@ -16,7 +16,7 @@ fn tokens_and_certificates_are_looked_at() {
     tls(&node);
     node.stop().unwrap();
     node.start_again().unwrap();
-    assert_eq!(operator.backlog("topic", "s").unwrap().entries, 0, "the granted one took it");
+    assert_eq!(operator.backlog("topic", "s").unwrap().entries, 0, "the guest should have acknowledged it");
 }
 
 fn tokens(node: &Node) {
@@ -34,7 +34,7 @@ fn tokens(node: &Node) {
 fn permissions(node: &Node, operator: &Operator) {
     let token = node.token("guest").unwrap();
     let guest = || Client::try_connect(node.port(), Some(&token)).0;
-    let refused = guest().try_lookup("topic").expect_err("a stranger");
+    let refused = guest().try_lookup("topic").expect_err("the guest has no permission yet");
     assert!(refused.contains("uthorized") || refused.contains("permission"), "{refused}");
     let by_rest = Operator::at(&node.admin_url(), Some(&token));
     let text = by_rest.backlog("topic", "s").unwrap_err().to_string();
@@ -66,6 +66,6 @@ fn tls(node: &Node) {
         let trusted = ["-CAfile", authority.to_str().unwrap()];
         assert!(shakes_hands(&[&trusted[..], &["-verify_hostname", "localhost"]].concat()), "{host}");
         assert!(!shakes_hands(&[&trusted[..], &["-verify_hostname", "elsewhere"]].concat()), "{host}");
-        assert!(!shakes_hands(&[]), "{host}: an authority nobody trusts");
+        assert!(!shakes_hands(&[]), "{host}: an untrusted CA was accepted");
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn run_printed(command: &str) -> Result<String, String> {
     let class = match words.next().unwrap() {
         "kafka-topics.sh" => "org.apache.kafka.tools.TopicCommand",
         "kafka-consumer-groups.sh" => "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-        other => panic!("what is {other}?"),
+        other => panic!("unexpected command {other}"),
     };
     let words: Vec<_> = words.collect();
     node().tool(class, &words).map_err(|error| error.to_string())

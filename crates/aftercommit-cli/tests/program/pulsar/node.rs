@@ -96,7 +96,7 @@ pub(super) fn run_printed(command: &str) {
             let delete = if partitioned { "delete-partitioned-topic" } else { "delete" };
             assert_eq!(rest, ["topics", delete, "--force", topic]);
         }
-        _ => panic!("what is {command}?"),
+        _ => panic!("unexpected command {command}"),
     }
     operator().delete_topic(topic).unwrap();
 }

@@ -11,8 +11,8 @@ const SOON: Duration = Duration::from_secs(45);
 
 async fn refused(config: Config) -> BrokerError {
     let since = Instant::now();
-    let error = connect(config).await.err().expect("it must not connect");
-    assert!(since.elapsed() < SOON, "it took {:?}", since.elapsed());
+    let error = connect(config).await.err().expect("connecting should fail");
+    assert!(since.elapsed() < SOON, "took {:?}", since.elapsed());
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
     error

@@ -49,7 +49,7 @@ async fn a_corrupt_record_stops_its_partition_until_it_is_intact_again() {
     until_not_ready(&source.health(), &stopped).await;
     publish_to(&*broker, topic, 1, &["other partition"]).await;
     consume(&mut source, "other partition").await;
-    assert!(source.recv(1).now_or_never().is_none(), "nothing behind it is delivered");
+    assert!(source.recv(1).now_or_never().is_none(), "no later record should be delivered");
     source.close().await.unwrap();
 
     // No later offset was committed either.

@@ -26,8 +26,7 @@ async fn node() -> Node {
         })
     };
     let started = spawn_blocking(start).await.unwrap();
-    started
-        .unwrap_or_else(|error| panic!("no private Kafka node: {error}; `cargo xtask setup` installs Kafka"))
+    started.unwrap_or_else(|error| panic!("no private Kafka node: {error}; `cargo xtask setup` installs it"))
 }
 
 async fn round_trip(config: Config) {
@@ -45,7 +44,7 @@ async fn round_trip(config: Config) {
 
 async fn failed(config: Config) -> BrokerError {
     let config = config.with_request_timeout(REFUSED_WITHIN).unwrap();
-    let error = connect(config).await.err().expect("it must not connect");
+    let error = connect(config).await.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains(PASSWORD) && !shown.contains("hunter3"), "{shown}");
     error
@@ -58,7 +57,7 @@ fn denied(error: &BrokerError) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_prove_who_they_are_and_so_do_clients() {
     let node = node().await;
-    let files = node.certificates().expect("TLS was asked for");
+    let files = node.certificates().expect("TLS is enabled");
     let url = |scheme: &str, security| format!("{scheme}://{}", node.secured(security).unwrap());
     let tls = url("kafkas", Security::Tls);
     let trusting = || Config::new(&tls).unwrap().with_authority(files.authority());
@@ -71,10 +70,7 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
     let other_name = tls.replace("localhost", "127.0.0.1");
     let error = failed(Config::new(&other_name).unwrap().with_authority(files.authority())).await;
-    assert!(
-        matches!(error, BrokerError::Unreachable { .. }),
-        "a name that is not in the certificate: {error:?}"
-    );
+    assert!(matches!(error, BrokerError::Unreachable { .. }), "a hostname mismatch should fail: {error:?}");
     let plain = failed(Config::new(&tls.replace("kafkas", "kafka")).unwrap()).await;
     assert!(matches!(plain, BrokerError::Unreachable { .. }), "{plain:?}");
 

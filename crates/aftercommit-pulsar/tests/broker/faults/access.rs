@@ -21,8 +21,8 @@ fn slow(url: &str) -> Config {
 
 async fn refused(config: Config, within: Duration) -> BrokerError {
     let since = Instant::now();
-    let error = connect(config).await.err().expect("it must not connect");
-    assert!(since.elapsed() < within, "it took {:?}", since.elapsed());
+    let error = connect(config).await.err().expect("connecting should fail");
+    assert!(since.elapsed() < within, "took {:?}", since.elapsed());
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
     error
@@ -75,7 +75,7 @@ async fn a_rest_api_that_is_elsewhere_is_found_at_once() {
     let admin = format!("http://127.0.0.1:{port}");
     let error = refused(slow(&there).with_admin(&admin).unwrap(), AT_ONCE).await;
     let BrokerError::Unreachable { address, .. } = &error else { panic!("{error:?}") };
-    assert_eq!(address, &admin, "not the broker's, which answers");
+    assert_eq!(address, &admin, "the error should name the REST API, not the broker");
 }
 
 /// A REST API that knows every topic but none of their owners, like a broker that has just started or is moving a
@@ -105,7 +105,7 @@ async fn a_topic_that_no_broker_has_at_the_moment_is_unreachable_and_not_wrong()
     let broker = connect(config.with_admin(&without_owners()).unwrap()).await.unwrap();
     let subscription = Subscription::new("c", "t").unwrap();
     for error in [broker.source(&subscription).await.err(), broker.declare(&subscription).await.err()] {
-        let error = error.expect("nobody has the topic");
+        let error = error.expect("no broker should own the topic");
         assert!(error.is_retryable() && error.to_string().contains("find owner"), "{error:?}");
     }
 }

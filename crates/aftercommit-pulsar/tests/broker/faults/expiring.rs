@@ -109,7 +109,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
     let again = one.take().await;
     assert!(kept.is_lost());
     // Token expiry has a resolution of one second.
-    assert!(SystemTime::now() + Duration::from_secs(1) >= end, "it was lost before the token's end");
+    assert!(SystemTime::now() + Duration::from_secs(1) >= end, "lost before the token expired");
     assert_eq!(number(&again), 1);
     assert_eq!(ack(again).await.unwrap(), Settled::Confirmed);
     until_up(&one.source.health()).await;
@@ -118,7 +118,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
 
     // The REST API's response to the first attempt to resubscribe.
     let clear = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
-    until("the reason to be the token", clear).await;
+    until("health to report the expired token", clear).await;
     let config = with_time(Config::new(&url).unwrap()).with_token_file(expired.path());
     let error = connect(config).await.err().unwrap();
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
@@ -134,7 +134,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
             }
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, refused).await.unwrap(), "it may be taken later");
+    assert!(tokio::time::timeout(PATIENCE, refused).await.unwrap(), "the refusal should be retryable");
 
     expired.write(&forever);
     until_up(&other.source.health()).await;

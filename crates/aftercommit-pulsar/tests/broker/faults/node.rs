@@ -95,7 +95,7 @@ async fn what_was_confirmed_survives_a_kill_and_the_rest_is_unknown() {
     join(sending, private.does(Node::kill)).await;
     private.does(Node::start_again).await;
     let count = private.count().await;
-    assert!((kept..=kept + open).contains(&count), "{kept} kept, {open} open, {count} are there");
+    assert!((kept..=kept + open).contains(&count), "{kept} confirmed, {open} unknown, {count} stored");
     send_again(&*private.publisher, &private.to(), "after").await;
     private.end().await;
 }
@@ -108,11 +108,11 @@ async fn a_node_that_stands_still_leaves_it_open_by_the_deadline_and_sends_nothi
     let (kept, open) = private.send_many(50).await;
     assert_eq!((kept, open), (0, 50));
     // After this, the client library would ping the connection and close it.
-    assert!(since.elapsed() < Duration::from_secs(30), "it took {:?}", since.elapsed());
+    assert!(since.elapsed() < Duration::from_secs(30), "took {:?}", since.elapsed());
     private.does(Node::thaw).await;
     let after = send_again(&*private.publisher, &private.to(), "after").await;
     let (count, most) = (private.count().await, private.first + 50 + after);
-    assert!((private.first + 1..=most).contains(&count), "{count} copies of {most}");
+    assert!((private.first + 1..=most).contains(&count), "{count} stored, expected at most {most}");
     private.end().await;
 }
 
@@ -141,7 +141,7 @@ async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
     sent.unwrap();
     let after = send_again(&*private.publisher, &private.to(), "after").await;
     let others = private.count().await - private.first - 2;
-    assert!((1..=after).contains(&others), "{others} others: nothing that was not sent is sent later");
+    assert!((1..=after).contains(&others), "{others} others: a failed publish was sent later");
     private.end().await;
 }
 
@@ -154,7 +154,7 @@ async fn nothing_is_made_by_using_its_name() {
     for _ in 0..2 {
         let answer = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
         assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{answer:?}");
-        assert_eq!(broker.check(&subscription).await.unwrap().len(), 3, "of each topic");
+        assert_eq!(broker.check(&subscription).await.unwrap().len(), 3, "expected one finding per topic");
         assert!(broker.source(&subscription).await.is_err());
     }
     // A topic that is deleted while a producer is open is not recreated either.

@@ -26,7 +26,7 @@ async fn round_trip(config: Config) {
 }
 
 async fn failed(config: Config, secret: &str) -> BrokerError {
-    let error = connect(config).await.err().expect("it must not connect");
+    let error = connect(config).await.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains(secret), "{shown}");
     error
@@ -40,9 +40,9 @@ fn denied(error: &BrokerError) {
 async fn servers_prove_who_they_are_and_so_do_clients() {
     let start = || started(NodeOptions { tls: true, tokens: true, ..NodeOptions::default() });
     let node = spawn_blocking(start).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
-    let token = |subject: &str| node.token(subject).expect("tokens were asked for");
-    let (plain, tls) = (node.url(), node.tls_url().expect("TLS was asked for"));
-    let files = node.certificates().expect("TLS was asked for");
+    let token = |subject: &str| node.token(subject).expect("tokens are enabled");
+    let (plain, tls) = (node.url(), node.tls_url().expect("TLS is enabled"));
+    let files = node.certificates().expect("TLS is enabled");
     let operator = token("operator");
     let insecure = || with_time(Config::new(&plain).unwrap());
     let trusting = || with_time(Config::new(&tls).unwrap()).with_authority(files.authority());
@@ -68,7 +68,7 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     let other_name =
         Config::new(&other_name).unwrap().with_authority(files.authority()).with_token(&operator);
     let other_name = failed(other_name, &operator).await;
-    assert!(matches!(other_name, BrokerError::Unreachable { .. }), "a name that is not in the certificate");
+    assert!(matches!(other_name, BrokerError::Unreachable { .. }), "a hostname mismatch should fail");
 
     permissions(&node, &plain).await;
     roles(&node, &plain).await;

@@ -45,7 +45,7 @@ impl Consumer {
     }
 
     async fn send_again(&self, message: Message, after: Duration) {
-        let outgoing = self.broker.again(&self.subscription, message, after).expect("there is a tier");
+        let outgoing = self.broker.again(&self.subscription, message, after).expect("no retry tier");
         in_time(self.publisher.publish(outgoing)).await.unwrap();
     }
 
@@ -132,13 +132,13 @@ async fn dies(is_another_there: bool) {
         None => topic.source(50).await,
     };
     let came = many(&mut source, 20).await;
-    assert!(now() - began >= LEAST, "after {} ms", now() - began);
+    assert!(now() - began >= LEAST, "redelivered after only {} ms", now() - began);
     assert_eq!(numbers(&came), (0..20).collect());
     for answer in ack_all(came).await {
         answer.unwrap();
     }
     source.close().await.unwrap();
-    assert!(all_within(&mut topic.source(50).await, SILENCE).await.is_empty(), "something came twice");
+    assert!(all_within(&mut topic.source(50).await, SILENCE).await.is_empty(), "unexpected redelivery");
 }
 
 #[tokio::test]
@@ -173,7 +173,7 @@ async fn a_retry_topic_that_is_missing_is_named_and_the_other_is_read_on() {
     let health = source.health();
     topic.operate(|operator, name| operator.delete_topic(&format!("{name}.tester.retry"))).await;
     until_down(&health).await;
-    until("the reason to be told", async || {
+    until("health to report the missing topic", async || {
         health
             .reason()
             .is_some_and(|reason| reason.contains(".tester.retry") && reason.contains("does not exist"))
@@ -182,7 +182,7 @@ async fn a_retry_topic_that_is_missing_is_named_and_the_other_is_read_on() {
     topic.publish(0..3).await;
     assert_eq!(numbers(&many(&mut source, 3).await), (0..3).collect());
     let broker = Pulsar::connect(topic.config()).await.unwrap();
-    assert!(broker.source(&topic.subscription(10)).await.is_err(), "it is not made by the way");
+    assert!(broker.source(&topic.subscription(10)).await.is_err(), "the topic was created");
     broker.declare(&topic.subscription(10)).await.unwrap();
     until_up(&health).await;
 }

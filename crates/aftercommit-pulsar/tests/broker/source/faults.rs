@@ -68,7 +68,7 @@ async fn an_ack_is_confirmed_by_the_broker_alone() {
     let mut out = many(&mut source, 2).await;
     way.proxies()[0].blackhole();
     let mut waiting = tokio::spawn(ack(out.remove(0)));
-    tokio::time::timeout(Duration::from_millis(500), &mut waiting).await.expect_err("nobody answered");
+    tokio::time::timeout(Duration::from_millis(500), &mut waiting).await.expect_err("acked early");
     way.proxies()[0].cut();
     let error = waiting.await.unwrap().unwrap_err();
     assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
@@ -137,7 +137,7 @@ async fn a_broker_that_restarts_or_dies_is_read_on() {
     until_down(&health).await;
     topic.server.does(|node| node.start_again()).await.unwrap();
     let last = many(&mut source, 8).await;
-    assert_eq!(numbers(&last).len(), 8, "one came twice in one generation");
+    assert_eq!(numbers(&last).len(), 8, "duplicate delivery within one generation");
     until_up(&health).await;
 }
 
@@ -162,7 +162,7 @@ async fn closing_is_bounded_where_nobody_answers() {
         assert!(acked.await.unwrap().is_err());
         assert!(began.elapsed() < within + Duration::from_secs(60), "{:?}", began.elapsed());
         assert!(out.iter().all(aftercommit_core::Delivery::is_lost));
-        assert!(gone || closed.is_err(), "an ack could not be told");
+        assert!(gone || closed.is_err(), "close should report the unconfirmed ack");
         if !gone {
             topic.server.does(|node| node.thaw()).await.unwrap();
         }

@@ -143,6 +143,6 @@ async fn what_waited_for_its_time_is_new_also_where_nobody_was_there_meanwhile()
     // The ten that were delivered before, but not the others that the broker had also read.
     for again in many(&mut source, 15).await {
         let expected = if number(&again) == 20 { No } else { Unknown };
-        assert!(again.redelivered == expected || expected == No && is_late, "after {} s", number(&again));
+        assert!(again.redelivered == expected || expected == No && is_late, "delay {} s", number(&again));
     }
 }

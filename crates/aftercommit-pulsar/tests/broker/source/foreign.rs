@@ -86,5 +86,5 @@ async fn health_is_down_until_a_chunked_message_is_gone() {
 
 async fn until_unreadable(health: &Signal, cause: &str) {
     let names_it = |reason: String| reason.contains(cause) && reason.contains("topics skip -s tester");
-    until("health to name the cause", async || health.reason().is_some_and(names_it)).await;
+    until("health to report the cause", async || health.reason().is_some_and(names_it)).await;
 }

@@ -54,7 +54,7 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     }
     assert_eq!(held.iter().map(number).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
     idle.extend(all_within(&mut stays.source, SILENCE).await);
-    assert!(idle.is_empty(), "both have messages of the same partition");
+    assert!(idle.is_empty(), "both consumers received from the same partition");
     for answer in ack_all(held.drain(..40).collect()).await {
         assert_eq!(answer.unwrap(), Settled::Confirmed);
     }
@@ -72,5 +72,5 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     for delivery in held {
         ack(delivery).await.unwrap_err();
     }
-    assert!(all_within(&mut stays.source, SILENCE).await.is_empty(), "something came twice");
+    assert!(all_within(&mut stays.source, SILENCE).await.is_empty(), "unexpected redelivery");
 }

@@ -36,7 +36,7 @@ async fn a_missing_topic_or_subscription_is_not_made() {
     let topic = Topic::new("missing", None).await;
     let broker = Pulsar::connect(topic.config()).await.unwrap();
     let refused = async || {
-        let error = broker.source(&topic.subscription(10)).await.err().expect("something is missing");
+        let error = broker.source(&topic.subscription(10)).await.err().expect("opening should fail");
         assert!(matches!(error, BrokerError::Topology { .. }), "{error:?}");
     };
     topic.operate(|operator, name| operator.delete_subscription(name, SUBSCRIPTION)).await;
@@ -65,9 +65,9 @@ async fn a_topic_that_is_deleted_stays_deleted_and_is_read_on_once_it_is_made_ag
     until_down(&health).await;
     assert!(ack(out.remove(0)).await.is_err());
     let is_told = async || health.reason().is_some_and(|reason| reason.contains("does not exist"));
-    until("the reason to be told", is_told).await;
+    until("health to report the missing topic", is_told).await;
     // Allow for several attempts.
-    tokio::time::timeout(Duration::from_secs(4), source.recv(1)).await.expect_err("there is nothing");
+    tokio::time::timeout(Duration::from_secs(4), source.recv(1)).await.expect_err("expected no delivery");
     assert!(!exists(&topic).await);
     topic.make(None).await;
     until_up(&health).await;
@@ -89,7 +89,7 @@ async fn a_subscription_that_is_deleted_is_not_made_again() {
     topic.operate(|operator, name| operator.delete_subscription(name, SUBSCRIPTION)).await;
     let health = source.health();
     until_down(&health).await;
-    tokio::time::timeout(Duration::from_secs(4), source.recv(1)).await.expect_err("there is nothing");
+    tokio::time::timeout(Duration::from_secs(4), source.recv(1)).await.expect_err("expected no delivery");
     assert!(topic.operate(|operator, name| operator.subscriptions(name)).await.is_empty());
     topic.operate(|operator, name| operator.create_subscription(name, SUBSCRIPTION, Start::Earliest)).await;
     until_up(&health).await;

@@ -9,8 +9,8 @@ use url::Url;
 use crate::support::{PATIENCE, config, patient};
 
 async fn refused(config: Config) -> BrokerError {
-    let answer = timeout(PATIENCE, connect(config)).await.expect("an answer in time");
-    let error = answer.err().expect("it must not connect");
+    let answer = timeout(PATIENCE, connect(config)).await.expect("connect timed out");
+    let error = answer.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
     error

@@ -54,7 +54,7 @@ async fn consuming_goes_on_after_a_cut_at_any_byte() {
             again += 1;
         }
     }
-    assert!(again < published / 2, "{again} of {published} acks were not heard");
+    assert!(again < published / 2, "{again} of {published} acks were lost");
     source.close().await.unwrap();
     nothing(&mut place.direct.source().await).await;
 }
@@ -96,12 +96,12 @@ async fn publishing_goes_on_after_a_cut_at_any_byte() {
         let patience = if confirmed.is_subset(&there) { Duration::from_secs(1) } else { PATIENCE };
         let Ok(batch) = timeout(patience, source.recv(100)).await else { break };
         for delivery in batch.unwrap() {
-            assert!(there.insert(text(&delivery)), "one publish made two copies");
+            assert!(there.insert(text(&delivery)), "one publish was stored twice");
             ack(delivery).await.unwrap();
         }
     }
     let lost: Vec<_> = confirmed.difference(&there).collect();
-    assert!(lost.is_empty(), "confirmed and not there: {lost:?}");
+    assert!(lost.is_empty(), "confirmed but missing: {lost:?}");
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn a_confirm_that_is_lost_is_unknown_and_the_message_is_there_once() {
     let lost = place.proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"\0\x3c\0\x50"));
     let answer = send(&*publisher, place.direct.destination(), Message::new("once")).await;
     assert!(matches!(answer, Err(PublishError::Unknown { .. })), "{answer:?}");
-    timeout(PATIENCE, lost.fired()).await.expect("it was the confirm that was lost");
+    timeout(PATIENCE, lost.fired()).await.expect("the proxy should drop the confirm");
     let mut source = place.direct.source().await;
     assert_eq!(text(&one(&mut source).await), "once");
     nothing(&mut source).await;
@@ -193,7 +193,7 @@ async fn a_silent_peer_is_noticed_by_its_heartbeat() {
     let since = Instant::now();
     until_down(&health).await;
     // With the default heartbeat this takes twenty seconds.
-    assert!(since.elapsed() < heartbeat * 6, "it took {:?}", since.elapsed());
+    assert!(since.elapsed() < heartbeat * 6, "took {:?}", since.elapsed());
     place.proxy.end_blackhole();
     // A connection opened in the meantime has lost bytes and would run into its timeout.
     place.proxy.cut();
@@ -233,7 +233,7 @@ async fn a_publish_without_an_answer_ends_by_its_deadline() {
     place.proxy.blackhole();
     let publishes =
         join_all((0..5).map(|_| send(&*publisher, place.direct.destination(), Message::new("x"))));
-    for answer in timeout(PATIENCE, publishes).await.expect("answers in time") {
+    for answer in timeout(PATIENCE, publishes).await.expect("publishes timed out") {
         match answer {
             Err(PublishError::Unknown { reason, .. }) => assert!(reason.contains("within 3s"), "{reason}"),
             answer => panic!("{answer:?}"),
@@ -247,6 +247,6 @@ async fn a_publish_without_an_answer_ends_by_its_deadline() {
 async fn until_sent(publisher: &dyn aftercommit_core::Publisher, place: &Proxied) {
     let deadline = Instant::now() + PATIENCE;
     while send(publisher, place.direct.destination(), Message::new("x")).await.is_err() {
-        assert!(Instant::now() < deadline, "the publisher does not come back");
+        assert!(Instant::now() < deadline, "the publisher did not recover");
     }
 }

@@ -16,7 +16,7 @@ use crate::support::{PATIENCE, ack, many, one, patient, send, text};
 
 async fn node(extra_config: &'static str) -> Arc<Node> {
     let started = spawn_blocking(move || Node::start(NodeOptions { extra_config })).await.unwrap();
-    Arc::new(started.expect("a private RabbitMQ node (install it with `cargo xtask setup`)"))
+    Arc::new(started.expect("failed to start a private RabbitMQ node; run `cargo xtask setup`"))
 }
 
 /// Runs a blocking operation on a node.
@@ -136,7 +136,7 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
                 assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
             }
         }
-        assert!(quick > 0, "the others stood still");
+        assert!(quick > 0, "no other message was delivered");
         let answer = ack(slow).await;
         assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
         until_up(&health).await;
@@ -162,13 +162,13 @@ async fn a_memory_alarm_ends_publishes_by_their_deadline_and_leaves_consumers_al
     let mut named = false;
     for _ in 0..3 {
         // The alarm does not end before the test ends it.
-        let answer = timeout(PATIENCE, place.publish(&*publisher, "3")).await.expect("an answer in time");
+        let answer = timeout(PATIENCE, place.publish(&*publisher, "3")).await.expect("timed out");
         match answer.unwrap_err() {
             PublishError::Unknown { reason, .. } => named |= reason.contains("blocks publishers"),
             error => panic!("{error:?}"),
         }
     }
-    assert!(named, "the alarm is not named");
+    assert!(named, "no error mentions the alarm");
     assert!(source.health().is_up());
     for delivery in waiting {
         ack(delivery).await.unwrap();

@@ -63,7 +63,7 @@ fn start(folder: &Folder, port: u16) -> Node {
          ssl_options.keyfile = {key}\nssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = false\n\
          ssl_cert_login_from = common_name\nauth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n"
     );
-    let node = Node::start(NodeOptions { extra_config: &config }).expect("a private RabbitMQ node");
+    let node = Node::start(NodeOptions { extra_config: &config }).expect("failed to start a private node");
     // The plugin for EXTERNAL is started by hand from the directory next to the broker's.
     let plugin = "code:add_patha(code:lib_dir(rabbit) ++ \"/../rabbitmq_auth_mechanism_ssl-\" ++ \
                   rabbit_misc:version() ++ \"/ebin\"), \
@@ -109,22 +109,22 @@ async fn servers_and_clients_are_known_by_their_certificates() {
     round_trip(trusting()).await;
     round_trip(Config::new(&format!("{url}?cacertfile={}", folder.file("ca.pem"))).unwrap()).await;
 
-    let error = connect(Config::new(&url).unwrap()).await.err().expect("an authority nobody trusts");
+    let error = connect(Config::new(&url).unwrap()).await.err().expect("an untrusted CA should be rejected");
     assert!(matches!(error, BrokerError::Unreachable { .. }), "{error:?}");
     let other_name = format!("amqps://127.0.0.1:{}", port.get());
     let error = connect(Config::new(&other_name).unwrap().with_authority(file("ca.pem"))).await;
-    let error = error.err().expect("a name that is not in the certificate");
+    let error = error.err().expect("a hostname mismatch should be rejected");
     assert!(matches!(error, BrokerError::Unreachable { .. }), "{error:?}");
 
     let certified =
         trusting().with_sasl(Sasl::External).with_client_certificate(file("client.pem"), file("client.key"));
     round_trip(certified).await;
     let error =
-        connect(trusting().with_sasl(Sasl::External)).await.err().expect("a login without a certificate");
+        connect(trusting().with_sasl(Sasl::External)).await.err().expect("login should need a certificate");
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
 
     let unreadable = connect(Config::new(&url).unwrap().with_authority(file("missing.pem"))).await;
-    let error = unreadable.err().expect("a file that is not there");
+    let error = unreadable.err().expect("a missing CA file should be an error");
     assert!(
         matches!(error, BrokerError::Config(_)) && error.to_string().contains("missing.pem"),
         "{error:?}"
