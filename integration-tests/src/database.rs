@@ -19,7 +19,7 @@ const EFFECTS: &str = "CREATE TABLE effects (message_id text COLLATE \"C\" NOT N
 /// The pools' acquire timeout. A busy server is slow to open connections.
 const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(30);
 
-/// How long an [impatient pool](Database::impatient_pool) waits for one.
+/// How long a [short-wait pool](Database::short_wait_pool) waits for one.
 pub const SHORT_WAIT: Duration = Duration::from_secs(3);
 
 /// One test's schema on a PostgreSQL server. Its name is also the application name and the search path of all sessions.
@@ -80,7 +80,7 @@ impl Database {
 
     /// A pool with a short acquire timeout.
     #[must_use]
-    pub fn impatient_pool(&self, size: u32) -> PgPool {
+    pub fn short_wait_pool(&self, size: u32) -> PgPool {
         self.pool_that_waits(size, SHORT_WAIT)
     }
 
@@ -148,7 +148,7 @@ impl Database {
     }
 
     /// The notes and times of these messages' effects.
-    pub async fn places<const N: usize>(&self, ids: [String; N]) -> String {
+    pub async fn positions<const N: usize>(&self, ids: [String; N]) -> String {
         let mut conn = self.connect().await;
         let sql = "SELECT message_id || ' from ' || coalesce(note, '') || ' at ' || at FROM effects \
             WHERE message_id = ANY ($1) ORDER BY at";
@@ -165,8 +165,8 @@ impl Database {
             let found = self.effects().await;
             let twice: Vec<_> = found.iter().filter(|(_, count)| **count != 1).collect();
             assert!(twice.is_empty(), "more than one effect: {twice:?}");
-            let strange: Vec<_> = found.keys().filter(|id| !wanted.contains_key(*id)).collect();
-            assert!(strange.is_empty(), "effects of unpublished messages: {strange:?}");
+            let unexpected: Vec<_> = found.keys().filter(|id| !wanted.contains_key(*id)).collect();
+            assert!(unexpected.is_empty(), "effects of unpublished messages: {unexpected:?}");
             let missing: Vec<_> = wanted.keys().filter(|id| !found.contains_key(*id)).take(5).collect();
             if missing.is_empty() {
                 Ok(())
@@ -193,7 +193,7 @@ impl Database {
     /// Asserts that no session stays idle in a transaction for more than a second.
     pub async fn nothing_is_idle_in_a_transaction(&self) {
         /// Each check starts a server process, which gives a merely delayed session time to proceed.
-        const LOOKS: usize = 10;
+        const CHECKS: usize = 10;
         let sessions = format!(
             "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND state LIKE 'idle in transaction%'",
             self.schema
@@ -204,9 +204,9 @@ impl Database {
         until("sessions out of their transactions", Duration::from_secs(30), || async {
             match self.number(&old).await {
                 0 => in_a_row.store(0, Ordering::Relaxed),
-                stay => {
-                    let looks = in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
-                    assert!(looks < LOOKS, "{stay} sessions are idle in a transaction");
+                idle => {
+                    let checks = in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
+                    assert!(checks < CHECKS, "{idle} sessions are idle in a transaction");
                 }
             }
             match self.number(&sessions).await {

@@ -14,10 +14,10 @@ impl Database {
         transaction.commit().await.expect("a commit");
     }
 
-    /// Waits until exactly `wanted` events match the SQL condition `so`.
-    pub async fn has_events(&self, wanted: usize, so: &str) {
-        let sql = format!("SELECT count(*) FROM outbox_events WHERE {so}");
-        until(&format!("{wanted} events with {so}"), PATIENCE, || async {
+    /// Waits until exactly `wanted` events match the SQL condition `filter`.
+    pub async fn has_events(&self, wanted: usize, filter: &str) {
+        let sql = format!("SELECT count(*) FROM outbox_events WHERE {filter}");
+        until(&format!("{wanted} events with {filter}"), PATIENCE, || async {
             let found = self.number(&sql).await;
             if usize::try_from(found) == Ok(wanted) { Ok(()) } else { Err(format!("{found} are there")) }
         })

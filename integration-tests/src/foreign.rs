@@ -41,7 +41,7 @@ impl Script {
     }
 
     /// Reads lines until one matches.
-    pub async fn says(&mut self, what: &str, limit: Duration, wanted: impl Fn(&str) -> bool) -> String {
+    pub async fn wait_for(&mut self, what: &str, limit: Duration, wanted: impl Fn(&str) -> bool) -> String {
         let reading = async {
             while let Some(line) = self.lines.next_line().await.expect("UTF-8") {
                 if wanted(&line) {
@@ -56,7 +56,7 @@ impl Script {
     }
 
     /// Reads all output and asserts that the program succeeds.
-    pub async fn ends_well(mut self, limit: Duration) -> Vec<String> {
+    pub async fn finish(mut self, limit: Duration) -> Vec<String> {
         let mut all = Vec::new();
         let reading = async {
             while let Some(line) = self.lines.next_line().await.expect("UTF-8") {

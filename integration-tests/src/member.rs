@@ -24,18 +24,18 @@ pub enum Step {
     Wait(Arc<Semaphore>),
     Fail,
     /// Fails with this text.
-    FailSaying(String),
+    FailWith(String),
     Poison,
 }
 
 /// A handler that writes one row per message. Clones share the record of calls.
 #[derive(Clone)]
-pub struct Business {
+pub struct TestHandler {
     step: Arc<dyn Fn(&str) -> Step + Send + Sync>,
     calls: Arc<Mutex<Vec<(Instant, Message)>>>,
 }
 
-impl Business {
+impl TestHandler {
     /// `step` receives the message id.
     pub fn new(step: impl Fn(&str) -> Step + Send + Sync + 'static) -> Self {
         Self { step: Arc::new(step), calls: Arc::default() }
@@ -80,7 +80,7 @@ impl Business {
 }
 
 #[async_trait]
-impl Handler<PgInbox> for Business {
+impl Handler<PgInbox> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         self.lock().push((Instant::now(), message.clone()));
         match (self.step)(&id(message)) {
@@ -88,7 +88,7 @@ impl Handler<PgInbox> for Business {
             Step::Slow(time) => tokio::time::sleep(time).await,
             Step::Wait(permits) => drop(permits.acquire_owned().await),
             Step::Fail => return Err(Failure::transient("it fails")),
-            Step::FailSaying(words) => return Err(Failure::transient(words)),
+            Step::FailWith(error) => return Err(Failure::transient(error)),
             Step::Poison => return Err(Failure::poison("it cannot be")),
         }
         let position = message.origin.position.as_deref().unwrap_or_default();
@@ -106,7 +106,7 @@ pub async fn database() -> Result<Database, BoxError> {
     Ok(Database::create(&xtask::services::postgres::url()?, "cases").await)
 }
 
-pub async fn forget(database: Database) {
+pub async fn drop_schema(database: Database) {
     database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
 }
 

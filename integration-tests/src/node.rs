@@ -27,7 +27,7 @@ impl<N> Deref for Private<N> {
 
 impl<N: Send + Sync + 'static> Private<N> {
     /// Runs a blocking operation on the server.
-    pub async fn does<T: Send + 'static>(
+    pub async fn call<T: Send + 'static>(
         &self,
         what: impl FnOnce(&N) -> xtask::Result<T> + Send + 'static,
     ) -> T {
@@ -40,7 +40,7 @@ impl Private<rabbitmq::Node> {
     /// The number of ready and unsettled messages in a queue; `None` if it cannot be read.
     pub async fn depth(&self, queue: &str) -> Option<u64> {
         let queue = queue.to_owned();
-        self.does(move |node| Ok(node.depths()?.of(&queue).ok())).await.map(rabbitmq::Depth::total)
+        self.call(move |node| Ok(node.depths()?.of(&queue).ok())).await.map(rabbitmq::Depth::total)
     }
 
     /// Waits until a queue has no ready or unsettled messages.

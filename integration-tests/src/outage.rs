@@ -29,7 +29,7 @@ pub struct Plan {
     /// The broker to consume from, on its shared server.
     pub product: Product,
     /// The minimum length of the outage. It also lasts until all checks are done.
-    pub away: Duration,
+    pub downtime: Duration,
     /// The program whose `outage-consumer` mode is the consumer process.
     pub program: PathBuf,
 }
@@ -66,15 +66,15 @@ async fn run_phases(plan: &Plan, load: &Load, server: &Server, consumer: &mut Pr
     let paused = consumer.until("consumption pauses", Status::is_paused).await;
     for phase in Phase::ALL {
         server.enter(phase).await;
-        let end = Instant::now() + plan.away / 3;
+        let end = Instant::now() + plan.downtime / 3;
         let (published, tried) = (load.published(), server.tries());
         let is_seen = || {
             let is_tried = !phase.is_watched() || server.tries() >= tried + 3;
             Instant::now() >= end && load.published() >= published + 50 && is_tried
         };
-        let patience = Instant::now() + plan.away + PATIENCE;
+        let deadline = Instant::now() + plan.downtime + PATIENCE;
         while !is_seen() {
-            assert!(Instant::now() < patience, "{phase:?}: publishing or reconnecting has stopped");
+            assert!(Instant::now() < deadline, "{phase:?}: publishing or reconnecting has stopped");
             let now = consumer.status().await;
             assert!(now.is_paused(), "{phase:?}: the consumer reports the database as available: {now:?}");
             // A lane may have been between its claim and its handler.
@@ -97,8 +97,8 @@ async fn run_phases(plan: &Plan, load: &Load, server: &Server, consumer: &mut Pr
         load.published()
     );
     // Per lane, ten attempts while the backoff grows and then at most one in 2.5 s, doubled for margin.
-    let most = LANES * (20 + took.as_secs());
-    assert!(tries <= most, "{tries} connection attempts within {took:?}; the limit is {most}");
+    let limit = LANES * (20 + took.as_secs());
+    assert!(tries <= limit, "{tries} connection attempts within {took:?}; the limit is {limit}");
     assert!(took < LONG || used < took / 10, "{used:?} of CPU time within {took:?}");
     consumer.until("it is ready again", |now| now.not_ready.is_empty()).await;
 }

@@ -123,6 +123,6 @@ pub async fn publish(
     messages: impl IntoIterator<Item = Message>,
 ) {
     let sends = messages.into_iter().map(|message| publisher.publish(Outgoing::new(to.clone(), message)));
-    let answers: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
-    answers.into_iter().for_each(|answer| drop(answer.expect("a confirmed publish")));
+    let results: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
+    results.into_iter().for_each(|result| drop(result.expect("a confirmed publish")));
 }

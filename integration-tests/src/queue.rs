@@ -72,8 +72,8 @@ impl Queue {
             let id = id.as_ref().to_owned();
             publisher.publish(Outgoing::new(self.destination(), Message::new(id.clone()).with_id(id)))
         });
-        let answers: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
-        answers.into_iter().for_each(|answer| drop(answer.expect("a confirmed publish")));
+        let results: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
+        results.into_iter().for_each(|result| drop(result.expect("a confirmed publish")));
     }
 
     async fn has(&self, queue: &str, wanted: RangeInclusive<u32>) {

@@ -8,17 +8,17 @@ use tokio::time::Instant;
 /// How long anything may take before a test fails.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Polls `ask` until it returns `Ok`. After `limit`, panics with the last error.
+/// Calls `poll` until it returns `Ok`. After `limit`, panics with the last error.
 pub async fn until<T, F: Future<Output = Result<T, String>>>(
     what: &str,
     limit: Duration,
-    mut ask: impl FnMut() -> F,
+    mut poll: impl FnMut() -> F,
 ) -> T {
     let end = Instant::now() + limit;
     let mut pacer = Pacer::start();
     loop {
-        match ask().await {
-            Ok(answer) => return answer,
+        match poll().await {
+            Ok(value) => return value,
             Err(last) => assert!(Instant::now() < end, "{what}: not within {limit:?}: {last}"),
         }
         pacer.pause().await;
@@ -26,6 +26,6 @@ pub async fn until<T, F: Future<Output = Result<T, String>>>(
 }
 
 /// Like [`until`], for a boolean condition.
-pub async fn until_true(what: &str, limit: Duration, mut ask: impl FnMut() -> bool) {
-    until(what, limit, || std::future::ready(if ask() { Ok(()) } else { Err("no".to_owned()) })).await;
+pub async fn until_true(what: &str, limit: Duration, mut poll: impl FnMut() -> bool) {
+    until(what, limit, || std::future::ready(if poll() { Ok(()) } else { Err("no".to_owned()) })).await;
 }

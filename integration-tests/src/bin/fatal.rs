@@ -26,7 +26,7 @@ async fn main() {
         panic!("fatal BROKER-URL SOURCE POSTGRES-URL SCHEMA");
     };
     let broker = products::connect(url).await.unwrap();
-    let consumer = Consumer::new(Database::existing(postgres, schema).inbox(), Business)
+    let consumer = Consumer::new(Database::existing(postgres, schema).inbox(), TestHandler)
         .ids(IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() })
         .lanes(4)
         .max_batch(5)
@@ -39,10 +39,10 @@ async fn main() {
     panic!("the consumer ended: {:?}", running.ended().await);
 }
 
-struct Business;
+struct TestHandler;
 
 #[async_trait]
-impl Handler<PgInbox> for Business {
+impl Handler<PgInbox> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let id = String::from_utf8_lossy(message.body.as_deref().unwrap_or_default()).into_owned();
         effect(db, &id, "").await?;

@@ -33,8 +33,8 @@ fn at(step: &str, fault: Fault) -> Script {
 #[tokio::main]
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (places, end) = arguments.split_at(arguments.len().min(3));
-    let [postgres, schema, broker] = places else { panic!("mortal POSTGRES-URL SCHEMA BROKER-URL …") };
+    let (targets, end) = arguments.split_at(arguments.len().min(3));
+    let [postgres, schema, broker] = targets else { panic!("mortal POSTGRES-URL SCHEMA BROKER-URL …") };
     let is_killed = end.first().is_some_and(|end| end == "killed");
     let script = match end {
         [] => Script::record(),

@@ -89,15 +89,15 @@ async fn soaks(args: &Args, program: &Path) -> ExitCode {
         let faults = Duration::from_secs_f64(minutes * 60.0);
         let plan = Plan { product, faults, messages, seed, program: program.to_owned() };
         // A violated guarantee is a panic, which the task catches.
-        let (again, soak) = if args.services {
-            (services::again(&plan), tokio::spawn(services::run(plan)))
+        let (replay_cmd, soak) = if args.services {
+            (services::replay_cmd(&plan), tokio::spawn(services::run(plan)))
         } else {
             let name = product.name();
             let options = format!("--product {name} --minutes {minutes} --messages {messages} --seed {seed}");
             (format!("cargo xtask soak {options}"), tokio::spawn(soak::run(plan)))
         };
         if soak.await.is_err() {
-            eprintln!("soak: FAILED; to repeat these faults, run: {again}");
+            eprintln!("soak: FAILED; to repeat these faults, run: {replay_cmd}");
             return ExitCode::FAILURE;
         }
     }
@@ -108,7 +108,7 @@ async fn soaks(args: &Args, program: &Path) -> ExitCode {
 async fn outages(args: &Args, program: &Path) -> ExitCode {
     let products = args.select(&products::ALL, products::Product::name);
     let of_database = products.iter().map(|product| {
-        let plan = outage::Plan { product: *product, away: OUTAGE, program: program.to_owned() };
+        let plan = outage::Plan { product: *product, downtime: OUTAGE, program: program.to_owned() };
         (format!("database outage on {}", product.name()), tokio::spawn(outage::run(plan)))
     });
     let with_services =

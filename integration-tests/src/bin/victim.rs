@@ -45,7 +45,7 @@ async fn main() {
     let config = config.and_then(|config| config.with_publish_deadline(PATIENCE)).expect("a RabbitMQ URL");
     let broker = aftercommit_rabbitmq::connect(config).await.unwrap();
     let store = FaultyStore::new(Database::existing(postgres, schema).inbox(), script.clone());
-    let running = Consumer::new(store, FaultyHandler::new(Business, script.clone()))
+    let running = Consumer::new(store, FaultyHandler::new(TestHandler, script.clone()))
         .max_batch(2)
         .start(
             Arc::new(FaultyBroker::new(broker, script.clone())),
@@ -62,10 +62,10 @@ async fn main() {
     std::future::pending::<()>().await;
 }
 
-struct Business;
+struct TestHandler;
 
 #[async_trait]
-impl Handler<FaultyStore<PgInbox>> for Business {
+impl Handler<FaultyStore<PgInbox>> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
         effect(db, &id, "").await?;

@@ -28,9 +28,9 @@ impl Books for PostgresBooks {
         let server = PgConnectOptions::from_str(&xtask::services::postgres::url()?)
             .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
         let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
-        let place = format!("{}:{}", server.get_host(), server.get_port());
+        let address = format!("{}:{}", server.get_host(), server.get_port());
         let mut db = server.connect().await.map_err(|error| {
-            format!("PostgreSQL at {place} cannot be reached ({error}): run `cargo xtask services up`")
+            format!("PostgreSQL at {address} cannot be reached ({error}): run `cargo xtask services up`")
         })?;
         let sql = format!(
             "CREATE SCHEMA {schema}; CREATE TABLE {schema}.effects \

@@ -65,14 +65,14 @@ pub async fn main(args: &[String]) -> ExitCode {
     let running = consumer.start(broker, subscription(name)).await.expect("a consumer");
 
     let health = running.health();
-    let asked = async {
+    let serving = async {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(_)) = lines.next_line().await {
             let status = status(&counted, name, &begun, &health);
             println!("{}", serde_json::to_string(&status).expect("plain JSON"));
         }
     };
-    match running.until(asked).await {
+    match running.until(serving).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("ended: {}", chain(&error));

@@ -16,8 +16,8 @@ const EVERY: Duration = Duration::from_millis(200);
 
 pub(super) struct Process {
     child: Child,
-    asks: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    requests: ChildStdin,
+    responses: Lines<BufReader<ChildStdout>>,
 }
 
 impl Process {
@@ -30,27 +30,27 @@ impl Process {
             .kill_on_drop(true)
             .spawn()
             .expect("the consumer's program");
-        let (asks, answers) = child.stdin.take().zip(child.stdout.take()).expect("they are piped");
-        Self { child, asks, answers: BufReader::new(answers).lines() }
+        let (requests, responses) = child.stdin.take().zip(child.stdout.take()).expect("they are piped");
+        Self { child, requests, responses: BufReader::new(responses).lines() }
     }
 
     /// Waits briefly and requests the status. Asserts that the consumer is alive and that no message has failed.
     pub(super) async fn status(&mut self) -> Status {
         sleep(EVERY).await;
-        self.asks.write_all(b"\n").await.expect("the consumer has not ended");
-        let answer = timeout(PATIENCE, self.answers.next_line()).await.expect("an answer");
-        let answer = answer.expect("a pipe").expect("the consumer has not ended");
-        let status: Status = serde_json::from_str(&answer).expect("a status");
+        self.requests.write_all(b"\n").await.expect("the consumer has not ended");
+        let response = timeout(PATIENCE, self.responses.next_line()).await.expect("an answer");
+        let response = response.expect("a pipe").expect("the consumer has not ended");
+        let status: Status = serde_json::from_str(&response).expect("a status");
         assert!(status.alive, "the consumer is not alive: {status:?}");
         assert!(status.failed == 0, "messages fail: {status:?}");
         status
     }
 
-    pub(super) async fn until(&mut self, what: &str, is_so: impl Fn(&Status) -> bool) -> Status {
+    pub(super) async fn until(&mut self, what: &str, is_met: impl Fn(&Status) -> bool) -> Status {
         let end = Instant::now() + PATIENCE;
         loop {
             let status = self.status().await;
-            if is_so(&status) {
+            if is_met(&status) {
                 return status;
             }
             assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}: {status:?}");
@@ -59,10 +59,10 @@ impl Process {
 
     /// Closes its input and asserts that it exits successfully.
     pub(super) async fn stop(self) {
-        let Self { mut child, asks, answers } = self;
-        drop(asks);
+        let Self { mut child, requests, responses } = self;
+        drop(requests);
         let status = timeout(PATIENCE, child.wait()).await.expect("it stops").expect("a child of ours");
         assert!(status.success(), "{status}");
-        drop(answers);
+        drop(responses);
     }
 }

@@ -55,7 +55,7 @@ impl Server {
     }
 
     pub(super) async fn kill(&self) {
-        self.node.does(|node| node.kill()).await;
+        self.node.call(|node| node.kill()).await;
     }
 
     pub(super) async fn enter(&self, phase: Phase) {
@@ -63,7 +63,7 @@ impl Server {
             Phase::Dropped => {}
             Phase::Refused => self.proxy.refuse(),
             Phase::Denied => {
-                self.node.does(|node| node.start_again()).await;
+                self.node.call(|node| node.start_again()).await;
                 self.takes_connections(false).await;
                 self.proxy.accept().expect("the port is still ours");
             }

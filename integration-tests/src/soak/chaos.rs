@@ -30,7 +30,7 @@ pub(super) enum Fault {
     CutBroker,
     CutPostgres,
     EndBackends,
-    Silence,
+    Stall,
     StopPostgres(Shutdown),
     KillPostgres,
     StopBroker,
@@ -47,7 +47,7 @@ const KINDS: usize = 13;
 
 /// How long an [`Outage`](Fault::Outage) takes.
 const OUTAGE: Duration = Duration::from_secs(60);
-/// How long a [`LongFreeze`](Fault::Standstill) takes.
+/// How long a [`LongFreeze`](Fault::LongFreeze) takes.
 pub(super) const LONG_FREEZE: Duration = Duration::from_secs(15);
 /// The interval between progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
@@ -66,7 +66,7 @@ impl Fault {
             Self::CutBroker => (3, "cut from the broker"),
             Self::CutPostgres => (4, "cut from PostgreSQL"),
             Self::EndBackends => (5, "ended backends"),
-            Self::Silence => (6, "network stalls"),
+            Self::Stall => (6, "network stalls"),
             Self::StopPostgres(_) | Self::KillPostgres => (7, "PostgreSQL restarts"),
             Self::StopBroker | Self::KillBroker => (8, "broker restarts"),
             Self::Unload => (9, "unloaded topics"),
@@ -146,7 +146,7 @@ impl Chaos {
                 deck.shuffle(&mut rng);
             }
             let fault = deck.pop().expect("it was filled");
-            self.does(fault, &mut rng).await;
+            self.apply(fault, &mut rng).await;
             self.done[fault.kind().0].fetch_add(1, Ordering::SeqCst);
             self.fleet.check_running().await;
         }
@@ -161,11 +161,11 @@ impl Chaos {
         self.stop.run_until_cancelled(sleep(Duration::from_millis(milliseconds))).await.is_some()
     }
 
-    async fn does(&self, fault: Fault, rng: &mut StdRng) {
+    async fn apply(&self, fault: Fault, rng: &mut StdRng) {
         // Drawn for every fault, so that the same seed means the same times.
         let number = rng.random_range(0..self.fleet.len());
         let frozen = Duration::from_millis(rng.random_range(self.schedule.frozen.clone()));
-        let away = Duration::from_millis(rng.random_range(0..3000));
+        let downtime = Duration::from_millis(rng.random_range(0..3000));
         let (broker, postgres) = (&self.servers.broker, &self.servers.postgres);
         match fault {
             Fault::Kill => self.fleet.kill(number).await,
@@ -175,9 +175,9 @@ impl Chaos {
             Fault::CutBroker => broker.proxies().iter().for_each(|proxy| proxy.cut()),
             Fault::CutPostgres => self.servers.postgres_proxy.cut(),
             Fault::EndBackends => self.end_backends().await,
-            Fault::Silence => self.silence(frozen / 2).await,
-            Fault::StopPostgres(how) => postgres.does(move |node| node.stop(how)).await,
-            Fault::KillPostgres => postgres.does(|node| node.kill()).await,
+            Fault::Stall => self.stall(frozen / 2).await,
+            Fault::StopPostgres(how) => postgres.call(move |node| node.stop(how)).await,
+            Fault::KillPostgres => postgres.call(|node| node.kill()).await,
             Fault::StopBroker | Fault::Outage => broker.stop().await,
             Fault::KillBroker => broker.kill().await,
             Fault::Unload => broker.unload().await,
@@ -185,11 +185,11 @@ impl Chaos {
         }
         match fault {
             Fault::StopPostgres(_) | Fault::KillPostgres => {
-                sleep(away).await;
-                postgres.does(|node| node.start_again()).await;
+                sleep(downtime).await;
+                postgres.call(|node| node.start_again()).await;
             }
             Fault::StopBroker | Fault::KillBroker => {
-                sleep(away).await;
+                sleep(downtime).await;
                 broker.start_again().await;
             }
             Fault::Outage => {
@@ -207,7 +207,7 @@ impl Chaos {
         let _ = tokio::task::spawn_blocking(move || node.sql(END_BACKENDS)).await;
     }
 
-    async fn silence(&self, time: Duration) {
+    async fn stall(&self, time: Duration) {
         let mut proxies = self.servers.broker.proxies();
         proxies.push(&self.servers.postgres_proxy);
         proxies.iter().for_each(|proxy| proxy.blackhole());

@@ -43,7 +43,7 @@ pub(super) async fn start(
 /// An inbox with a short idle timeout, so that frozen processes soon lose their claims.
 pub(super) fn inbox(db: &Database) -> Result<PgInbox, ConfigError> {
     let options = db.options().idle_in_transaction_timeout(Duration::from_secs(2))?;
-    Ok(PgInbox::with_options(db.impatient_pool(5), options))
+    Ok(PgInbox::with_options(db.short_wait_pool(5), options))
 }
 
 fn handler() -> impl Handler<PgInbox> {

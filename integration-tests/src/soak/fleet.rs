@@ -119,13 +119,13 @@ impl Fleet {
         }
     }
 
-    /// Where the processes' logs are, until [`forget_logs`](Self::forget_logs).
+    /// Where the processes' logs are, until [`remove_logs`](Self::remove_logs).
     pub(super) fn logs(&self) -> &Path {
         &self.logs
     }
 
     /// Removes the logs after a successful run.
-    pub(super) fn forget_logs(&self) {
+    pub(super) fn remove_logs(&self) {
         // A failure only leaves a few temporary files.
         let _ = std::fs::remove_dir_all(&self.logs);
     }

@@ -11,7 +11,7 @@ pub(super) enum Finding {
     /// It has more than one effect.
     Doubled(usize),
     /// It has an effect, but was never published or should be a dead letter.
-    Strange(usize),
+    Unexpected(usize),
     /// Two messages of one ordered sequence were applied out of order.
     Swapped { line: String, first: usize, then: usize },
     /// A message below the committed offset has no effect.
@@ -19,7 +19,7 @@ pub(super) enum Finding {
     /// A committed offset decreased.
     WentBack { partition: i32, from: i64, to: i64 },
     /// Its position was never reported or never checked.
-    Unjudged(usize),
+    Unchecked(usize),
 }
 
 impl fmt::Display for Finding {
@@ -27,7 +27,7 @@ impl fmt::Display for Finding {
         match self {
             Self::Lost(number) => write!(f, "message {number} is lost"),
             Self::Doubled(number) => write!(f, "message {number} has several effects"),
-            Self::Strange(number) => write!(f, "message {number} has an effect and should have none"),
+            Self::Unexpected(number) => write!(f, "message {number} has an effect and should have none"),
             Self::Swapped { line, first, then } => {
                 write!(f, "of {line} message {first} has its effect before message {then}")
             }
@@ -39,7 +39,7 @@ impl fmt::Display for Finding {
             Self::WentBack { partition, from, to } => {
                 write!(f, "the committed offset of partition {partition} went from {from} back to {to}")
             }
-            Self::Unjudged(number) => write!(f, "the position of message {number} is unknown"),
+            Self::Unchecked(number) => write!(f, "the position of message {number} is unknown"),
         }
     }
 }
@@ -59,9 +59,9 @@ pub(super) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> 
     let lost =
         wanted.iter().filter(|number| !found.contains_key(number)).map(|number| Finding::Lost(*number));
     let doubled = found.iter().filter(|(_, count)| **count > 1).map(|(number, _)| Finding::Doubled(*number));
-    let strange =
-        found.keys().filter(|number| !wanted.contains(number)).map(|number| Finding::Strange(*number));
-    lost.chain(doubled).chain(strange).collect()
+    let extra =
+        found.keys().filter(|number| !wanted.contains(number)).map(|number| Finding::Unexpected(*number));
+    lost.chain(doubled).chain(extra).collect()
 }
 
 /// Checks that the messages of each sequence are in ascending order.
@@ -81,7 +81,7 @@ pub(super) fn in_order(effects: impl IntoIterator<Item = (usize, String)>) -> Ve
 mod tests {
     use super::*;
 
-    fn judged(effects: &[usize]) -> Vec<Finding> {
+    fn check(effects: &[usize]) -> Vec<Finding> {
         let mut findings = once(&(0..6).collect(), effects);
         findings.extend(in_order(effects.iter().map(|number| (*number, format!("key {}", number % 2)))));
         findings
@@ -89,31 +89,31 @@ mod tests {
 
     #[test]
     fn keys_may_overtake_each_other() {
-        assert_eq!(judged(&[0, 1, 2, 3, 4, 5]), []);
-        assert_eq!(judged(&[1, 3, 0, 5, 2, 4]), []);
+        assert_eq!(check(&[0, 1, 2, 3, 4, 5]), []);
+        assert_eq!(check(&[1, 3, 0, 5, 2, 4]), []);
     }
 
     #[test]
     fn a_lost_one_is_found() {
-        assert_eq!(judged(&[0, 1, 2, 4, 5]), [Finding::Lost(3)]);
+        assert_eq!(check(&[0, 1, 2, 4, 5]), [Finding::Lost(3)]);
     }
 
     #[test]
     fn a_doubled_one_is_found() {
         let again = Finding::Swapped { line: "key 0".to_owned(), first: 4, then: 2 };
-        assert_eq!(judged(&[0, 1, 2, 3, 4, 2, 5]), [Finding::Doubled(2), again]);
+        assert_eq!(check(&[0, 1, 2, 3, 4, 2, 5]), [Finding::Doubled(2), again]);
     }
 
     #[test]
     fn a_swapped_one_is_found() {
         assert_eq!(
-            judged(&[0, 1, 4, 3, 2, 5]),
+            check(&[0, 1, 4, 3, 2, 5]),
             [Finding::Swapped { line: "key 0".to_owned(), first: 4, then: 2 }]
         );
     }
 
     #[test]
     fn one_that_nobody_sent_is_found() {
-        assert_eq!(judged(&[0, 1, 2, 3, 4, 5, 6]), [Finding::Strange(6)]);
+        assert_eq!(check(&[0, 1, 2, 3, 4, 5, 6]), [Finding::Unexpected(6)]);
     }
 }

@@ -58,7 +58,7 @@ const SMALL: [Fault; 12] = [
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
-    Fault::Silence,
+    Fault::Stall,
 ];
 const LARGE: [Fault; 4] =
     [Fault::StopBroker, Fault::KillBroker, Fault::StopPostgres(Shutdown::Immediate), Fault::KillPostgres];
@@ -94,9 +94,9 @@ impl Kafka {
     /// it.
     async fn commits(&self, partition: i32, from: i64) -> String {
         let bootstrap = self.server.node.bootstrap();
-        let asking = move || commits::read(&bootstrap, GROUP, TOPIC, partition);
-        match tokio::task::spawn_blocking(asking).await.expect("it does not panic") {
-            Ok(records) => commits::story(&records, from),
+        let query = move || commits::read(&bootstrap, GROUP, TOPIC, partition);
+        match tokio::task::spawn_blocking(query).await.expect("it does not panic") {
+            Ok(records) => commits::summary(&records, from),
             Err(error) => error,
         }
     }

@@ -69,7 +69,7 @@ const SMALL: [Fault; 13] = [
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
-    Fault::Silence,
+    Fault::Stall,
     Fault::Unload,
 ];
 /// Short soaks use only the first [`SHORT`].
@@ -184,7 +184,7 @@ impl Subject for Pulsar {
                 findings.push(finding);
             }
         }
-        findings.extend(self.reported.lacks(published).into_iter().map(Finding::Unjudged));
+        findings.extend(self.reported.lacks(published).into_iter().map(Finding::Unchecked));
         findings
     }
 }
@@ -195,5 +195,5 @@ async fn explained_by_delivery_order(db: &Database, arrivals: &Arrivals, finding
     let (later, earlier) = (db.note(&load::id(*first)).await, db.note(&load::id(*then)).await);
     let (process, later) = later.split_once(' ').expect("who had it and where it lay");
     let process = process.parse().expect("the id of a process");
-    arrivals.overtook(process, later, verdict::place(&earlier))
+    arrivals.overtook(process, later, verdict::position_of(&earlier))
 }

@@ -42,7 +42,7 @@ const SMALL: [Fault; 10] = [
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
-    Fault::Silence,
+    Fault::Stall,
 ];
 const LARGE: [Fault; 5] = [
     Fault::StopPostgres(Shutdown::Fast),

@@ -58,9 +58,9 @@ pub(super) async fn query_one<T>(db: &Database, sql: &str) -> Option<T>
 where
     T: for<'r> FromRow<'r, PgRow> + Send + Unpin,
 {
-    let asking = async {
+    let query = async {
         let mut conn = PgConnection::connect_with(&db.outside()).await?;
         sqlx::query_as(AssertSqlSafe(sql.to_owned())).fetch_one(&mut conn).await
     };
-    timeout(Duration::from_secs(10), asking).await.ok()?.ok()
+    timeout(Duration::from_secs(10), query).await.ok()?.ok()
 }

@@ -52,7 +52,7 @@ const SMALL: [Fault; 11] = [
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
-    Fault::Silence,
+    Fault::Stall,
 ];
 /// Short soaks use only the first [`SHORT`].
 const LARGE: [Fault; 5] = [
@@ -73,7 +73,7 @@ fn schedule(is_long: bool) -> FaultSchedule {
 /// Runs the soak, and panics if a guarantee is violated.
 pub async fn run(plan: Plan) {
     println!("soak: two services over {}, faults for {:?}", plan.product.name(), plan.faults);
-    println!("soak: to repeat these faults, run: {}", again(&plan));
+    println!("soak: to repeat these faults, run: {}", replay_cmd(&plan));
     let shop = Arc::new(Shop::open(&plan).await);
     let fleet = Arc::new(Fleet::start(&plan.program, shop.roles()));
     shop.is_busy(&fleet, 1).await;
@@ -92,7 +92,7 @@ pub async fn run(plan: Plan) {
 
 /// The command that repeats this plan.
 #[must_use]
-pub fn again(plan: &Plan) -> String {
+pub fn replay_cmd(plan: &Plan) -> String {
     let (product, minutes) = (plan.product.name(), plan.faults.as_secs_f64() / 60.0);
     let (orders, seed) = (plan.messages, plan.seed);
     format!(

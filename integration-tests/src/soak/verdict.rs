@@ -37,10 +37,10 @@ pub(super) async fn check(world: &World, fleet: &Fleet, load: &Load) {
     let wanted: BTreeSet<_> = load.ids(true).collect();
     for (name, parked) in world.subject.letters().await {
         let missing: Vec<_> = wanted.difference(&parked).take(5).collect();
-        let strange: Vec<_> = parked.difference(&wanted).take(5).collect();
+        let extra: Vec<_> = parked.difference(&wanted).take(5).collect();
         assert!(
-            missing.is_empty() && strange.is_empty(),
-            "{name}: missing dead letters {missing:?}, unexpected {strange:?}"
+            missing.is_empty() && extra.is_empty(),
+            "{name}: missing dead letters {missing:?}, unexpected {extra:?}"
         );
     }
     let findings = world.subject.findings(&world.db, load.published(), fleet.logs()).await;
@@ -48,14 +48,14 @@ pub(super) async fn check(world: &World, fleet: &Fleet, load: &Load) {
         if let Finding::Swapped { first, then, .. } = finding {
             println!(
                 "soak: {finding}: {}",
-                world.db.places([first, then].map(|number| load::id(*number))).await
+                world.db.positions([first, then].map(|number| load::id(*number))).await
             );
         }
     }
     assert!(findings.is_empty(), "guarantee violated: {}", history::listed(&findings));
     let (published, applied, parked) = (load.published(), applied.len(), wanted.len());
     assert_eq!(published, applied + parked);
-    fleet.forget_logs();
+    fleet.remove_logs();
     println!("soak: {published} published = {applied} applied once + {parked} dead-lettered");
 }
 
@@ -75,18 +75,18 @@ pub(super) async fn in_lines(
     let sql = "SELECT message_id, coalesce(note, '') FROM effects ORDER BY number";
     let rows: Vec<(String, String)> = sqlx::query_as(sql).fetch_all(&mut conn).await.expect("effects");
     let rows: Vec<_> =
-        rows.iter().map(|(id, note)| (load::number(id).expect("an id of ours"), place(note))).collect();
+        rows.iter().map(|(id, note)| (load::number(id).expect("an id of ours"), position_of(note))).collect();
     let effects: Vec<_> = rows.iter().map(|(number, _)| *number).collect();
     let wanted = (0..published).filter(|number| !load::kind(*number).is_parked()).collect();
     let mut findings = history::once(&wanted, &effects);
-    let lines = rows.iter().map(|(number, place)| (*number, line(&load::key(*number), place)));
+    let lines = rows.iter().map(|(number, position)| (*number, line(&load::key(*number), position)));
     findings.extend(history::in_order(lines));
     findings
 }
 
 /// The position in an effect's note.
-pub(super) fn place(note: &str) -> &str {
-    note.split_once(' ').map_or(note, |(_, place)| place)
+pub(super) fn position_of(note: &str) -> &str {
+    note.split_once(' ').map_or(note, |(_, position)| position)
 }
 
 /// Waits until `wanted` messages are applied, and panics if progress stops.
@@ -95,13 +95,13 @@ pub(super) async fn drains<F: Future<Output = Option<usize>>>(
     wanted: usize,
     applied: impl Fn() -> F,
 ) {
-    let (mut most, mut since) = (0, Instant::now());
-    while most < wanted {
+    let (mut highest, mut since) = (0, Instant::now());
+    while highest < wanted {
         let found = applied().await.unwrap_or(0);
-        if found > most {
-            (most, since) = (found, Instant::now());
+        if found > highest {
+            (highest, since) = (found, Instant::now());
         }
-        assert!(since.elapsed() < PATIENCE, "no progress: {most} of {wanted} applied");
+        assert!(since.elapsed() < PATIENCE, "no progress: {highest} of {wanted} applied");
         fleet.check_running().await;
         sleep(Duration::from_millis(200)).await;
     }

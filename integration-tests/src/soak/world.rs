@@ -34,8 +34,8 @@ impl World {
         let (url, schema) = (database.url(), database.schema());
         let members = self.subject.members().into_iter().enumerate();
         let role = |(number, member): (usize, Member)| {
-            let told = ["consumer", &url, schema, &member.url, CONSUMER, &member.source];
-            Role { name: format!("consumer-{number}"), command: told.map(str::to_owned).to_vec() }
+            let args = ["consumer", &url, schema, &member.url, CONSUMER, &member.source];
+            Role { name: format!("consumer-{number}"), command: args.map(str::to_owned).to_vec() }
         };
         members.map(role).collect()
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use aftercommit_conformance::faults::{Fault, Point, Script, Seam, Side};
 
-use life::{End, live};
+use life::{End, exec};
 use world::World;
 
 const SEAMS: [Seam; 10] = [
@@ -58,7 +58,7 @@ fn lost_answer_at_every_point_many_messages_per_transaction() {
 fn everywhere(fault: Fault, batch: usize) {
     let clean = Script::record();
     let world = World::new();
-    assert_eq!(live(&world, &clean, batch), End::Drained, "the clean run");
+    assert_eq!(exec(&world, &clean, batch), End::Drained, "the clean run");
     world.check("the clean run");
     let points = clean.trace().len();
     let mut reached: BTreeMap<(Seam, Side), usize> = BTreeMap::new();
@@ -94,11 +94,11 @@ fn twice(
     hit: impl Fn(&Script) -> Option<Point>,
 ) -> Option<Point> {
     let world = World::new();
-    let end = live(&world, script, batch);
+    let end = exec(&world, script, batch);
     let hit = hit(script);
-    let place = format!("{fault:?} at {hit:?} ({end:?})");
-    assert_eq!(end == End::Crashed, fault == Fault::Crash && hit.is_some(), "{place}");
-    assert_eq!(live(&world, &Script::record(), batch), End::Drained, "the second life after {place}");
-    world.check(&place);
+    let context = format!("{fault:?} at {hit:?} ({end:?})");
+    assert_eq!(end == End::Crashed, fault == Fault::Crash && hit.is_some(), "{context}");
+    assert_eq!(exec(&world, &Script::record(), batch), End::Drained, "the second life after {context}");
+    world.check(&context);
     hit
 }

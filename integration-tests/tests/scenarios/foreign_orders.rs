@@ -48,10 +48,10 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
     let all = ["types", "extreme", "not-utf8", "attempt"].map(|name| ["--category", name]).concat();
     let frames = Script::start("raw_amqp.py", &[&to[..], &["--manifest", &raw], &all].concat());
     restart(&node, &running.health(), true).await;
-    publisher.ends_well(LONG).await;
-    frames.ends_well(LONG).await;
+    publisher.finish(LONG).await;
+    frames.finish(LONG).await;
     let odd = publish(&["--manifest", &again, "--count", "200"]);
-    odd.ends_well(LONG).await;
+    odd.finish(LONG).await;
 
     let wanted = Manifest::read(&orders).and(&Manifest::read(&raw));
     wanted.save(file("all.json"));
@@ -78,7 +78,7 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
     let about = ["--manifest", &file("all.json"), "--origin", ORDERS, "--consumer", CONSUMER];
     let letters =
         Script::start("check_letters.py", &[&["--url", &url, "--queue", &dead][..], &about].concat());
-    println!("{:?}, {} duplicates", letters.ends_well(LONG).await, outcome("duplicate"));
+    println!("{:?}, {} duplicates", letters.finish(LONG).await, outcome("duplicate"));
 }
 
 async fn confirmed(publisher: &mut Script, count: u32) {
@@ -86,16 +86,16 @@ async fn confirmed(publisher: &mut Script, count: u32) {
         let words = line.split_whitespace().find_map(|word| word.strip_prefix("confirmed="));
         words.and_then(|number| number.parse::<u32>().ok()).is_some_and(|number| number >= count)
     };
-    publisher.says(&format!("{count} are confirmed"), LONG, reached).await;
+    publisher.wait_for(&format!("{count} are confirmed"), LONG, reached).await;
 }
 
 /// Restarts the broker and asserts that readiness follows the outage.
 async fn restart(node: &Private<Node>, health: &Health, kill: bool) {
     until_true("the consumer is ready", PATIENCE, || health.is_ready()).await;
-    node.does(move |node| if kill { node.kill() } else { node.stop() }).await;
-    let says = || health.not_ready().iter().any(|complaint| complaint.part.contains("source"));
-    until_true("the consumer is not ready", PATIENCE, says).await;
+    node.call(move |node| if kill { node.kill() } else { node.stop() }).await;
+    let is_down = || health.not_ready().iter().any(|complaint| complaint.part.contains("source"));
+    until_true("the consumer is not ready", PATIENCE, is_down).await;
     assert!(health.is_alive(), "an outage heals by itself");
-    node.does(|node| node.start_again()).await;
+    node.call(|node| node.start_again()).await;
     until_true("the consumer is ready again", PATIENCE, || health.is_ready()).await;
 }

@@ -20,7 +20,7 @@ use aftercommit_integration_tests::books::PostgresBooks;
 use futures_util::future::BoxFuture;
 
 use crate::fixtures::{kafka, pulsar};
-use life::{End, live};
+use life::{End, exec};
 use world::World;
 
 type Done = Result<(), BoxError>;
@@ -100,18 +100,18 @@ fn trial<B: Books>(
 async fn twice<B: Books>(
     world: &World<B>,
     script: &Script,
-    place: (Seam, Side),
+    target: (Seam, Side),
     fault: Fault,
     batch: usize,
 ) -> Done {
-    let end = live(world, script, batch).await?;
+    let end = exec(world, script, batch).await?;
     if fault == Fault::Crash && end != End::Crashed {
         return Err(format!("it did not crash: {end:?}").into());
     }
-    if !script.trace().iter().any(|point| (point.seam, point.side) == place) {
+    if !script.trace().iter().any(|point| (point.seam, point.side) == target) {
         return Err("the run never came to this point".into());
     }
-    let second = live(world, &Script::record(), batch).await?;
+    let second = exec(world, &Script::record(), batch).await?;
     if second != End::Drained {
         return Err(format!("after {end:?} the second life ended with {second:?}").into());
     }

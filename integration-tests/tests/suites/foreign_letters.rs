@@ -56,13 +56,13 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     }
     broker.declare(&subscription).await?;
     let database = Database::create(&xtask::services::postgres::url()?, "letters").await;
-    let is_mended = Arc::new(AtomicBool::new(false));
-    let consumer = Consumer::new(database.inbox(), Billing { is_mended: Arc::clone(&is_mended) });
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let consumer = Consumer::new(database.inbox(), Billing { is_fixed: Arc::clone(&is_fixed) });
     let running = consumer.start(Arc::clone(&broker), subscription.clone()).await?;
     let outcome = |outcome| counted.of(&operator.consumer, metric::MESSAGES, outcome);
 
     let sent = operator.publish("waits").await;
-    let waiting = operator.look(&operator.tier()).await;
+    let waiting = operator.peek(&operator.tier()).await;
     waiting.is(&sent, &Failed { id: "waits", class: "transient", error: "the bank is away", attempts: 1 });
 
     let sent = operator.publish("fails").await;
@@ -72,7 +72,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     first.is(&sent, &failed);
     // Like a replay, the manual move resets its attempts.
     parked(&database, || outcome("parked") == 2).await;
-    is_mended.store(true, Ordering::SeqCst);
+    is_fixed.store(true, Ordering::SeqCst);
     let second = operator.move_back(&name, "keep").await;
     second.is(&sent, &failed);
     assert!(second.first_failed_at() > first.last_failed_at(), "{second:?} after {first:?}");
@@ -89,11 +89,11 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     let mut letters = broker.dead_letters(&subscription.with_prefetch(10)?).await?;
     let left = timeout(PATIENCE, letters.recv(1)).await??;
     let failed_at = |letter: Delivery| {
-        let said = letter.message.headers.get(header::FIRST_FAILED_AT);
-        said.and_then(HeaderValue::as_str).map(str::to_owned)
+        let value = letter.message.headers.get(header::FIRST_FAILED_AT);
+        value.and_then(HeaderValue::as_str).map(str::to_owned)
     };
     let left: Vec<_> = left.into_iter().map(failed_at).collect();
-    assert_eq!(left, [Some(second.says("first-failed-at").to_owned())]);
+    assert_eq!(left, [Some(second.header("first-failed-at").to_owned())]);
     letters.close().await?;
     Ok(())
 }
@@ -111,7 +111,7 @@ async fn parked(database: &Database, is_parked: impl Fn() -> bool) {
 }
 
 struct Billing {
-    is_mended: Arc<AtomicBool>,
+    is_fixed: Arc<AtomicBool>,
 }
 
 #[async_trait]
@@ -121,7 +121,7 @@ impl Handler<PgInbox> for Billing {
         if id == "waits" {
             return Err(Failure::transient("the bank is away"));
         }
-        if !self.is_mended.load(Ordering::SeqCst) {
+        if !self.is_fixed.load(Ordering::SeqCst) {
             return Err(Failure::invariant("no order 7"));
         }
         effect(db, &id, "").await?;

@@ -62,15 +62,15 @@ async fn killed(world: World) -> Done {
 
     let consumer = world.consume().await?;
     world.leases_end().await;
-    let heir = relay(world.database.inbox().outbox()).start(Arc::clone(&world.broker)).await?;
+    let successor = relay(world.database.inbox().outbox()).start(Arc::clone(&world.broker)).await?;
     world.database.has_events(ids.len(), "status = 'published'").await;
-    heir.shut_down();
-    heir.ended().await?;
+    successor.shut_down();
+    successor.ended().await?;
     world.database.has_one_effect_each(&ids, PATIENCE).await;
     // Events that were published but not marked are published again with the same ids.
     let twice = || Counted::install().of(&world.name, metric::MESSAGES, "duplicate") >= BATCH as u64;
     until_true("what was sent twice is known", PATIENCE, twice).await;
-    world.strike(consumer).await
+    world.tear_down(consumer).await
 }
 
 /// One relay is frozen before publishing and one after. They resume and try to record their outcomes while a third
@@ -83,8 +83,8 @@ async fn frozen(world: World) -> Done {
             events.push(world.event(&good[good.len() - 1])?);
         }
         // This event fails, so that the relays also try to record a failure.
-        let astray = Message::new("{}").with_id(format!("astray-{batch}"));
-        events.push(Event::new(Destination::new("aftercommit-missing"), astray)?);
+        let unroutable = Message::new("{}").with_id(format!("astray-{batch}"));
+        events.push(Event::new(Destination::new("aftercommit-missing"), unroutable)?);
     }
     world.database.append(&events).await;
     let mut zombies = Vec::new();
@@ -96,7 +96,7 @@ async fn frozen(world: World) -> Done {
     world.leases_end().await;
     let script = Script::record().at(Seam::Complete, Side::Before, 0, Fault::Delay);
     let outbox = FaultyOutbox::new(world.database.inbox().outbox(), script.clone());
-    let heir = relay(outbox).batch(events.len()).start(Arc::clone(&world.broker)).await?;
+    let successor = relay(outbox).batch(events.len()).start(Arc::clone(&world.broker)).await?;
     timeout(PATIENCE, script.delayed()).await?;
 
     let before = world.rows().await?;
@@ -109,16 +109,16 @@ async fn frozen(world: World) -> Done {
     script.release();
     world.database.has_events(good.len(), "status = 'published'").await;
     world.database.has_events(2, "status = 'failed' AND attempts = 1").await;
-    heir.shut_down();
-    heir.ended().await?;
+    successor.shut_down();
+    successor.ended().await?;
     let consumer = world.consume().await?;
     world.database.has_one_effect_each(&good, PATIENCE).await;
-    world.strike(consumer).await
+    world.tear_down(consumer).await
 }
 
 /// RabbitMQ only: Kafka clients connect to the advertised address and would bypass the proxy.
 async fn idle(world: World) -> Done {
-    const AWAY: Duration = Duration::from_secs(5);
+    const OUTAGE: Duration = Duration::from_secs(5);
     let events = |range: Range<usize>| -> Result<Vec<_>, BoxError> {
         range.map(|number| world.event(&format!("evt-{number:02}"))).collect()
     };
@@ -131,7 +131,7 @@ async fn idle(world: World) -> Done {
     world.database.append(&events(5..50)?).await;
     let id = relay.id().expect("it runs");
     let (since, used) = (Instant::now(), used_by(id));
-    sleep(AWAY).await;
+    sleep(OUTAGE).await;
     let (took, used) = (since.elapsed(), used_by(id) - used);
     assert!(used < took / 10, "it used {used:?} of a processor within {took:?}");
     world.database.has_events(45, "status <> 'published' AND attempts = 0").await;
@@ -176,9 +176,9 @@ impl World {
     }
 
     fn start_by(&self, broker: &str, end: &[&str]) -> Result<Child, BoxError> {
-        let mut mortal = Command::new(env!("CARGO_BIN_EXE_mortal"));
-        mortal.args([&*self.database.url(), self.database.schema(), broker]).args(end);
-        Ok(mortal.stdin(Stdio::null()).kill_on_drop(true).spawn()?)
+        let mut command = Command::new(env!("CARGO_BIN_EXE_mortal"));
+        command.args([&*self.database.url(), self.database.schema(), broker]).args(end);
+        Ok(command.stdin(Stdio::null()).kill_on_drop(true).spawn()?)
     }
 
     async fn leases_end(&self) {
@@ -205,7 +205,7 @@ impl World {
         Ok(consumer.start(Arc::clone(&self.broker), self.subscription.clone()).await?)
     }
 
-    async fn strike(&self, consumer: Running) -> Done {
+    async fn tear_down(&self, consumer: Running) -> Done {
         consumer.shut_down();
         consumer.ended().await?;
         self.database.run(&format!("DROP SCHEMA {} CASCADE", self.database.schema())).await;

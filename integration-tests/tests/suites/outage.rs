@@ -18,7 +18,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 fn of(product: Product) -> Trial {
     let body = move || -> BoxFuture<'static, Result<(), BoxError>> {
-        let plan = Plan { product, away: Duration::ZERO, program: env!("CARGO_BIN_EXE_soak").into() };
+        let plan = Plan { product, downtime: Duration::ZERO, program: env!("CARGO_BIN_EXE_soak").into() };
         Box::pin(async move {
             run(plan).await;
             Ok(())

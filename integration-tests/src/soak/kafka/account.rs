@@ -27,10 +27,10 @@ pub(super) struct Due {
 }
 
 impl Account {
-    /// Records a message's position. With `judged`, it must have an effect once the committed offset passes it.
-    pub(super) fn report(&mut self, number: usize, partition: i32, offset: i64, judged: bool) {
+    /// Records a message's position. With `must_apply`, it needs an effect once its offset is committed.
+    pub(super) fn report(&mut self, number: usize, partition: i32, offset: i64, must_apply: bool) {
         self.reported.insert(number);
-        if judged {
+        if must_apply {
             self.open.entry(partition).or_default().insert(offset, number);
         }
     }
@@ -62,7 +62,7 @@ impl Account {
     }
 
     /// Checks them against effects that were read *after* the offsets.
-    pub(super) fn judge(&mut self, due: &[Due], applied: &BTreeSet<usize>) -> Vec<Finding> {
+    pub(super) fn verify(&mut self, due: &[Due], applied: &BTreeSet<usize>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for &Due { number, partition, offset, committed } in due {
             if applied.contains(&number) {
@@ -78,7 +78,7 @@ impl Account {
     pub(super) fn left(&self, published: usize) -> Vec<Finding> {
         let unreported = (0..published).filter(|number| !self.reported.contains(number));
         let open = self.open.values().flat_map(|messages| messages.values().copied());
-        unreported.chain(open).map(Finding::Unjudged).collect()
+        unreported.chain(open).map(Finding::Unchecked).collect()
     }
 }
 
@@ -98,7 +98,7 @@ mod tests {
     fn seen(account: &mut Account, committed: i64, applied: &[usize]) -> Vec<Finding> {
         let mut findings = account.note(&[(4, committed)].into());
         let due = account.due();
-        findings.extend(account.judge(&due, &applied.iter().copied().collect()));
+        findings.extend(account.verify(&due, &applied.iter().copied().collect()));
         findings
     }
 
@@ -134,9 +134,9 @@ mod tests {
         let mut account = account();
         account.report(3, 4, 12, false);
         assert_eq!(seen(&mut account, 14, &[0, 1, 2]), []);
-        assert_eq!(account.left(5), [Finding::Unjudged(4)]);
+        assert_eq!(account.left(5), [Finding::Unchecked(4)]);
         account.report(4, 5, 0, true);
-        assert_eq!(account.left(5), [Finding::Unjudged(4)]);
+        assert_eq!(account.left(5), [Finding::Unchecked(4)]);
     }
 
     #[test]

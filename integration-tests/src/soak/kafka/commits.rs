@@ -36,7 +36,7 @@ enum Entry {
     /// The generation and its members. A star marks the partition's owner.
     Generation(i32, Vec<String>),
     /// A tombstone for the offset or the group.
-    Forgotten,
+    Deleted,
     /// A record of an unknown version.
     Unreadable,
 }
@@ -47,7 +47,7 @@ impl fmt::Display for Record {
             Entry::Commit(offset, note) if note.is_empty() => write!(f, "{offset}")?,
             Entry::Commit(offset, note) => write!(f, "{offset} '{note:.80}'")?,
             Entry::Generation(number, members) => write!(f, "generation {number} [{}]", members.join(" "))?,
-            Entry::Forgotten => write!(f, "forgotten")?,
+            Entry::Deleted => write!(f, "forgotten")?,
             Entry::Unreadable => write!(f, "unreadable")?,
         }
         write!(f, " (record {} at {} ms)", self.at, self.time)
@@ -62,30 +62,30 @@ impl fmt::Display for Record {
 /// - a new owner that started too low: `from`, then lower ones that increase.
 ///
 /// Decreases and steps that reach `from` are therefore printed, and other commits only counted.
-pub(super) fn story(records: &[Record], from: i64) -> String {
+pub(super) fn summary(records: &[Record], from: i64) -> String {
     let offset = |(index, record): (usize, &Record)| match record.entry {
         Entry::Commit(offset, _) => Some((index, offset)),
         _ => None,
     };
     let commits: Vec<_> = records.iter().enumerate().filter_map(offset).collect();
     let ends = commits.first().into_iter().chain(commits.last()).map(|(index, _)| *index);
-    let mut told: BTreeSet<usize> = ends.collect();
+    let mut shown: BTreeSet<usize> = ends.collect();
     for step in commits.windows(2) {
         let [(before, low), (after, high)] = step else { continue };
         if high < low || (*low < from && from <= *high) {
-            told.extend([*before, *after]);
+            shown.extend([*before, *after]);
         }
     }
     let mut parts = Vec::new();
-    let mut climbing = 0;
+    let mut skipped = 0;
     for (index, record) in records.iter().enumerate() {
-        if matches!(record.entry, Entry::Commit(..)) && !told.contains(&index) {
-            climbing += 1;
+        if matches!(record.entry, Entry::Commit(..)) && !shown.contains(&index) {
+            skipped += 1;
             continue;
         }
-        if climbing > 0 {
-            parts.push(format!("{climbing} between"));
-            climbing = 0;
+        if skipped > 0 {
+            parts.push(format!("{skipped} between"));
+            skipped = 0;
         }
         parts.push(record.to_string());
     }
@@ -127,12 +127,12 @@ pub(super) fn read(bootstrap: &str, group: &str, topic: &str, partition: i32) ->
 /// `None` for a record of another group or partition.
 fn entry(message: &BorrowedMessage<'_>, group: &str, topic: &str, partition: i32) -> Option<Entry> {
     let key = written::key(message.key()?)?;
-    if key != Key::Group(group) && key != Key::Place(group, topic, partition) {
+    if key != Key::Group(group) && key != Key::Commit(group, topic, partition) {
         return None;
     }
-    let Some(value) = message.payload() else { return Some(Entry::Forgotten) };
+    let Some(value) = message.payload() else { return Some(Entry::Deleted) };
     let entry = match key {
-        Key::Place(..) => written::commit(value).map(|(offset, note)| Entry::Commit(offset, note.to_owned())),
+        Key::Commit(..) => written::commit(value).map(|(at, note)| Entry::Commit(at, note.to_owned())),
         Key::Group(_) => written::generation(value).map(|(number, members)| {
             let star = |has| if has { "*" } else { "" };
             let member = |member: &written::Member<'_>| {
@@ -157,23 +157,23 @@ mod tests {
     use super::*;
 
     /// The abridged summary of these commits, for an offset that decreased from 120 to 90.
-    fn told(offsets: &[i64]) -> String {
+    fn shown(offsets: &[i64]) -> String {
         let commit =
             |(at, offset): (i64, &i64)| Record { at, time: 0, entry: Entry::Commit(*offset, String::new()) };
         let records: Vec<_> = (0..).zip(offsets).map(commit).collect();
-        let story = story(&records, 120);
-        story.split(", ").map(|part| part.split(" (").next().unwrap()).collect::<Vec<_>>().join(", ")
+        let summary = summary(&records, 120);
+        summary.split(", ").map(|part| part.split(" (").next().unwrap()).collect::<Vec<_>>().join(", ")
     }
 
     #[test]
     fn causes_are_told_apart() {
-        let stale_answer = told(&[70, 80, 90, 110, 120, 125, 130]);
-        assert_eq!(stale_answer, "70, 2 between, 110, 120, 1 between, 130");
-        let end_lost = told(&[70, 80, 90, 121, 125, 130]);
+        let stale_response = shown(&[70, 80, 90, 110, 120, 125, 130]);
+        assert_eq!(stale_response, "70, 2 between, 110, 120, 1 between, 130");
+        let end_lost = shown(&[70, 80, 90, 121, 125, 130]);
         assert_eq!(end_lost, "70, 1 between, 90, 121, 1 between, 130");
-        let late_commit = told(&[70, 80, 90, 110, 120, 90, 125, 130]);
+        let late_commit = shown(&[70, 80, 90, 110, 120, 90, 125, 130]);
         assert_eq!(late_commit, "70, 2 between, 110, 120, 90, 125, 130");
-        let began_too_low = told(&[70, 80, 90, 110, 120, 90, 95, 100, 115, 125, 130]);
+        let began_too_low = shown(&[70, 80, 90, 110, 120, 90, 95, 100, 115, 125, 130]);
         assert_eq!(began_too_low, "70, 2 between, 110, 120, 90, 2 between, 115, 125, 130");
     }
 
@@ -185,13 +185,13 @@ mod tests {
             Entry::Generation(3, vec!["a-1*".to_owned(), "b-2".to_owned()]),
             Entry::Unreadable,
             Entry::Commit(9, String::new()),
-            Entry::Forgotten,
+            Entry::Deleted,
         ];
         let record = |(at, entry)| Record { at, time: 5, entry };
         let records: Vec<_> = (0..).zip(entries).map(record).collect();
-        let told = "7 'note' (record 0 at 5 ms), 1 between, generation 3 [a-1* b-2] (record 2 at 5 ms), \
+        let text = "7 'note' (record 0 at 5 ms), 1 between, generation 3 [a-1* b-2] (record 2 at 5 ms), \
                     unreadable (record 3 at 5 ms), 9 (record 4 at 5 ms), forgotten (record 5 at 5 ms)";
-        assert_eq!(story(&records, 100), told);
+        assert_eq!(summary(&records, 100), text);
     }
 
     #[test]
@@ -213,19 +213,19 @@ mod tests {
             assert!(consumer.poll(Duration::from_millis(100)).is_none_or(|message| message.is_err()));
         }
         let note = "settled ".repeat(20);
-        let mut places = TopicPartitionList::new();
-        places.add_partition("orders", 0).set_offset(Offset::Offset(3)).unwrap();
-        places.add_partition("orders", 1).set_offset(Offset::Offset(7)).unwrap();
-        places.find_partition("orders", 1).unwrap().set_metadata(&note);
-        consumer.commit(&places, CommitMode::Sync).unwrap();
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition("orders", 0).set_offset(Offset::Offset(3)).unwrap();
+        offsets.add_partition("orders", 1).set_offset(Offset::Offset(7)).unwrap();
+        offsets.find_partition("orders", 1).unwrap().set_metadata(&note);
+        consumer.commit(&offsets, CommitMode::Sync).unwrap();
 
         assert_eq!(operator.committed_stable("billing", "orders").unwrap(), [(0, 3), (1, 7)].into());
         let records = read(&node.bootstrap(), "billing", "orders", 1).unwrap();
         let entries: Vec<_> = records.into_iter().map(|record| record.entry).collect();
-        let [Entry::Generation(0, nobody), Entry::Generation(1, members), commit] = &entries[..] else {
+        let [Entry::Generation(0, empty), Entry::Generation(1, members), commit] = &entries[..] else {
             panic!("{entries:?}")
         };
-        assert!(nobody.is_empty(), "{nobody:?}");
+        assert!(empty.is_empty(), "{empty:?}");
         let [member] = &members[..] else { panic!("{members:?}") };
         assert!(member.starts_with("till-") && member.ends_with('*') && member.len() == 14, "{member}");
         assert_eq!(*commit, Entry::Commit(7, note));

@@ -16,9 +16,9 @@ pub(super) fn start(bootstrap: &str, topic: &str, account: &Arc<Mutex<Account>>)
     let account = Arc::clone(account);
     let report = move |line: &str| {
         let (number, partition, offset) = parsed(line).unwrap_or_else(|| panic!("not a report: {line}"));
-        let judged = !load::kind(number).is_parked();
+        let must_apply = !load::kind(number).is_parked();
         let mut account = account.lock().unwrap_or_else(PoisonError::into_inner);
-        account.report(number, partition, offset, judged);
+        account.report(number, partition, offset, must_apply);
     };
     Producer::start(Command::new(python), "produce_lines.py", [bootstrap, topic], PATIENCE, report)
 }

@@ -29,7 +29,7 @@ impl KafkaServer {
         let listener = node.proxied()[0];
         let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, listener.port));
         let proxy = Proxy::start_on(listener.advertised, upstream).expect("a reserved port");
-        let operator = node.does(|node| Operator::at(&node.bootstrap(), Duration::from_secs(5))).await;
+        let operator = node.call(|node| Operator::at(&node.bootstrap(), Duration::from_secs(5))).await;
         Self { node, proxy, operator: Arc::new(operator), was_down: AtomicBool::new(false) }
     }
 
@@ -76,15 +76,15 @@ impl Server for KafkaServer {
 
     async fn stop(&self) {
         self.was_down.store(true, Ordering::Release);
-        self.node.does(|node| node.stop()).await;
+        self.node.call(|node| node.stop()).await;
     }
 
     async fn kill(&self) {
         self.was_down.store(true, Ordering::Release);
-        self.node.does(|node| node.kill()).await;
+        self.node.call(|node| node.kill()).await;
     }
 
     async fn start_again(&self) {
-        self.node.does(|node| node.start_again()).await;
+        self.node.call(|node| node.start_again()).await;
     }
 }

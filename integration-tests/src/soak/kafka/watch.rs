@@ -24,17 +24,17 @@ const LATER: Duration = Duration::from_secs(2);
 
 /// Checks until stopped.
 pub(super) async fn watch(kafka: &Kafka, db: &Database, stop: &CancellationToken) {
-    let (mut looks, mut judged, mut longest) = (0, 0, Duration::ZERO);
+    let (mut checks, mut total, mut longest) = (0, 0, Duration::ZERO);
     let (mut last, mut conn) = (Instant::now(), None);
     while stop.run_until_cancelled(sleep(EVERY)).await.is_some() {
         if let Some(count) = check(kafka, db, &mut conn).await {
             longest = longest.max(last.elapsed());
             last = Instant::now();
-            looks += 1;
-            judged += count;
+            checks += 1;
+            total += count;
         }
     }
-    println!("soak: checked {looks} times, at most {longest:.1?} apart, and found {judged} messages applied");
+    println!("soak: checked {checks} times, at most {longest:.1?} apart, and found {total} messages applied");
 }
 
 /// Returns the number of messages checked; `None` while the broker or the database is unavailable.
@@ -47,18 +47,18 @@ pub(super) async fn check(kafka: &Kafka, db: &Database, conn: &mut Option<PgConn
     // Read this first, because the broker may be stopped while `explain` runs.
     let was_down = kafka.server.was_down();
     // Query immediately, because a missing effect could be applied moments later.
-    let (asking, ()) = join!(timeout(PATIENCE, applied(db, conn, &due)), explain(kafka, &went_back));
+    let (query, ()) = join!(timeout(PATIENCE, applied(db, conn, &due)), explain(kafka, &went_back));
     // After a broker restart, offsets occasionally decrease, for reasons not yet known. No message is lost; the
     // messages in between are redelivered.
     if !was_down {
         panic_at(&went_back);
     }
-    let Ok(Ok(applied)) = asking else {
+    let Ok(Ok(applied)) = query else {
         *conn = None;
         return None;
     };
     let mut account = kafka.account.lock().unwrap_or_else(PoisonError::into_inner);
-    let findings: Vec<Finding> = account.judge(&due, &applied);
+    let findings: Vec<Finding> = account.verify(&due, &applied);
     panic_at(&findings);
     Some(due.len())
 }

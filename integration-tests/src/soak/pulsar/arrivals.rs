@@ -40,8 +40,8 @@ impl Arrivals {
     /// Whether one of the process's sessions received `later` before `earlier`.
     pub(super) fn overtook(&self, process: u32, later: &str, earlier: &str) -> bool {
         let of_process = self.0.iter().filter(|((id, _), _)| *id == process);
-        of_process.into_iter().any(|(_, came)| {
-            let first = came.iter().find(|position| *position == later || *position == earlier);
+        of_process.into_iter().any(|(_, received)| {
+            let first = received.iter().find(|position| *position == later || *position == earlier);
             first.is_some_and(|position| position == later)
         })
     }

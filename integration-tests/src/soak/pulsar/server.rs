@@ -57,15 +57,15 @@ impl Server for PulsarServer {
     }
 
     async fn stop(&self) {
-        self.node.does(|node| node.stop()).await;
+        self.node.call(|node| node.stop()).await;
     }
 
     async fn kill(&self) {
-        self.node.does(|node| node.kill()).await;
+        self.node.call(|node| node.kill()).await;
     }
 
     async fn start_again(&self) {
-        self.node.does(|node| node.start_again()).await;
+        self.node.call(|node| node.start_again()).await;
     }
 
     async fn unload(&self) {

@@ -36,14 +36,14 @@ impl Server for RabbitMqServer {
     }
 
     async fn stop(&self) {
-        self.node.does(|node| node.stop()).await;
+        self.node.call(|node| node.stop()).await;
     }
 
     async fn kill(&self) {
-        self.node.does(|node| node.kill()).await;
+        self.node.call(|node| node.kill()).await;
     }
 
     async fn start_again(&self) {
-        self.node.does(|node| node.start_again()).await;
+        self.node.call(|node| node.start_again()).await;
     }
 }

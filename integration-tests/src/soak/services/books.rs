@@ -40,7 +40,7 @@ pub(super) struct Sent {
     pub(super) id: String,
     pub(super) status: String,
     /// The aggregate and sequence number, if any.
-    pub(super) place: Option<(String, usize)>,
+    pub(super) position: Option<(String, usize)>,
 }
 
 impl Books {
@@ -56,9 +56,9 @@ impl Books {
         }
         findings.extend(self.contradictions());
         if self.keeps_order {
-            let places = self.decisions.iter();
-            let places = places.map(|decided| (decided.sequence, format!("customer {}", decided.customer)));
-            findings.extend(in_order(places).iter().map(|finding| format!("decisions: {finding}")));
+            let keyed = self.decisions.iter();
+            let keyed = keyed.map(|decided| (decided.sequence, format!("customer {}", decided.customer)));
+            findings.extend(in_order(keyed).iter().map(|finding| format!("decisions: {finding}")));
         }
         findings.extend(self.outboxes.iter().flat_map(Outbox::findings));
         findings
@@ -69,10 +69,10 @@ impl Books {
         let decided: BTreeMap<_, _> =
             self.decisions.iter().map(|decided| (decided.order, decided.is_reserved)).collect();
         let noted = self.orders.iter().filter_map(|(number, noted)| Some((*number, (*noted)?)));
-        let told = noted.chain(self.answers.iter().copied());
+        let seen = noted.chain(self.answers.iter().copied());
         let wrong =
-            told.filter(move |(number, told)| decided.get(number).is_some_and(|decided| decided != told));
-        wrong.map(|(number, told)| format!("order {number}: is_reserved is {told}, the decision was another"))
+            seen.filter(move |(number, seen)| decided.get(number).is_some_and(|decided| decided != seen));
+        wrong.map(|(number, seen)| format!("order {number}: is_reserved is {seen}, the decision was another"))
     }
 }
 
@@ -82,15 +82,14 @@ impl Outbox {
         let left = self.events.iter().filter(|event| event.status != "published");
         let mut findings: Vec<_> =
             left.map(|event| format!("{name}: event {} is {}", event.id, event.status)).collect();
-        let places = self.events.iter().filter_map(|event| event.place.clone());
-        let swapped = in_order(places.map(|(aggregate, sequence)| (sequence, aggregate)));
+        let keyed = self.events.iter().filter_map(|event| event.position.clone());
+        let swapped = in_order(keyed.map(|(aggregate, sequence)| (sequence, aggregate)));
         findings.extend(swapped.iter().map(|finding| format!("{name}: {finding}")));
         let sent: BTreeSet<_> = self.events.iter().map(|event| event.id.clone()).collect();
         let missing = sent.difference(&self.handled);
         findings.extend(missing.map(|id| format!("{name}: event {id} is not in the other's inbox")));
-        let strange = self.handled.difference(&sent);
-        findings
-            .extend(strange.map(|id| format!("{name}: the other's inbox has {id}, which was never sent")));
+        let extra = self.handled.difference(&sent);
+        findings.extend(extra.map(|id| format!("{name}: the other's inbox has {id}, which was never sent")));
         findings
     }
 }
@@ -103,14 +102,14 @@ mod tests {
         let sent = |(number, id): (usize, &str)| Sent {
             id: id.to_owned(),
             status: "published".to_owned(),
-            place: aggregate.map(|aggregate| (aggregate.to_owned(), number + 1)),
+            position: aggregate.map(|aggregate| (aggregate.to_owned(), number + 1)),
         };
         let handled = ids.map(str::to_owned).into();
         Outbox { name, events: ids.into_iter().enumerate().map(sent).collect(), handled }
     }
 
     /// Three orders of one customer, the last one rejected; then something is changed.
-    fn judged(change: impl FnOnce(&mut Books)) -> Vec<String> {
+    fn check(change: impl FnOnce(&mut Books)) -> Vec<String> {
         let decided = |order| Decided { order, customer: 7, sequence: order + 1, is_reserved: order != 2 };
         let mut books = Books {
             orders: vec![(0, Some(true)), (1, Some(true)), (2, Some(false))],
@@ -125,59 +124,59 @@ mod tests {
 
     #[test]
     fn good_books_have_no_findings() {
-        assert_eq!(judged(|_| ()), [""; 0]);
+        assert_eq!(check(|_| ()), [""; 0]);
     }
 
     #[test]
     fn what_is_lost_is_found() {
-        assert_eq!(judged(|books| books.decisions.truncate(2)), ["decisions: message 2 is lost"]);
-        assert_eq!(judged(|books| books.answers.truncate(2)), ["answers: message 1 is lost"]);
+        assert_eq!(check(|books| books.decisions.truncate(2)), ["decisions: message 2 is lost"]);
+        assert_eq!(check(|books| books.answers.truncate(2)), ["answers: message 1 is lost"]);
     }
 
     #[test]
     fn what_is_doubled_is_found() {
-        assert_eq!(judged(|books| books.orders.push((1, None))), ["orders: message 1 has several effects"]);
-        assert_eq!(judged(|books| books.answers.push((1, true))), ["answers: message 1 has several effects"]);
-        let doubled = judged(|books| books.decisions.push(books.decisions[2].clone()));
+        assert_eq!(check(|books| books.orders.push((1, None))), ["orders: message 1 has several effects"]);
+        assert_eq!(check(|books| books.answers.push((1, true))), ["answers: message 1 has several effects"]);
+        let doubled = check(|books| books.decisions.push(books.decisions[2].clone()));
         assert_eq!(doubled[0], "decisions: message 2 has several effects");
     }
 
     #[test]
     fn an_order_that_was_rolled_back_is_found() {
-        let found = judged(|books| books.answers.push((1_000_000_003, true)));
+        let found = check(|books| books.answers.push((1_000_000_003, true)));
         assert_eq!(found, ["answers: message 1000000003 has an effect and should have none"]);
     }
 
     #[test]
     fn a_wrong_answer_is_found() {
-        let found = judged(|books| books.orders[2].1 = Some(true));
+        let found = check(|books| books.orders[2].1 = Some(true));
         assert_eq!(found, ["order 2: is_reserved is true, the decision was another"]);
     }
 
     #[test]
     fn a_customer_s_events_out_of_sequence_are_found_where_the_product_keeps_it() {
-        let found = judged(|books| books.decisions.swap(0, 1));
+        let found = check(|books| books.decisions.swap(0, 1));
         assert_eq!(found, ["decisions: of customer 7 message 2 has its effect before message 1"]);
         let swap = |books: &mut Books| {
             books.decisions.swap(0, 1);
             books.keeps_order = false;
         };
-        assert_eq!(judged(swap), [""; 0]);
-        let found = judged(|books| books.outboxes[0].events.swap(1, 2));
+        assert_eq!(check(swap), [""; 0]);
+        let found = check(|books| books.outboxes[0].events.swap(1, 2));
         assert_eq!(found, ["ours: of 7 message 3 has its effect before message 2"]);
     }
 
     #[test]
     fn what_is_left_in_an_outbox_is_found() {
-        let found = judged(|books| books.outboxes[1].events[0].status = "failed".to_owned());
+        let found = check(|books| books.outboxes[1].events[0].status = "failed".to_owned());
         assert_eq!(found, ["theirs: event x is failed"]);
     }
 
     #[test]
     fn events_that_never_arrived_or_never_left_are_found() {
-        let found = judged(|books| books.outboxes[0].handled.retain(|id| id != "b"));
+        let found = check(|books| books.outboxes[0].handled.retain(|id| id != "b"));
         assert_eq!(found, ["ours: event b is not in the other's inbox"]);
-        let found = judged(|books| books.outboxes[0].events.truncate(2));
+        let found = check(|books| books.outboxes[0].events.truncate(2));
         assert_eq!(found, ["ours: the other's inbox has c, which was never sent"]);
     }
 }

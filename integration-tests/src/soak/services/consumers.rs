@@ -51,7 +51,7 @@ fn deciding(outbox: PgOutbox) -> impl Handler<PgInbox> {
                 .bind(decision.is_reserved)
                 .execute(&mut *db)
                 .await?;
-            let event = decision.told().map_err(|error| Failure::invariant(error.to_string()))?;
+            let event = decision.event().map_err(|error| Failure::invariant(error.to_string()))?;
             outbox.append(db, &[event]).await?;
             Ok(if decision.is_reserved { Handled::Applied } else { Handled::Rejected })
         })

@@ -48,7 +48,7 @@ impl Decision {
 
     /// The event has a random id and no sequence. Otherwise the outbox would reject a duplicate decision, and so hide a
     /// broken inbox.
-    pub(super) fn told(&self) -> Result<Event, BoxError> {
+    pub(super) fn event(&self) -> Result<Event, BoxError> {
         let event_type =
             if self.is_reserved { "inventory.reserved" } else { "inventory.reservation-rejected" };
         let id = uuid::Uuid::new_v4().to_string();

@@ -15,23 +15,23 @@ use super::verdict;
 const IDLE: u32 = 10;
 
 /// Kills the broker under both services, and restarts it.
-pub async fn run(product: Product, away: Duration, program: PathBuf) {
-    let plan = Plan { product, faults: away, messages: 0, seed: 0, program };
+pub async fn run(product: Product, downtime: Duration, program: PathBuf) {
+    let plan = Plan { product, faults: downtime, messages: 0, seed: 0, program };
     let shop = Shop::open(&plan).await;
     let fleet = Fleet::start(&plan.program, shop.roles());
     shop.is_busy(&fleet, 100).await;
     let broker = shop.topology.server();
     broker.kill().await;
     let (since, used) = (Instant::now(), fleet.used("relay").await);
-    while since.elapsed() < away {
+    while since.elapsed() < downtime {
         sleep(Duration::from_secs(1)).await;
         fleet.check_running().await;
-        let paid = format!(
+        let spent = format!(
             "SELECT count(*) FROM {}.outbox_events WHERE attempts > 0 OR outcome = 'failed'",
             shop.orders.schema()
         );
-        let (paid,): (i64,) = query_one(&shop.orders, &paid).await.expect("PostgreSQL is there");
-        assert!(paid == 0, "{paid} events spent an attempt during the outage");
+        let (spent,): (i64,) = query_one(&shop.orders, &spent).await.expect("PostgreSQL is there");
+        assert!(spent == 0, "{spent} events spent an attempt during the outage");
     }
     let (took, used) = (since.elapsed(), fleet.used("relay").await - used);
     println!("outage: the broker of {}: {took:.1?}, the relays used {used:.1?} of CPU time", product.name());

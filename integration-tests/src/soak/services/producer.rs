@@ -37,7 +37,7 @@ pub(super) async fn main(db: &Database, number: i64) -> ExitCode {
     // A frozen producer would block others on its customer's row.
     let db = db.with(|server| server.options([("idle_in_transaction_session_timeout", "1s")]));
     let start = || async {
-        let producer = Producer { number, outbox: inbox(&db)?.outbox(), pool: db.impatient_pool(1) };
+        let producer = Producer { number, outbox: inbox(&db)?.outbox(), pool: db.short_wait_pool(1) };
         Ok::<_, aftercommit_core::ConfigError>(producer)
     };
     process::runs(start, |_| false, |producer, end| producer.run(end)).await

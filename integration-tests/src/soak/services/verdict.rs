@@ -43,18 +43,18 @@ pub(super) async fn check(shop: &Shop, fleet: &Fleet) {
     let first: Vec<_> = findings.iter().take(12).map(String::as_str).collect();
     assert!(findings.is_empty(), "{} findings: {}", findings.len(), first.join("; "));
     let reserved = books.decisions.iter().filter(|decided| decided.is_reserved).count();
-    let [again, again_back] = [again(&shop.orders).await, again(&shop.inventory).await];
-    fleet.forget_logs();
+    let [reclaimed, reclaimed_back] = [reclaimed(&shop.orders).await, reclaimed(&shop.inventory).await];
+    fleet.remove_logs();
     println!(
         "soak: {} orders = {reserved} reservations + {} rejections = {} answers; \
-         {again} and {again_back} events were claimed more than once",
+         {reclaimed} and {reclaimed_back} events were claimed more than once",
         books.orders.len(),
         books.decisions.len() - reserved,
         books.answers.len(),
     );
 }
 
-async fn again(db: &Database) -> i64 {
+async fn reclaimed(db: &Database) -> i64 {
     db.number("SELECT count(*) FROM outbox_events WHERE claims > 1").await
 }
 
@@ -78,7 +78,7 @@ async fn books(shop: &Shop) -> Books {
     Books {
         orders: orders.into_iter().map(|(number, noted)| (plain(number), noted)).collect(),
         decisions: decisions.into_iter().map(decided).collect(),
-        answers: answers.into_iter().map(|(number, told)| (plain(number), told)).collect(),
+        answers: answers.into_iter().map(|(number, reported)| (plain(number), reported)).collect(),
         outboxes: [
             outbox("the order service's outbox", &shop.orders, &shop.inventory).await,
             outbox("the inventory service's outbox", &shop.inventory, &shop.orders).await,
@@ -101,7 +101,7 @@ async fn outbox(name: &'static str, from: &Database, to: &Database) -> Outbox {
     let sent = |(id, status, aggregate, sequence): (_, _, Option<_>, Option<_>)| Sent {
         id,
         status,
-        place: aggregate.zip(sequence.map(plain)),
+        position: aggregate.zip(sequence.map(plain)),
     };
     Outbox { name, events: events.into_iter().map(sent).collect(), handled: handled.into_iter().collect() }
 }

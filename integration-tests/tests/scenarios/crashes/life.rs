@@ -14,7 +14,7 @@ use aftercommit_sql::sqlx::sqlite::SqliteConnection;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::world::{BAD, CONSUMER, POISON, WOBBLY, World, runtime};
+use super::world::{BAD, CONSUMER, FLAKY, POISON, World, runtime};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
@@ -29,11 +29,11 @@ pub(crate) enum End {
 const IDLE: Duration = Duration::from_millis(700);
 
 /// Runs a consumer on its own runtime and connections until the queue is empty or it crashes.
-pub(crate) fn live(world: &World, script: &Script, batch: usize) -> End {
+pub(crate) fn exec(world: &World, script: &Script, batch: usize) -> End {
     let connection = world.server.connect();
     let process = runtime();
     let end = process.block_on(async {
-        let life = timeout(Duration::from_secs(60), lead(world, &connection, script, batch));
+        let life = timeout(Duration::from_secs(60), consume(world, &connection, script, batch));
         tokio::select! {
             _ = script.crashed() => End::Crashed,
             end = life => end.expect("a life takes no minute"),
@@ -45,9 +45,9 @@ pub(crate) fn live(world: &World, script: &Script, batch: usize) -> End {
     end
 }
 
-async fn lead(world: &World, connection: &MemoryBroker, script: &Script, batch: usize) -> End {
+async fn consume(world: &World, connection: &MemoryBroker, script: &Script, batch: usize) -> End {
     let store = FaultyStore::new(world.ledger.store().await.unwrap(), script.clone());
-    let handler = Business { ledger: Arc::clone(&world.ledger), seen: Mutex::default() };
+    let handler = TestHandler { ledger: Arc::clone(&world.ledger), seen: Mutex::default() };
     let broker = Arc::new(FaultyBroker::new(Arc::new(connection.clone()), script.clone()));
     let clock = world.server.clock();
     tokio::spawn(async move {
@@ -80,13 +80,13 @@ async fn done(world: &World, script: &Script) {
     }
 }
 
-struct Business {
+struct TestHandler {
     ledger: Arc<dyn Ledger<SqliteInbox>>,
     seen: Mutex<HashSet<String>>,
 }
 
 #[async_trait]
-impl Handler<FaultyStore<SqliteInbox>> for Business {
+impl Handler<FaultyStore<SqliteInbox>> for TestHandler {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         match message.body.as_deref() {
             Some(body) if body == POISON.as_bytes() => Err(Failure::poison("it does not decode")),
@@ -102,7 +102,7 @@ impl Handler<FaultyStore<SqliteInbox>> for Business {
         let first = self.seen.lock().unwrap().insert(name.clone());
         match name.as_str() {
             BAD => Err(Failure::transient("it always fails")),
-            WOBBLY if first => Err(Failure::transient("it fails first")),
+            FLAKY if first => Err(Failure::transient("it fails first")),
             _ => Ok(Handled::Applied),
         }
     }

@@ -16,11 +16,11 @@ const QUEUE: &str = "orders";
 /// Always fails and is dead-lettered after its last attempt.
 pub(crate) const BAD: &str = "bad";
 /// Fails once in each run.
-pub(crate) const WOBBLY: &str = "wobbly";
+pub(crate) const FLAKY: &str = "wobbly";
 /// Does not decode.
 pub(crate) const POISON: &str = "poison";
 
-const APPLIED: [&str; 5] = ["one", "two", "three", "four", WOBBLY];
+const APPLIED: [&str; 5] = ["one", "two", "three", "four", FLAKY];
 
 pub(crate) struct World {
     pub(crate) server: MemoryBroker,
@@ -37,7 +37,7 @@ impl World {
             server.declare(&subscription).await.unwrap();
             let publisher = server.publisher().await.unwrap();
             let to = Destination::new("").with_routing_key(QUEUE);
-            for id in ["one", "two", "one", BAD, WOBBLY, POISON, "three", "two", "four"] {
+            for id in ["one", "two", "one", BAD, FLAKY, POISON, "three", "two", "four"] {
                 let message = Message::new(id).with_id(id);
                 publisher.publish(Outgoing::new(to.clone(), message)).await.unwrap();
             }
@@ -51,21 +51,21 @@ impl World {
     }
 
     /// Asserts one effect per id, no loss and an empty queue.
-    pub(crate) fn check(&self, place: &str) {
-        assert_eq!(self.left(), 0, "messages left in the queue: {place}");
+    pub(crate) fn check(&self, context: &str) {
+        assert_eq!(self.left(), 0, "messages left in the queue: {context}");
         let effects = runtime().block_on(self.ledger.effects()).unwrap();
         let mut count: BTreeMap<String, usize> = BTreeMap::new();
         for effect in effects {
             *count.entry(String::from_utf8(effect.id).unwrap()).or_default() += 1;
         }
         let once: BTreeMap<_, _> = APPLIED.iter().map(|id| ((*id).to_owned(), 1)).collect();
-        assert_eq!(count, once, "effects: {place}");
+        assert_eq!(count, once, "effects: {context}");
         // A duplicate dead letter is allowed; a missing one is a lost message.
         let letters = runtime().block_on(self.letters());
         for id in [BAD, POISON] {
-            assert!(letters.iter().any(|letter| letter == id), "no letter of {id} in {letters:?}: {place}");
+            assert!(letters.iter().any(|letter| letter == id), "no letter of {id} in {letters:?}: {context}");
         }
-        assert!(letters.iter().all(|id| [BAD, POISON].contains(&id.as_str())), "{letters:?}: {place}");
+        assert!(letters.iter().all(|id| [BAD, POISON].contains(&id.as_str())), "{letters:?}: {context}");
     }
 
     async fn letters(&self) -> Vec<String> {

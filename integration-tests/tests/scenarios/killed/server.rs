@@ -18,7 +18,7 @@ impl Server {
         static SERVER: OnceCell<Server> = OnceCell::const_new();
         let start = || async {
             let node = node::rabbitmq("").await;
-            let depths = node.does(|node| node.depths()).await;
+            let depths = node.call(|node| node.depths()).await;
             Self { node, depths }
         };
         SERVER.get_or_init(start).await

@@ -9,13 +9,13 @@ use sqlx::postgres::PgConnection;
 
 use super::stage::{Stage, id, ids};
 
-async fn does(db: &mut PgConnection, name: &str) -> Result<(), sqlx::Error> {
-    const SUICIDE: &str = "SELECT pg_terminate_backend(pg_backend_pid())";
+async fn misbehave(db: &mut PgConnection, name: &str) -> Result<(), sqlx::Error> {
+    const TERMINATE: &str = "SELECT pg_terminate_backend(pg_backend_pid())";
     match name {
-        "suicide" => drop(sqlx::query(SUICIDE).execute(db).await),
+        "suicide" => drop(sqlx::query(TERMINATE).execute(db).await),
         "suicide_in_a_savepoint" => {
             let mut savepoint = db.begin().await?;
-            if sqlx::query(SUICIDE).execute(&mut *savepoint).await.is_err() {
+            if sqlx::query(TERMINATE).execute(&mut *savepoint).await.is_err() {
                 drop(savepoint.rollback().await);
             }
         }
@@ -31,7 +31,7 @@ async fn does(db: &mut PgConnection, name: &str) -> Result<(), sqlx::Error> {
     Ok(())
 }
 
-async fn is_parked_and_holds_up_nobody(name: &'static str) {
+async fn is_dead_lettered_alone(name: &'static str) {
     let stage = Stage::new(name).await;
     stage
         .db
@@ -46,7 +46,7 @@ async fn is_parked_and_holds_up_nobody(name: &'static str) {
     let handler = handler_fn(|db: &mut PgConnection, message: &Message| {
         Box::pin(async move {
             effect(db, id(message), "").await?;
-            does(db, id(message)).await?;
+            misbehave(db, id(message)).await?;
             Ok(Handled::Applied)
         })
     });
@@ -56,25 +56,25 @@ async fn is_parked_and_holds_up_nobody(name: &'static str) {
     stage.queue.publish(before.iter().map(String::as_str).chain([name])).await;
     stage.queue.publish(after).await;
     stage.queue.has_dead_letters(1).await;
-    stage.ends([running], &ids).await;
+    stage.finish([running], &ids).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_swallowed_end_of_its_own_connection() {
-    is_parked_and_holds_up_nobody("suicide").await;
+    is_dead_lettered_alone("suicide").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_swallowed_end_of_its_own_connection_in_a_savepoint() {
-    is_parked_and_holds_up_nobody("suicide_in_a_savepoint").await;
+    is_dead_lettered_alone("suicide_in_a_savepoint").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_that_is_never_answered_clearly() {
-    is_parked_and_holds_up_nobody("broken_at_commit").await;
+    is_dead_lettered_alone("broken_at_commit").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_is_left_unfinished() {
-    is_parked_and_holds_up_nobody("unfinished_copy").await;
+    is_dead_lettered_alone("unfinished_copy").await;
 }

@@ -31,15 +31,15 @@ async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
     let early: Vec<_> = (0..20).map(|n| format!("early-{n}")).collect();
     stage.queue.publish(&early).await;
     proxy.latency(Duration::from_millis(200));
-    let pools: Vec<_> = (0..5).map(|_| db.impatient_pool(2)).collect();
-    join_all(pools.iter().zip(0..).map(|(pool, n)| hurt(&stage, pool, n))).await;
+    let pools: Vec<_> = (0..5).map(|_| db.short_wait_pool(2)).collect();
+    join_all(pools.iter().zip(0..).map(|(pool, n)| interrupt(&stage, pool, n))).await;
     proxy.latency(Duration::ZERO);
 
     let mut running = Vec::new();
     for pool in &pools {
         // Dropped consumers may still hold the pool's connections.
         let start = || async {
-            let starting = consumer(&stage, pool).start(stage.queue.broker.clone(), patient(&stage));
+            let starting = consumer(&stage, pool).start(stage.queue.broker.clone(), retrying(&stage));
             starting.await.map_err(|error| error.to_string())
         };
         running.push(until("it starts on what is left of the pool", PATIENCE, start).await);
@@ -47,7 +47,7 @@ async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
     let late = ids(100);
     stage.queue.publish(&late).await;
     let all: Vec<_> = early.into_iter().chain(late).collect();
-    stage.ends(running, &all).await;
+    stage.finish(running, &all).await;
     stage.queue.has_dead_letters(0).await;
     assert_eq!(stage.log_lines("25P02").await, Vec::<String>::new());
     for pool in &pools {
@@ -67,16 +67,16 @@ fn consumer(stage: &Stage, pool: &PgPool) -> aftercommit_inbox::Consumer<PgInbox
 }
 
 /// Enough retries that no message is dead-lettered.
-fn patient(stage: &Stage) -> Subscription {
+fn retrying(stage: &Stage) -> Subscription {
     let often = RetryPolicy::new(vec![Duration::from_millis(10); 10_000]).unwrap();
     stage.queue.subscription.clone().with_retry(often)
 }
 
-async fn hurt(stage: &Stage, pool: &PgPool, number: u64) {
+async fn interrupt(stage: &Stage, pool: &PgPool, number: u64) {
     let mut rng = StdRng::seed_from_u64(SEED + number);
     for round in 0..10 {
         let offset = Duration::from_millis(rng.random_range(0..4000));
-        let starting = consumer(stage, pool).start(stage.queue.broker.clone(), patient(stage));
+        let starting = consumer(stage, pool).start(stage.queue.broker.clone(), retrying(stage));
         // A timeout drops the startup future.
         let Ok(started) = timeout(offset, starting).await else { continue };
         let Ok(running) = started else { continue };

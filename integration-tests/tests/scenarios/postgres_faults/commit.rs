@@ -17,13 +17,13 @@ const COMMIT: &[u8] = b"; COMMIT\0";
 /// The server's command tag, as the last result of a query.
 const COMMITTED: &[u8] = b"C\0\0\0\x0bCOMMIT\0Z";
 
-struct Behind {
+struct Proxied {
     stage: Stage,
     proxy: Proxy,
     running: Running,
 }
 
-async fn behind_a_proxy(name: &str, statement_timeout: Duration) -> Behind {
+async fn behind_a_proxy(name: &str, statement_timeout: Duration) -> Proxied {
     let node = node::common_postgres().await;
     let stage = Stage::on(&node.url(), name).await;
     let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port()))).unwrap();
@@ -31,11 +31,11 @@ async fn behind_a_proxy(name: &str, statement_timeout: Duration) -> Behind {
     let options = stage.db.options().statement_timeout(statement_timeout).unwrap();
     let inbox = PgInbox::with_options(db.pool(6), options);
     let running = stage.start(stage.consumer_on(inbox, writes_a_row())).await;
-    Behind { stage, proxy, running }
+    Proxied { stage, proxy, running }
 }
 
-async fn holds(behind: Behind, fault: Trigger) {
-    let Behind { stage, proxy, running } = behind;
+async fn holds(proxied: Proxied, fault: Trigger) {
+    let Proxied { stage, proxy, running } = proxied;
     let ids = ids(60);
     for part in ids.chunks(20) {
         stage.queue.publish(part).await;
@@ -44,7 +44,7 @@ async fn holds(behind: Behind, fault: Trigger) {
     // The effect is visible before its lane learns the outcome; a shutdown now would release the message undecided.
     let decided = || stage.outcomes("applied") + stage.outcomes("duplicate") == 60;
     until_true("all are decided", PATIENCE, decided).await;
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
     assert_eq!(stage.faults("unknown"), 1);
     assert_eq!(stage.outcomes("applied"), 60, "what we committed ourselves is no duplicate");
     drop(proxy);
@@ -52,23 +52,23 @@ async fn holds(behind: Behind, fault: Trigger) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_whose_answer_is_cut_off_has_one_effect() {
-    let behind = behind_a_proxy("answer", PATIENCE).await;
-    let fault = behind.proxy.cut_before(Direction::ToClient, Pattern::bytes(COMMITTED));
-    holds(behind, fault).await;
+    let proxied = behind_a_proxy("answer", PATIENCE).await;
+    let fault = proxied.proxy.cut_before(Direction::ToClient, Pattern::bytes(COMMITTED));
+    holds(proxied, fault).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_that_never_arrives_has_one_effect() {
-    let behind = behind_a_proxy("arrival", PATIENCE).await;
-    let fault = behind.proxy.cut_before(Direction::ToServer, Pattern::bytes(COMMIT));
-    holds(behind, fault).await;
+    let proxied = behind_a_proxy("arrival", PATIENCE).await;
+    let fault = proxied.proxy.cut_before(Direction::ToServer, Pattern::bytes(COMMIT));
+    holds(proxied, fault).await;
 }
 
 /// The connection stays open, so the client must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_whose_answer_never_comes_has_one_effect() {
     // The client waits slightly longer than the statement timeout.
-    let behind = behind_a_proxy("silence", Duration::from_secs(10)).await;
-    let fault = behind.proxy.swallow_answers_after(Pattern::bytes(COMMIT));
-    holds(behind, fault).await;
+    let proxied = behind_a_proxy("silence", Duration::from_secs(10)).await;
+    let fault = proxied.proxy.swallow_answers_after(Pattern::bytes(COMMIT));
+    holds(proxied, fault).await;
 }

@@ -41,7 +41,7 @@ async fn deadlocks_between_two_consumers_cost_no_attempt() {
     }
     let ids = ids(100);
     stage.queue.publish(&ids).await;
-    stage.ends_well(running, &ids).await;
+    stage.finish_clean(running, &ids).await;
     assert!(stage.faults("conflict") > 0, "nothing happened that this test is about");
     assert_eq!(stage.db.number("SELECT min(n) + max(n) FROM hot").await, 200);
 }
@@ -72,7 +72,7 @@ async fn h07_a_write_skew_on_hot_rows_costs_no_attempt() {
     }
     let ids = ids(200);
     stage.queue.publish(&ids).await;
-    stage.ends_well(running, &ids).await;
+    stage.finish_clean(running, &ids).await;
     assert!(stage.faults("conflict") > 0, "nothing happened that this test is about");
     // Serial execution: each transaction saw all earlier writes.
     let seen = stage.db.number("SELECT count(DISTINCT note) FROM effects").await;
@@ -97,7 +97,7 @@ async fn h07_a_serialization_failure_raised_by_commit_itself_costs_no_attempt() 
     let running = stage.start(stage.consumer(writes_a_row()).lanes(1)).await;
     let ids = ids(20);
     stage.queue.publish(&ids).await;
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
     assert_eq!(stage.faults("conflict"), 2);
     assert_eq!(stage.faults("unknown"), 0);
 }
@@ -121,7 +121,7 @@ async fn batches_of_the_same_ids_in_opposite_order_do_not_deadlock() {
         let forwards = &all[first..];
         tokio::join!(stage.queue.publish(forwards), other.publish(forwards.iter().rev()));
     }
-    stage.ends_well(running, &all).await;
+    stage.finish_clean(running, &all).await;
     other.is_empty().await;
     assert_eq!(stage.faults("conflict"), 0, "claims in one order never wait for each other in a circle");
     assert_eq!(stage.outcomes("applied") + stage.outcomes("duplicate"), 2 * all.len() as u64);

@@ -35,19 +35,19 @@ async fn a_restart_under_load_costs_no_attempt() {
         let (last, load) = part.split_last().unwrap();
         let before = stage.db.number("SELECT count(*) FROM effects").await;
         let publishing = stage.queue.publish(load);
-        let hurting = async {
+        let restarting = async {
             until_more_than(&stage, before).await;
-            node.does(move |node| how.map_or_else(|| node.kill(), |how| node.stop(how))).await;
+            node.call(move |node| how.map_or_else(|| node.kill(), |how| node.stop(how))).await;
             // The consumer needs a message to notice the outage.
             stage.queue.publish([last]).await;
             stage.database_is(false, &running).await;
             assert!(running.health().is_alive(), "an outage heals by itself");
-            node.does(|node| node.start_again()).await;
+            node.call(|node| node.start_again()).await;
             stage.database_is(true, &running).await;
         };
-        tokio::join!(publishing, hurting);
+        tokio::join!(publishing, restarting);
     }
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
 }
 
 async fn until_more_than(stage: &Stage, before: i64) {
@@ -63,8 +63,8 @@ async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
     let (inside, mut seen) = watch::channel(0);
     let inside = Arc::new(inside);
     let reset = Arc::clone(&inside);
-    let go_on = Arc::new(Notify::new());
-    let released = Arc::clone(&go_on);
+    let resume = Arc::new(Notify::new());
+    let released = Arc::clone(&resume);
     let handler = handler_fn(move |db: &mut PgConnection, message: &Message| {
         let (inside, released) = (Arc::clone(&inside), Arc::clone(&released));
         Box::pin(async move {
@@ -89,18 +89,18 @@ async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
         let killed =
             stage.db.number(&format!("SELECT pg_terminate_backend({pid}, 60000)::int::bigint")).await;
         assert_eq!(killed, 1);
-        go_on.notify_one();
+        resume.notify_one();
         stage.db.has_one_effect_each(&ids[..=usize::from(id == &ids[1])], PATIENCE).await;
     }
     assert!(stage.faults("unavailable") >= 1);
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
 }
 
 /// The lanes' connections die, and other users of the pool take the free slots first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     let stage = Stage::new("pool").await;
-    let pool = stage.db.impatient_pool(4);
+    let pool = stage.db.short_wait_pool(4);
     let running = until("it starts, however busy the server is", PATIENCE, || async {
         let inbox = PgInbox::with_options(pool.clone(), stage.db.options());
         let subscription = stage.queue.subscription.clone().with_retry(quickly());
@@ -141,7 +141,7 @@ async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     assert!(faults >= 1);
     stage.db.no_attempt_was_spent().await;
     drop(theirs);
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
     assert!(timeout(PATIENCE, pool.acquire()).await.unwrap().is_ok(), "the pool is left to its owner");
 }
 
@@ -169,12 +169,12 @@ async fn h16_four_lanes_on_a_pool_of_four_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h16_handlers_in_flight_never_exceed_the_lanes() {
     let stage = Stage::new("flight").await;
-    let room = Arc::new(Semaphore::new(2));
+    let permits = Arc::new(Semaphore::new(2));
     let handler = handler_fn(move |db: &mut PgConnection, message: &Message| {
-        let room = Arc::clone(&room);
+        let permits = Arc::clone(&permits);
         Box::pin(async move {
             let _one =
-                room.try_acquire().map_err(|_| aftercommit_core::Failure::poison("a third handler"))?;
+                permits.try_acquire().map_err(|_| aftercommit_core::Failure::poison("a third handler"))?;
             sqlx::query("SELECT pg_sleep(0.002)").execute(&mut *db).await?;
             effect(db, id(message), "").await?;
             Ok(Handled::Applied)
@@ -197,5 +197,5 @@ async fn h16_handlers_in_flight_never_exceed_the_lanes() {
         }
     };
     tokio::join!(stage.queue.publish(&ids), own);
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
 }

@@ -14,15 +14,15 @@ use tokio::sync::Notify;
 
 use super::stage::{Stage, id};
 
-/// The first call waits for `go_on`, then fails if `fails` is set.
-fn slow(fails: bool, calls: &Arc<AtomicU32>, go_on: &Arc<Notify>) -> impl Handler<PgInbox> + use<> {
-    let (calls, go_on) = (Arc::clone(calls), Arc::clone(go_on));
+/// The first call waits for `resume`, then fails if `fails` is set.
+fn slow(fails: bool, calls: &Arc<AtomicU32>, resume: &Arc<Notify>) -> impl Handler<PgInbox> + use<> {
+    let (calls, resume) = (Arc::clone(calls), Arc::clone(resume));
     handler_fn(move |db: &mut PgConnection, message: &Message| {
-        let (calls, go_on) = (Arc::clone(&calls), Arc::clone(&go_on));
+        let (calls, resume) = (Arc::clone(&calls), Arc::clone(&resume));
         Box::pin(async move {
             effect(db, id(message), "").await?;
             if calls.fetch_add(1, Ordering::SeqCst) == 0 {
-                go_on.notified().await;
+                resume.notified().await;
                 if fails {
                     return Err(Failure::transient("the first one fails"));
                 }
@@ -35,13 +35,13 @@ fn slow(fails: bool, calls: &Arc<AtomicU32>, go_on: &Arc<Notify>) -> impl Handle
 /// Two instances get a copy each, and the second one's claim waits for the first one's transaction.
 async fn two_copies(name: &str, fails: bool) -> (Stage, u32) {
     let stage = Stage::new(name).await;
-    let (calls, go_on) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
+    let (calls, resume) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
     let soon = RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_held(Duration::ZERO);
     let subscription = stage.queue.subscription.clone().with_prefetch(1).unwrap().with_retry(soon);
     stage.queue.broker.declare(&subscription).await.unwrap();
     let mut running = Vec::new();
     for _ in 0..2 {
-        let consumer = stage.consumer(slow(fails, &calls, &go_on)).lanes(1).max_batch(1);
+        let consumer = stage.consumer(slow(fails, &calls, &resume)).lanes(1).max_batch(1);
         running.push(consumer.start(stage.queue.broker.clone(), subscription.clone()).await.unwrap());
     }
     stage.queue.publish(["X"]).await;
@@ -55,12 +55,12 @@ async fn two_copies(name: &str, fails: bool) -> (Stage, u32) {
         if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("nobody waits".to_owned()) }
     })
     .await;
-    go_on.notify_one();
+    resume.notify_one();
     stage.db.has_one_effect_each(&["X".to_owned()], PATIENCE).await;
     stage.queue.publish(["X"]).await;
     let settled = || stage.outcomes("applied") == 1 && stage.outcomes("duplicate") == 2;
     until_true("one applied, two duplicates", PATIENCE, settled).await;
-    stage.ends(running, &["X".to_owned()]).await;
+    stage.finish(running, &["X".to_owned()]).await;
     stage.queue.has_dead_letters(0).await;
     assert_eq!(stage.log_lines("25P02").await, Vec::<String>::new());
     let calls = calls.load(Ordering::SeqCst);

@@ -29,8 +29,8 @@ async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
         return be_frozen(&role).await;
     }
     let stage = Stage::new("frozen").await;
-    let (proxy, behind) = rabbitmq_by_proxy();
-    let role = [&stage.db.url(), stage.db.schema(), &behind].join("\n");
+    let (proxy, proxied) = rabbitmq_by_proxy();
+    let role = [&stage.db.url(), stage.db.schema(), &proxied].join("\n");
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", NAME, "--nocapture"])
         .env(ROLE, role)
@@ -41,7 +41,7 @@ async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
 
     stage.queue.publish(["X"]).await;
-    says(&mut lines, "holding").await;
+    wait_for(&mut lines, "holding").await;
     signal(&child, Signal::STOP);
     let successor = stage.start(stage.consumer(writes_a_row())).await;
     proxy.cut();
@@ -61,14 +61,14 @@ async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
 
     // On resuming it finds its transaction terminated; any redelivery is a duplicate.
     signal(&child, Signal::CONT);
-    says(&mut lines, "failed as it must").await;
+    wait_for(&mut lines, "failed as it must").await;
     drop(child);
-    stage.ends([successor], &one).await;
+    stage.finish([successor], &one).await;
     stage.queue.has_dead_letters(0).await;
 }
 
-async fn says(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
-    let says = async {
+async fn wait_for(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
+    let wait_for = async {
         while let Some(line) = lines.next_line().await.unwrap() {
             if line.contains(what) {
                 return;
@@ -76,7 +76,7 @@ async fn says(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
         }
         panic!("the child ended before it said: {what}");
     };
-    timeout(PATIENCE, says).await.expect(what);
+    timeout(PATIENCE, wait_for).await.expect(what);
 }
 
 fn signal(child: &Child, signal: Signal) {

@@ -35,13 +35,13 @@ async fn a_handler_that_swallows_an_sql_error_is_never_confirmed() {
     let publisher = stage.queue.publish(ids.iter().map(String::as_str).chain(["always"]));
     publisher.await;
     stage.queue.has_dead_letters(1).await;
-    stage.ends([running], &ids).await;
+    stage.finish([running], &ids).await;
     assert!(calls.load(Ordering::SeqCst) >= 2, "it ran again");
 
     let mut letters = stage.queue.broker.dead_letters(&stage.queue.subscription).await.unwrap();
     let letter = timeout(PATIENCE, letters.recv(1)).await.unwrap().unwrap().into_iter().next().unwrap();
-    let says = |name| letter.message.headers.get(name);
+    let get = |name| letter.message.headers.get(name);
     assert_eq!(letter.message.id.as_deref(), Some(&b"always"[..]));
-    assert_eq!(says(dead_letter::header::CLASS).and_then(HeaderValue::as_str), Some("transient"));
-    assert_eq!(says(dead_letter::header::ATTEMPTS).and_then(HeaderValue::as_i64), Some(3));
+    assert_eq!(get(dead_letter::header::CLASS).and_then(HeaderValue::as_str), Some("transient"));
+    assert_eq!(get(dead_letter::header::ATTEMPTS).and_then(HeaderValue::as_i64), Some(3));
 }

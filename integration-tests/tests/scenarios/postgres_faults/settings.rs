@@ -29,8 +29,8 @@ async fn synchronous_commit_off_for_the_role_is_refused() {
     assert!(text.contains("synchronous_commit = off") && text.contains("ALTER ROLE"), "{text}");
 
     stage.db.run(&format!("ALTER ROLE {role} RESET synchronous_commit")).await;
-    let mended = stage.db.with(|server| server.username(&role)).inbox();
-    let running = stage.start(stage.consumer_on(mended, writes_a_row())).await;
+    let fixed = stage.db.with(|server| server.username(&role)).inbox();
+    let running = stage.start(stage.consumer_on(fixed, writes_a_row())).await;
     running.shut_down();
     running.ended().await.unwrap();
 }
@@ -65,5 +65,5 @@ async fn synchronous_commit_turned_off_while_running_pauses_and_is_named() {
     stage.db.run("ALTER SYSTEM RESET synchronous_commit").await;
     stage.db.run("SELECT pg_reload_conf()").await;
     stage.database_is(true, &running).await;
-    stage.ends_well([running], &ids).await;
+    stage.finish_clean([running], &ids).await;
 }

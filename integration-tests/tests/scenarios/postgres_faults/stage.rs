@@ -69,19 +69,19 @@ impl Stage {
     /// Waits until the consumer's health reports the database as up, or as down.
     pub(crate) async fn database_is(&self, up: bool, running: &Running) {
         let health = running.health();
-        let says = || health.not_ready().iter().any(|complaint| complaint.part == "database") != up;
-        until_true(if up { "ready again" } else { "not ready" }, PATIENCE, says).await;
+        let is_reported = || health.not_ready().iter().any(|complaint| complaint.part == "database") != up;
+        until_true(if up { "ready again" } else { "not ready" }, PATIENCE, is_reported).await;
     }
 
     /// Shuts down and asserts one effect per id, an empty queue, no failed attempts and no dead letters.
-    pub(crate) async fn ends_well(&self, running: impl IntoIterator<Item = Running>, ids: &[String]) {
-        self.ends(running, ids).await;
+    pub(crate) async fn finish_clean(&self, running: impl IntoIterator<Item = Running>, ids: &[String]) {
+        self.finish(running, ids).await;
         self.db.no_attempt_was_spent().await;
         self.queue.has_dead_letters(0).await;
     }
 
-    /// Like [`ends_well`](Self::ends_well), but allows failed attempts and dead letters.
-    pub(crate) async fn ends(&self, running: impl IntoIterator<Item = Running>, ids: &[String]) {
+    /// Like [`finish_clean`](Self::finish_clean), but allows failed attempts and dead letters.
+    pub(crate) async fn finish(&self, running: impl IntoIterator<Item = Running>, ids: &[String]) {
         self.db.has_one_effect_each(ids, PATIENCE).await;
         for running in running {
             assert!(running.health().is_alive());

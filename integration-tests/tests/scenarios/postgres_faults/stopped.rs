@@ -31,9 +31,9 @@ async fn nothing_overtakes_what_is_given_back_at_the_end() {
     drop(source.recv(2).await.unwrap());
     source.close().await.unwrap();
 
-    let mut somebody = db.connect().await;
+    let mut other = db.connect().await;
     let claim = "BEGIN; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('stopped', 'first')";
-    sqlx::raw_sql(claim).execute(&mut somebody).await.unwrap();
+    sqlx::raw_sql(claim).execute(&mut other).await.unwrap();
     let options = db.options().lock_timeout(Duration::from_secs(2)).unwrap();
     let consumer = Consumer::new(PgInbox::with_options(db.pool(3), options), writes_a_row()).lanes(1);
     let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();

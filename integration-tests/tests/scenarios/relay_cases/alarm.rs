@@ -20,7 +20,7 @@ async fn h16_a_broker_that_stops_reading_holds_no_transaction() {
     let queue = Queue::on(&node.amqp_url(), "orders", "orders").await;
     let orders: Vec<_> = (0..50).map(|number| format!("order-{number:02}")).collect();
     queue.publish(&orders).await;
-    node.does(|node| node.ctl(&["set_vm_memory_high_watermark", "0"])).await;
+    node.call(|node| node.ctl(&["set_vm_memory_high_watermark", "0"])).await;
 
     let pool = db.pool(5);
     let inbox = PgInbox::with_options(pool.clone(), db.options());
@@ -43,8 +43,8 @@ async fn h16_a_broker_that_stops_reading_holds_no_transaction() {
     let consumer = Consumer::new(inbox, handler).lanes(1);
     let consumer = consumer.start(Arc::clone(&queue.broker), queue.subscription.clone()).await.unwrap();
 
-    let is_away = || relay.signals().iter().any(|signal| signal.part() == "broker" && !signal.is_up());
-    until_true("the relay sees that nothing is taken", PATIENCE, is_away).await;
+    let is_down = || relay.signals().iter().any(|signal| signal.part() == "broker" && !signal.is_up());
+    until_true("the relay sees that nothing is taken", PATIENCE, is_down).await;
     until("handlers go on", PATIENCE, || async {
         match db.number("SELECT count(*) FROM effects WHERE message_id LIKE 'order-%'").await {
             50 => Ok(()),
@@ -55,7 +55,7 @@ async fn h16_a_broker_that_stops_reading_holds_no_transaction() {
     db.nothing_is_idle_in_a_transaction().await;
     drop(pool.acquire().await.expect("a connection for the owner of the pool"));
 
-    node.does(|node| node.ctl(&["set_vm_memory_high_watermark", "0.6"])).await;
+    node.call(|node| node.ctl(&["set_vm_memory_high_watermark", "0.6"])).await;
     db.has_events(550, "status = 'published' AND attempts = 0").await;
     let shipped = orders.iter().map(|id| format!("shipped-{id}"));
     let all: Vec<_> = shipped.chain(waiting).chain(orders.iter().cloned()).collect();

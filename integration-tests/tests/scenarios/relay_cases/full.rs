@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::stage::{config, database, end, events, quick};
 
 const EVENTS: usize = 1000;
-const ROOM: usize = 10;
+const CAPACITY: usize = 10;
 
 /// Relays 1,000 events to a queue limited to ten messages that is drained ten at a time. Only events that reached the
 /// queue may be marked as published.
@@ -26,25 +26,25 @@ async fn h17_what_a_full_queue_rejects_is_not_published() {
     let relay = relay.start(broker).await.unwrap();
     for round in 1..=5 {
         until("it is full again, and all that came to it is marked", PATIENCE, || async {
-            let (published, came) = queue.look(&db).await;
-            if published == came && came >= round * ROOM {
+            let (published, arrived) = queue.counts(&db).await;
+            if published == arrived && arrived >= round * CAPACITY {
                 Ok(())
             } else {
-                Err(format!("{published} of {came}"))
+                Err(format!("{published} of {arrived}"))
             }
         })
         .await;
-        queue.take(ROOM).await;
+        queue.take(CAPACITY).await;
     }
     let taking = async {
         while queue.taken.len() < EVENTS {
             queue.take(EVENTS).await;
-            queue.look(&db).await;
+            queue.counts(&db).await;
         }
     };
     timeout(PATIENCE, taking).await.expect("all of them come");
     db.has_events(EVENTS, "status = 'published'").await;
-    assert_eq!(queue.look(&db).await, (EVENTS, EVENTS), "some left twice");
+    assert_eq!(queue.counts(&db).await, (EVENTS, EVENTS), "some left twice");
     assert_eq!(queue.taken.iter().collect::<BTreeSet<_>>().len(), EVENTS);
     end([relay], &db).await;
     queue.channel.queue_delete(queue.name.as_str().into(), QueueDeleteOptions::default()).await.unwrap();
@@ -62,7 +62,7 @@ impl Full {
         let connection = Connection::connect(url, ConnectionProperties::default()).await.unwrap();
         let channel = connection.create_channel().await.unwrap();
         let mut arguments = FieldTable::default();
-        arguments.insert("x-max-length".into(), AMQPValue::LongInt(i32::try_from(ROOM).unwrap()));
+        arguments.insert("x-max-length".into(), AMQPValue::LongInt(i32::try_from(CAPACITY).unwrap()));
         arguments.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
         // A classic queue reports its exact depth.
         arguments.insert("x-queue-type".into(), AMQPValue::LongString("classic".into()));
@@ -72,19 +72,19 @@ impl Full {
     }
 
     /// The numbers of events marked as published and of messages that reached the queue.
-    async fn look(&self, db: &Database) -> (usize, usize) {
+    async fn counts(&self, db: &Database) -> (usize, usize) {
         let published = db.number("SELECT count(*) FROM outbox_events WHERE status = 'published'").await;
         let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
         let queue = self.channel.queue_declare(self.name.as_str().into(), passive, FieldTable::default());
-        let came = self.taken.len() + usize::try_from(queue.await.unwrap().message_count()).unwrap();
+        let arrived = self.taken.len() + usize::try_from(queue.await.unwrap().message_count()).unwrap();
         let published = usize::try_from(published).unwrap();
-        assert!(published <= came, "{published} are published, {came} have come to the queue");
-        (published, came)
+        assert!(published <= arrived, "{published} are published, {arrived} have come to the queue");
+        (published, arrived)
     }
 
-    async fn take(&mut self, most: usize) {
+    async fn take(&mut self, max: usize) {
         let at_once = BasicGetOptions { no_ack: true };
-        for _ in 0..most {
+        for _ in 0..max {
             let found = self.channel.basic_get(self.name.as_str().into(), at_once).await.unwrap();
             let Some(message) = found else { break };
             let id = message.properties.message_id().as_ref().expect("an id").to_string();

@@ -15,9 +15,9 @@ async fn h17_a_confirm_that_is_cut_off_sends_the_event_again_under_its_id() {
     let db = database("confirm").await;
     let queue = Queue::shared(db.schema()).await;
     db.append(&events(&queue.destination(), 5)).await;
-    let (proxy, behind) = rabbitmq_by_proxy();
+    let (proxy, proxied) = rabbitmq_by_proxy();
     let lost = proxy.cut_before(Direction::ToClient, Pattern::bytes(CONFIRM));
-    let broker = aftercommit_rabbitmq::connect(config(&behind)).await.unwrap();
+    let broker = aftercommit_rabbitmq::connect(config(&proxied)).await.unwrap();
     let relay = quick(db.inbox().outbox()).start(broker).await.unwrap();
     lost.fired().await;
     db.has_events(5, "status = 'published' AND attempts = 0").await;

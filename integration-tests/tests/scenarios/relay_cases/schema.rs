@@ -19,10 +19,10 @@ async fn h30_what_a_schema_refuses_waits_until_that_is_changed() {
     let db = database("schema").await;
     let namespace = format!("public/{}", db.schema());
     let (typed, plain) = (format!("{namespace}/typed"), db.schema().to_owned());
-    let (place, topics) = (namespace.clone(), [typed.clone(), plain.clone()]);
+    let (name, topics) = (namespace.clone(), [typed.clone(), plain.clone()]);
     operate(move |operator| {
-        operator.create_namespace(&place)?;
-        operator.set_on_namespace(&place, "schemaValidationEnforced", &json!(true))?;
+        operator.create_namespace(&name)?;
+        operator.set_on_namespace(&name, "schemaValidationEnforced", &json!(true))?;
         topics.iter().try_for_each(|topic| operator.create_topic(topic, None))?;
         operator.upload_schema(&topics[0], &json!({"type": "STRING", "schema": "", "properties": {}}))
     })
@@ -38,8 +38,8 @@ async fn h30_what_a_schema_refuses_waits_until_that_is_changed() {
     db.has_events(2, "status = 'published' AND attempts = 0").await;
     db.has_events(1, "event_id = 'typed' AND attempts > 1 AND last_error LIKE '%schema%'").await;
 
-    let place = namespace.clone();
-    operate(move |operator| operator.set_on_namespace(&place, "schemaValidationEnforced", &json!(false)))
+    let name = namespace.clone();
+    operate(move |operator| operator.set_on_namespace(&name, "schemaValidationEnforced", &json!(false)))
         .await;
     db.has_events(3, "status = 'published'").await;
     end([relay], &db).await;

@@ -26,11 +26,11 @@ async fn h15_what_cannot_leave_fails_alone() {
 
     let url = xtask::services::rabbitmq::url().unwrap();
     let config = config(&url).with_max_message_size(LARGEST).unwrap();
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let tell = Arc::clone(&told);
+    let reported = Arc::new(Mutex::new(Vec::new()));
+    let report = Arc::clone(&reported);
     let relay = quick(db.inbox().outbox())
         .attempts(3)
-        .on_failed(move |failed| tell.lock().unwrap().push(failed.event_id.clone()))
+        .on_failed(move |failed| report.lock().unwrap().push(failed.event_id.clone()))
         .start(aftercommit_rabbitmq::connect(config).await.unwrap())
         .await
         .unwrap();
@@ -45,7 +45,7 @@ async fn h15_what_cannot_leave_fails_alone() {
     db.has_events(998, "status = 'published'").await;
     db.has_events(2, "status = 'failed'").await;
     end([relay], &db).await;
-    let mut told = told.lock().unwrap().clone();
-    told.sort();
-    assert_eq!(told, ["large", "large", "long", "long", "missing"]);
+    let mut reported = reported.lock().unwrap().clone();
+    reported.sort();
+    assert_eq!(reported, ["large", "large", "long", "long", "missing"]);
 }

@@ -12,26 +12,26 @@ use aftercommit_sql::{SqliteInbox, SqliteSession};
 use async_trait::async_trait;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub(crate) enum Defect {
     ClaimIsAlwaysOurs,
     ClaimIsNeverOurs,
     /// Like PostgreSQL's driver without the proof: COMMIT of an aborted transaction returns `Ok`.
     ProofAlwaysHolds,
     CommitDidNotHappen,
-    LostCommitSaysRefused,
-    UnclaimForgets,
-    ForgetForgets,
+    CommitReportsRefused,
+    UnclaimIsNoOp,
+    ForgetIsNoOp,
     StartsAreNeverForgotten,
     StartsAreNotCounted,
 }
 
-pub(crate) struct LyingBooks {
-    pub(crate) lie: Option<Lie>,
+pub(crate) struct BrokenBooks {
+    pub(crate) defect: Option<Defect>,
 }
 
 #[async_trait]
-impl Books for LyingBooks {
-    type Store = LyingInbox;
+impl Books for BrokenBooks {
+    type Store = BrokenInbox;
 
     fn product(&self) -> &'static str {
         "sqlite"
@@ -41,20 +41,20 @@ impl Books for LyingBooks {
         SqliteBooks.one_writer()
     }
 
-    async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<LyingInbox>>, BoxError> {
-        Ok(Arc::new(LyingLedger { inner: SqliteBooks.open(trial).await?, lie: self.lie }))
+    async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<BrokenInbox>>, BoxError> {
+        Ok(Arc::new(BrokenLedger { inner: SqliteBooks.open(trial).await?, defect: self.defect }))
     }
 }
 
-struct LyingLedger {
+struct BrokenLedger {
     inner: Arc<dyn Ledger<SqliteInbox>>,
-    lie: Option<Lie>,
+    defect: Option<Defect>,
 }
 
 #[async_trait]
-impl Ledger<LyingInbox> for LyingLedger {
-    async fn store(&self) -> Result<LyingInbox, BoxError> {
-        Ok(LyingInbox { inner: self.inner.store().await?, lie: self.lie })
+impl Ledger<BrokenInbox> for BrokenLedger {
+    async fn store(&self) -> Result<BrokenInbox, BoxError> {
+        Ok(BrokenInbox { inner: self.inner.store().await?, defect: self.defect })
     }
 
     async fn record(&self, db: &mut SqliteConnection, effect: &Effect) -> Result<(), Failure> {
@@ -86,15 +86,15 @@ impl Ledger<LyingInbox> for LyingLedger {
     }
 }
 
-pub(crate) struct LyingInbox {
+pub(crate) struct BrokenInbox {
     inner: SqliteInbox,
-    lie: Option<Lie>,
+    defect: Option<Defect>,
 }
 
 #[async_trait]
-impl InboxStore for LyingInbox {
+impl InboxStore for BrokenInbox {
     type Connection = SqliteConnection;
-    type Session = LyingSession;
+    type Session = BrokenSession;
 
     fn product(&self) -> &'static str {
         self.inner.product()
@@ -108,9 +108,9 @@ impl InboxStore for LyingInbox {
         self.inner.check().await
     }
 
-    async fn open(&self) -> Result<LyingSession, StoreError> {
+    async fn open(&self) -> Result<BrokenSession, StoreError> {
         let inner = self.inner.open().await?;
-        Ok(LyingSession { inner, lie: self.lie, held: Vec::new(), dead: false })
+        Ok(BrokenSession { inner, defect: self.defect, held: Vec::new(), dead: false })
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
@@ -118,22 +118,22 @@ impl InboxStore for LyingInbox {
     }
 }
 
-pub(crate) struct LyingSession {
+pub(crate) struct BrokenSession {
     inner: SqliteSession,
-    lie: Option<Lie>,
+    defect: Option<Defect>,
     /// The ids actually claimed.
     held: Vec<MessageId>,
     dead: bool,
 }
 
-impl LyingSession {
-    fn lies(&self, lie: Lie) -> bool {
-        self.lie == Some(lie)
+impl BrokenSession {
+    fn has(&self, defect: Defect) -> bool {
+        self.defect == Some(defect)
     }
 }
 
 #[async_trait]
-impl Session for LyingSession {
+impl Session for BrokenSession {
     type Connection = SqliteConnection;
 
     async fn begin(&mut self) -> Result<(), StoreError> {
@@ -144,9 +144,9 @@ impl Session for LyingSession {
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         let ours = self.inner.claim(consumer, ids).await?;
         self.held = ids.iter().zip(&ours).filter(|(_, ours)| **ours).map(|(id, _)| (*id).clone()).collect();
-        Ok(match self.lie {
-            Some(Lie::ClaimIsAlwaysOurs) => vec![true; ids.len()],
-            Some(Lie::ClaimIsNeverOurs) => vec![false; ids.len()],
+        Ok(match self.defect {
+            Some(Defect::ClaimIsAlwaysOurs) => vec![true; ids.len()],
+            Some(Defect::ClaimIsNeverOurs) => vec![false; ids.len()],
             _ => ours,
         })
     }
@@ -168,7 +168,7 @@ impl Session for LyingSession {
     }
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        if self.lies(Lie::UnclaimForgets) {
+        if self.has(Defect::UnclaimIsNoOp) {
             return Ok(());
         }
         self.inner.unclaim(consumer, ids).await
@@ -177,10 +177,10 @@ impl Session for LyingSession {
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         let held: Vec<&MessageId> = self.held.iter().collect();
         // The proof would detect these two mutations.
-        let blind = self.lies(Lie::ClaimIsAlwaysOurs) || self.lies(Lie::UnclaimForgets);
+        let blind = self.has(Defect::ClaimIsAlwaysOurs) || self.has(Defect::UnclaimIsNoOp);
         let ids = if blind { held.as_slice() } else { ids };
         let proof = self.inner.prove(consumer, ids).await;
-        if self.lies(Lie::ProofAlwaysHolds) {
+        if self.has(Defect::ProofAlwaysHolds) {
             self.dead = proof.is_err();
             return Ok(());
         }
@@ -191,11 +191,11 @@ impl Session for LyingSession {
         if self.dead {
             return Ok(());
         }
-        if self.lies(Lie::CommitDidNotHappen) {
+        if self.has(Defect::CommitDidNotHappen) {
             return self.inner.rollback().await;
         }
         self.inner.commit().await?;
-        if self.lies(Lie::LostCommitSaysRefused) {
+        if self.has(Defect::CommitReportsRefused) {
             return Err(StoreError::new(Fault::Refused, "not committed, it says"));
         }
         Ok(())
@@ -216,18 +216,18 @@ impl Session for LyingSession {
 
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
         let starts = self.inner.record_start(consumer, id).await?;
-        Ok(if self.lies(Lie::StartsAreNotCounted) { starts.min(1) } else { starts })
+        Ok(if self.has(Defect::StartsAreNotCounted) { starts.min(1) } else { starts })
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        if self.lies(Lie::StartsAreNeverForgotten) {
+        if self.has(Defect::StartsAreNeverForgotten) {
             return Ok(());
         }
         self.inner.forget_starts(consumer, id).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        if self.lies(Lie::ForgetForgets) {
+        if self.has(Defect::ForgetIsNoOp) {
             return Ok(());
         }
         self.inner.forget_attempts(consumer, id).await

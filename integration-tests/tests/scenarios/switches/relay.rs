@@ -7,43 +7,43 @@ use aftercommit_conformance::outbox::Broken as BrokenOutbox;
 use aftercommit_integration_tests::suites::relay_on_sqlite;
 use aftercommit_memory::Broken;
 
-use super::{fixture, red_of};
+use super::{failing_of, fixture};
 
-fn red(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) -> Vec<String> {
+fn failing(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) -> Vec<String> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broker, outbox.is_some()));
-    red_of(&relay_on_sqlite(&broker, outbox), names)
+    failing_of(&relay_on_sqlite(&broker, outbox), names)
 }
 
-fn all_red(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) {
-    assert_eq!(red(broker, outbox, names), names, "red with {broker:?} {outbox:?}");
-    assert!(red(None, None, names).is_empty(), "red without a broken promise");
+fn all_fail(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) {
+    assert_eq!(failing(broker, outbox, names), names, "red with {broker:?} {outbox:?}");
+    assert!(failing(None, None, names).is_empty(), "red without a broken promise");
 }
 
 #[test]
 fn a_broker_that_confirms_what_nobody_gets() {
     let names = ["refusal::h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves"];
-    all_red(Some(Broken::UnroutableSaysOk), None, &names);
+    all_fail(Some(Broken::UnroutableSaysOk), None, &names);
 }
 
 #[test]
 fn a_broker_that_confirms_what_it_refuses() {
-    all_red(Some(Broken::TooLargeSaysOk), None, &["refusal::h15_what_is_too_large_fails_at_once"]);
+    all_fail(Some(Broken::TooLargeSaysOk), None, &["refusal::h15_what_is_too_large_fails_at_once"]);
 }
 
 #[test]
 fn a_broker_that_keeps_everything_twice() {
-    all_red(Some(Broken::PublishTwice), None, &["leaving::what_is_published_is_in_the_queue"]);
+    all_fail(Some(Broken::PublishTwice), None, &["leaving::what_is_published_is_in_the_queue"]);
 }
 
 #[test]
 fn leases_that_never_end() {
-    all_red(None, Some(BrokenOutbox::HoldsForEver), &["crash::killed_at_any_step_another_relay_finishes"]);
+    all_fail(None, Some(BrokenOutbox::HoldsForEver), &["crash::killed_at_any_step_another_relay_finishes"]);
 }
 
 #[test]
 fn a_relay_that_marks_what_is_anothers() {
     let names = ["crash::a_relay_that_stood_still_past_its_lease_changes_nothing"];
-    all_red(None, Some(BrokenOutbox::CompletesAnything), &names);
+    all_fail(None, Some(BrokenOutbox::CompletesAnything), &names);
 }
 
 #[test]
@@ -52,16 +52,16 @@ fn claims_without_order() {
         "leaving::h14_two_relays_keep_each_aggregates_order",
         "leaving::h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order",
     ];
-    all_red(None, Some(BrokenOutbox::ForgetsOrder), &names);
+    all_fail(None, Some(BrokenOutbox::ForgetsOrder), &names);
 }
 
 #[test]
 fn silence_that_costs_an_attempt() {
     let names = ["outage::h17_a_lost_answer_is_sent_again_under_the_same_id"];
-    all_red(None, Some(BrokenOutbox::CountsSilence), &names);
+    all_fail(None, Some(BrokenOutbox::CountsSilence), &names);
 }
 
 #[test]
 fn failed_events_that_are_tried_again() {
-    all_red(None, Some(BrokenOutbox::RetriesFailed), &["refusal::h15_a_missing_destination_harms_no_other"]);
+    all_fail(None, Some(BrokenOutbox::RetriesFailed), &["refusal::h15_a_missing_destination_harms_no_other"]);
 }

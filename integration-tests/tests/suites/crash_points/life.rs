@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::world::{BAD, CONSUMER, POISON, WOBBLY, World};
+use super::world::{BAD, CONSUMER, FLAKY, POISON, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
@@ -29,7 +29,7 @@ pub(crate) enum End {
 const IDLE: Duration = Duration::from_secs(10);
 
 /// Runs a consumer on its own runtime and connections until the source is empty or it crashes.
-pub(crate) async fn live<B: Books>(world: &World<B>, script: &Script, batch: usize) -> Result<End, BoxError> {
+pub(crate) async fn exec<B: Books>(world: &World<B>, script: &Script, batch: usize) -> Result<End, BoxError> {
     let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let broker = process.spawn({
         let stage = Arc::clone(&world.stage);
@@ -37,7 +37,7 @@ pub(crate) async fn live<B: Books>(world: &World<B>, script: &Script, batch: usi
     });
     let broker: Arc<dyn Broker> = Arc::new(FaultyBroker::new(broker.await??, script.clone()));
     let store = FaultyStore::new(world.ledger.store().await?, script.clone());
-    let handler = Business { ledger: Arc::clone(&world.ledger), seen: Mutex::default(), store: PhantomData };
+    let handler = Recorder { ledger: Arc::clone(&world.ledger), seen: Mutex::default(), store: PhantomData };
     let consumer = Consumer::new(store, FaultyHandler::new(handler, script.clone()))
         .max_batch(batch)
         .shutdown_within(Duration::from_secs(5));
@@ -95,14 +95,14 @@ async fn done<B: Books>(
     Ok(End::Stopped)
 }
 
-struct Business<S: InboxStore> {
+struct Recorder<S: InboxStore> {
     ledger: Arc<dyn Ledger<S>>,
     seen: Mutex<HashSet<String>>,
     store: PhantomData<fn(S)>,
 }
 
 #[async_trait]
-impl<S: InboxStore> Handler<FaultyStore<S>> for Business<S> {
+impl<S: InboxStore> Handler<FaultyStore<S>> for Recorder<S> {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         match message.body.as_deref() {
             Some(body) if body == POISON.as_bytes() => Err(Failure::poison("it does not decode")),
@@ -118,7 +118,7 @@ impl<S: InboxStore> Handler<FaultyStore<S>> for Business<S> {
         let first = self.seen.lock().unwrap().insert(name.clone());
         match name.as_str() {
             BAD => Err(Failure::transient("it always fails")),
-            WOBBLY if first => Err(Failure::transient("it fails first")),
+            FLAKY if first => Err(Failure::transient("it fails first")),
             _ => Ok(Handled::Applied),
         }
     }

@@ -13,7 +13,7 @@ use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_rabbitmq::QueueType;
 use futures_util::future::BoxFuture;
 
-use super::world::{BAD, WOBBLY, World};
+use super::world::{BAD, FLAKY, World};
 use super::{Done, trial, twice};
 use crate::fixtures::{memory, rabbitmq, sqlqueue};
 
@@ -37,12 +37,12 @@ struct Move {
 
 const COPY: &[Seam] = &[Seam::Publish, Seam::Ack];
 const WITH_TIERS: [Move; 2] = [
-    Move { to: "its_tier", id: WOBBLY, steps: COPY, before: 0 },
+    Move { to: "its_tier", id: FLAKY, steps: COPY, before: 0 },
     Move { to: "the_letters", id: BAD, steps: COPY, before: 2 },
 ];
 /// For brokers that delay messages in the source itself.
 const WITHOUT: [Move; 2] = [
-    Move { to: "its_tier", id: WOBBLY, steps: &[Seam::GiveBack], before: 0 },
+    Move { to: "its_tier", id: FLAKY, steps: &[Seam::GiveBack], before: 0 },
     Move { to: "the_letters", id: BAD, steps: COPY, before: 0 },
 ];
 
@@ -66,7 +66,7 @@ pub(crate) fn trials(kafka: Arc<dyn BrokerFixture>, pulsar: Arc<dyn BrokerFixtur
         for ((way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
             let name = format!("{}::to_{}::{fault:?}_{side:?}_{step:?}", fixture.product(), way.to);
             let run = move |world: Arc<World<PostgresBooks>>| -> BoxFuture<'static, Done> {
-                Box::pin(async move { way.struck(&world, (step, side), fault).await })
+                Box::pin(async move { way.inject(&world, (step, side), fault).await })
             };
             trials.push(trial(name.to_lowercase(), &fixture, &Arc::new(PostgresBooks), tiers, run));
         }
@@ -76,17 +76,17 @@ pub(crate) fn trials(kafka: Arc<dyn BrokerFixture>, pulsar: Arc<dyn BrokerFixtur
 
 impl Move {
     /// Runs with the fault, then without. Also fails if the fault did not hit this move.
-    async fn struck(self, world: &World<PostgresBooks>, place: (Seam, Side), fault: Fault) -> Done {
-        let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != place.0).collect();
-        let script = Script::record().at_step(self.id, (&earlier, place.0, place.1), self.before, fault);
+    async fn inject(self, world: &World<PostgresBooks>, target: (Seam, Side), fault: Fault) -> Done {
+        let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != target.0).collect();
+        let script = Script::record().at_step(self.id, (&earlier, target.0, target.1), self.before, fault);
         // Batch size 1, because a failure in a larger batch reruns the other messages.
-        twice(world, &script, place, fault, 1).await?;
+        twice(world, &script, target, fault, 1).await?;
         let path = script.trace_of(self.id);
-        let was_at = |place| {
-            let times = path.iter().filter(|point| (point.seam, point.side) == place).count();
+        let was_at = |target| {
+            let times = path.iter().filter(|point| (point.seam, point.side) == target).count();
             times > self.before
         };
-        if script.has_struck() && was_at(place) && earlier.iter().all(|step| was_at((*step, Side::After))) {
+        if script.has_struck() && was_at(target) && earlier.iter().all(|step| was_at((*step, Side::After))) {
             return Ok(());
         }
         Err(format!("{} was not struck on its way to {}: {path:?}", self.id, self.to).into())

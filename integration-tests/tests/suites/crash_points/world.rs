@@ -16,12 +16,12 @@ const TOPIC: &str = "orders";
 /// Always fails.
 pub(crate) const BAD: &str = "bad";
 /// Fails once in each run.
-pub(crate) const WOBBLY: &str = "wobbly";
+pub(crate) const FLAKY: &str = "wobbly";
 /// Does not decode.
 pub(crate) const POISON: &str = "poison";
 
-const SENT: [&str; 9] = ["one", "two", "one", BAD, WOBBLY, POISON, "three", "two", "four"];
-const APPLIED: [&str; 5] = ["one", "two", "three", "four", WOBBLY];
+const SENT: [&str; 9] = ["one", "two", "one", BAD, FLAKY, POISON, "three", "two", "four"];
+const APPLIED: [&str; 5] = ["one", "two", "three", "four", FLAKY];
 
 pub(crate) struct World<B: Books> {
     pub(crate) stage: Arc<dyn Stage>,
@@ -55,8 +55,8 @@ impl<B: Books> World<B> {
     /// The number of messages in the source and its retry tiers.
     pub(crate) async fn left(&self) -> Result<u64, BoxError> {
         let mut left = 0;
-        for place in self.tiers.iter().chain([&self.subscription]) {
-            left += self.stage.depth(place).await?.total();
+        for queue in self.tiers.iter().chain([&self.subscription]) {
+            left += self.stage.depth(queue).await?.total();
         }
         Ok(left)
     }
@@ -104,8 +104,8 @@ fn tiers(broker: &dyn Broker, subscription: &Subscription) -> Result<Vec<Subscri
         // Brokers without retry tiers delay messages in the source.
         let Some(copy) = broker.again(subscription, Message::default(), delay) else { continue };
         let to = copy.destination;
-        let place = if to.routing_key.is_empty() { to.name } else { to.routing_key };
-        tiers.push(Subscription::new(CONSUMER, place)?);
+        let queue = if to.routing_key.is_empty() { to.name } else { to.routing_key };
+        tiers.push(Subscription::new(CONSUMER, queue)?);
     }
     Ok(tiers)
 }

@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use super::Done;
-use super::place::{Place, all_named, class, named};
+use super::place::{Setup, all_named, class, named};
 
 pub(crate) async fn with_id(product: Product) -> Done {
     is_parked_alone(product, named(ID)).await
@@ -24,41 +24,41 @@ pub(crate) async fn without_id(product: Product) -> Done {
 /// Restarts the consumer whenever it dies. The message is dead-lettered at its start limit, and the nineteen delivered
 /// with it are applied.
 async fn is_parked_alone(product: Product, fatal: Message) -> Done {
-    let place = Place::new(product, "fatal", subscription).await?;
+    let setup = Setup::new(product, "fatal", subscription).await?;
     let others: Vec<_> = (0..19).map(|number| format!("m{number:02}")).collect();
     let (before, after) = others.split_at(7);
-    place.publish(all_named(before)).await;
-    place.publish(vec![fatal]).await;
-    place.publish(all_named(after)).await;
+    setup.publish(all_named(before)).await;
+    setup.publish(vec![fatal]).await;
+    setup.publish(all_named(after)).await;
 
-    let mut deaths = 0;
+    let mut crashes = 0;
     loop {
-        let mut consumer = start(&place)?;
+        let mut consumer = start(&setup)?;
         if is_parked_by(&mut consumer).await? {
-            place.database.has_one_effect_each(&others, PATIENCE).await;
+            setup.database.has_one_effect_each(&others, PATIENCE).await;
             consumer.kill().await?;
             break;
         }
-        place.forget_the_dead().await?;
-        deaths += 1;
-        assert!(deaths <= STARTS + 1, "it is never given up");
+        setup.expire_leases().await?;
+        crashes += 1;
+        assert!(crashes <= STARTS + 1, "it is never given up");
     }
-    assert_eq!(deaths, STARTS + 1, "the first start is not counted");
-    let letters = place.letters(1).await?;
+    assert_eq!(crashes, STARTS + 1, "the first start is not counted");
+    let letters = setup.letters(1).await?;
     let letter = letters.values().next().map(|letter| (letter.body.as_deref(), class(letter)));
     assert_eq!(letter, Some((Some(ID.as_bytes()), "crash")));
-    place.database.has_one_effect_each(&others, PATIENCE).await;
+    setup.database.has_one_effect_each(&others, PATIENCE).await;
     Ok(())
 }
 
-fn start(place: &Place) -> Result<Child, BoxError> {
+fn start(setup: &Setup) -> Result<Child, BoxError> {
     // The session timeout bounds how long a dead or unresponsive consumer keeps its partitions.
-    let url = match place.product {
-        Product::Kafka => format!("{}?session_timeout=12000", place.url),
-        Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => place.url.clone(),
+    let url = match setup.product {
+        Product::Kafka => format!("{}?session_timeout=12000", setup.url),
+        Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => setup.url.clone(),
     };
     let child = Command::new(env!("CARGO_BIN_EXE_fatal"))
-        .args([&url, place.name(), &xtask::services::postgres::url()?, place.database.schema()])
+        .args([&url, setup.name(), &xtask::services::postgres::url()?, setup.database.schema()])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .kill_on_drop(true)

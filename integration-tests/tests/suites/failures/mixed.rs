@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
 use super::Done;
-use super::place::{Place, all_named, attempts, class, id};
+use super::place::{Setup, all_named, attempts, class, id};
 
 /// 2,000 messages expose miscounts; 10,000 on one broker expose slowness.
 const fn messages(product: Product) -> usize {
@@ -24,7 +24,7 @@ const fn messages(product: Product) -> usize {
 /// Each kind other than `Fine` is one message in twenty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    Heals,
+    Recovers,
     Transient,
     Rejected,
     Poison,
@@ -34,7 +34,7 @@ enum Kind {
 
 const fn kind(number: usize) -> Kind {
     match number % 20 {
-        0 => Kind::Heals,
+        0 => Kind::Recovers,
         1 => Kind::Transient,
         2 => Kind::Rejected,
         3 => Kind::Poison,
@@ -57,12 +57,12 @@ fn subscription(name: &str) -> Subscription {
 pub(crate) async fn accounted_for(product: Product) -> Done {
     let (counted, messages) = (Counted::install(), messages(product));
     let ids = |of: fn(Kind) -> bool| ids(messages, of);
-    let place = Place::new(product, "mixed", subscription).await?;
-    let consumer = Consumer::new(place.database.inbox(), Business).max_batch(20);
-    let running = consumer.start(place.broker.clone(), place.subscription.clone()).await?;
-    place.publish(all_named(&ids(|_| true))).await;
+    let setup = Setup::new(product, "mixed", subscription).await?;
+    let consumer = Consumer::new(setup.database.inbox(), TestHandler).max_batch(20);
+    let running = consumer.start(setup.broker.clone(), setup.subscription.clone()).await?;
+    setup.publish(all_named(&ids(|_| true))).await;
 
-    let outcome = |outcome| counted.of(place.name(), metric::MESSAGES, outcome);
+    let outcome = |outcome| counted.of(setup.name(), metric::MESSAGES, outcome);
     let count = || ["applied", "rejected", "parked"].map(&outcome).iter().sum::<u64>();
     // The timeout applies to progress, not to the total time.
     let mut ended = count();
@@ -73,13 +73,13 @@ pub(crate) async fn accounted_for(product: Product) -> Done {
     running.shut_down();
     running.ended().await?;
 
-    let done = ids(|kind| matches!(kind, Kind::Heals | Kind::Rejected | Kind::Fine));
-    place.database.has_one_effect_each(&done, Duration::ZERO).await;
-    let rejected = place.database.number("SELECT count(*) FROM effects WHERE note = 'rejected'").await;
+    let done = ids(|kind| matches!(kind, Kind::Recovers | Kind::Rejected | Kind::Fine));
+    setup.database.has_one_effect_each(&done, Duration::ZERO).await;
+    let rejected = setup.database.number("SELECT count(*) FROM effects WHERE note = 'rejected'").await;
     assert_eq!(rejected, ids(|kind| kind == Kind::Rejected).len() as i64);
-    let given_up = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
-    let letters = place.letters(given_up.len()).await?;
-    assert_eq!(letters.keys().cloned().collect::<BTreeSet<_>>(), given_up.into_iter().collect());
+    let dead = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
+    let letters = setup.letters(dead.len()).await?;
+    assert_eq!(letters.keys().cloned().collect::<BTreeSet<_>>(), dead.into_iter().collect());
     for (id, letter) in &letters {
         let (wanted, tries) = match kind(id.parse()?) {
             Kind::Transient => ("transient", 3),
@@ -96,10 +96,10 @@ async fn has_failed(db: &mut PgConnection, id: &str) -> Result<bool, sqlx::Error
     sqlx::query_scalar(sql).bind(id).fetch_one(db).await
 }
 
-struct Business;
+struct TestHandler;
 
 #[async_trait]
-impl Handler<PgInbox> for Business {
+impl Handler<PgInbox> for TestHandler {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         if kind(id(message).parse()?) == Kind::Poison {
             Err(Failure::poison("it does not decode"))
@@ -111,14 +111,14 @@ impl Handler<PgInbox> for Business {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let id = id(message);
         match kind(id.parse()?) {
-            Kind::Heals if !has_failed(db, &id).await? => return Err(Failure::transient("it heals")),
+            Kind::Recovers if !has_failed(db, &id).await? => return Err(Failure::transient("it heals")),
             Kind::Transient => return Err(Failure::transient("it always fails")),
             Kind::Invariant => return Err(Failure::invariant("it must not be")),
             Kind::Rejected => {
                 effect(db, &id, "rejected").await?;
                 return Ok(Handled::Rejected);
             }
-            Kind::Heals | Kind::Poison | Kind::Fine => effect(db, &id, "").await?,
+            Kind::Recovers | Kind::Poison | Kind::Fine => effect(db, &id, "").await?,
         }
         Ok(Handled::Applied)
     }

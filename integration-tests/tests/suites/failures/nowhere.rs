@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
 use super::Done;
-use super::place::{Place, all_named, id, named};
+use super::place::{Setup, all_named, id, named};
 
 const TIER: Duration = Duration::from_secs(1);
 
@@ -27,61 +27,61 @@ fn subscription(name: &str) -> Subscription {
 
 /// H21: the dead-letter destination is deleted.
 pub(crate) async fn letters(product: Product) -> Done {
-    let place = Place::new(product, "letters", subscription).await?;
-    let gone = place.broker.dead_letter(&place.subscription);
-    let running = start(&place, Failure::poison).await?;
-    place.remove(&gone).await?;
-    stays_and_leaves_after_the_repair(&place, &running, "dead letters").await;
+    let setup = Setup::new(product, "letters", subscription).await?;
+    let gone = setup.broker.dead_letter(&setup.subscription);
+    let running = start(&setup, Failure::poison).await?;
+    setup.remove(&gone).await?;
+    is_held_until_repaired(&setup, &running, "dead letters").await;
     running.shut_down();
     running.ended().await?;
-    assert!(place.letters(1).await?.contains_key("bad"));
+    assert!(setup.letters(1).await?.contains_key("bad"));
     Ok(())
 }
 
 /// The retry tier is deleted.
 pub(crate) async fn tier(product: Product) -> Done {
-    let place = Place::new(product, "tier", subscription).await?;
-    let Some(copy) = place.broker.again(&place.subscription, Message::default(), TIER) else {
+    let setup = Setup::new(product, "tier", subscription).await?;
+    let Some(copy) = setup.broker.again(&setup.subscription, Message::default(), TIER) else {
         // This broker has no retry tiers: failed messages wait in the source.
         return Ok(());
     };
-    let running = start(&place, Failure::transient).await?;
-    place.remove(&copy.destination).await?;
-    stays_and_leaves_after_the_repair(&place, &running, "tiers").await;
+    let running = start(&setup, Failure::transient).await?;
+    setup.remove(&copy.destination).await?;
+    is_held_until_repaired(&setup, &running, "tiers").await;
     let parked = || async {
-        let waits = place.database.number("SELECT count(*) FROM inbox_attempts").await;
+        let waits = setup.database.number("SELECT count(*) FROM inbox_attempts").await;
         if waits == 0 { Ok(()) } else { Err("it is not given up yet".to_owned()) }
     };
     until("it has gone through its tier", PATIENCE, parked).await;
     running.shut_down();
     running.ended().await?;
-    assert!(place.letters(1).await?.contains_key("bad"));
+    assert!(setup.letters(1).await?.contains_key("bad"));
     Ok(())
 }
 
-async fn stays_and_leaves_after_the_repair(place: &Place, running: &Running, part: &'static str) {
+async fn is_held_until_repaired(setup: &Setup, running: &Running, part: &'static str) {
     let health = running.health();
-    let complains = || health.not_ready().iter().any(|complaint: &Complaint| complaint.part == part);
-    place.publish(vec![named("bad")]).await;
-    until_true("somebody is told", PATIENCE, complains).await;
+    let is_reported = || health.not_ready().iter().any(|complaint: &Complaint| complaint.part == part);
+    setup.publish(vec![named("bad")]).await;
+    until_true("somebody is told", PATIENCE, is_reported).await;
     let others: Vec<_> = (0..OTHERS).map(|number| format!("m{number:03}")).collect();
-    place.publish(all_named(&others)).await;
-    place.database.has_one_effect_each(&others, PATIENCE).await;
-    assert!(complains(), "it is as it was");
-    place.broker.declare(&place.subscription).await.expect("what is missing is made again");
-    until_true("all is well again", PATIENCE, || !complains()).await;
+    setup.publish(all_named(&others)).await;
+    setup.database.has_one_effect_each(&others, PATIENCE).await;
+    assert!(is_reported(), "it is as it was");
+    setup.broker.declare(&setup.subscription).await.expect("what is missing is made again");
+    until_true("all is well again", PATIENCE, || !is_reported()).await;
 }
 
-async fn start(place: &Place, fails: fn(String) -> Failure) -> Result<Running, aftercommit_core::BoxError> {
-    let database: &Database = &place.database;
-    let consumer = Consumer::new(database.inbox(), Business(fails));
-    Ok(consumer.start(place.broker.clone(), place.subscription.clone()).await?)
+async fn start(setup: &Setup, fails: fn(String) -> Failure) -> Result<Running, aftercommit_core::BoxError> {
+    let database: &Database = &setup.database;
+    let consumer = Consumer::new(database.inbox(), TestHandler(fails));
+    Ok(consumer.start(setup.broker.clone(), setup.subscription.clone()).await?)
 }
 
-struct Business(fn(String) -> Failure);
+struct TestHandler(fn(String) -> Failure);
 
 #[async_trait]
-impl Handler<PgInbox> for Business {
+impl Handler<PgInbox> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let id = id(message);
         if id == "bad" {

@@ -11,7 +11,7 @@ use aftercommit_integration_tests::products::{self, Product};
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::timeout;
 
-pub(crate) struct Place {
+pub(crate) struct Setup {
     pub(crate) product: Product,
     pub(crate) url: String,
     pub(crate) broker: Arc<dyn Broker>,
@@ -21,7 +21,7 @@ pub(crate) struct Place {
     pub(crate) database: Database,
 }
 
-impl Place {
+impl Setup {
     /// Declares the subscription that `with` builds from a unique name.
     pub(crate) async fn new(
         product: Product,
@@ -85,16 +85,16 @@ pub(crate) fn named(id: &str) -> Message {
 }
 
 /// The text of a header.
-pub(crate) fn says<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
+pub(crate) fn text_header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
     message.headers.get(name).and_then(HeaderValue::as_str)
 }
 
 pub(crate) fn class(message: &Message) -> &str {
-    says(message, header::CLASS).unwrap_or("none")
+    text_header(message, header::CLASS).unwrap_or("none")
 }
 
 /// An integer on brokers with typed headers, otherwise text.
 pub(crate) fn attempts(message: &Message) -> i64 {
-    let said = message.headers.get(header::ATTEMPTS);
-    said.and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok())).unwrap_or(0)
+    let found = message.headers.get(header::ATTEMPTS);
+    found.and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok())).unwrap_or(0)
 }

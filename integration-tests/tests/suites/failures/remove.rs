@@ -12,33 +12,33 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use tokio::task::spawn_blocking;
 use xtask::services::{kafka, pulsar};
 
-use super::place::Place;
+use super::place::Setup;
 
-impl Place {
-    pub(crate) async fn remove(&self, place: &Destination) -> Result<(), BoxError> {
+impl Setup {
+    pub(crate) async fn remove(&self, to: &Destination) -> Result<(), BoxError> {
         match self.product {
             Product::SqlQueue => {
                 let mut file = self.file().await?;
                 let sql = "DELETE FROM aftercommit_queue_queues WHERE name = ?1";
-                sqlx::query(sql).bind(&place.routing_key).execute(&mut file).await?;
+                sqlx::query(sql).bind(&to.routing_key).execute(&mut file).await?;
                 file.close().await?;
             }
             Product::RabbitMq | Product::Classic => {
                 let url = self.url.split('?').next().unwrap_or_default();
                 let connection = Connection::connect(url, ConnectionProperties::default()).await?;
                 let channel = connection.create_channel().await?;
-                channel.queue_delete((&*place.routing_key).into(), QueueDeleteOptions::default()).await?;
+                channel.queue_delete((&*to.routing_key).into(), QueueDeleteOptions::default()).await?;
                 connection.close(200, "".into()).await?;
             }
             Product::Kafka => {
-                let topic = place.name.clone();
+                let topic = to.name.clone();
                 let delete = move || {
                     kafka::Operator::at(&kafka::bootstrap()?, Duration::from_secs(60))?.delete_topic(&topic)
                 };
                 spawn_blocking(delete).await??;
             }
             Product::Pulsar => {
-                let (operator, topic) = (pulsar::operator()?, place.name.clone());
+                let (operator, topic) = (pulsar::operator()?, to.name.clone());
                 spawn_blocking(move || operator.delete_topic(&topic)).await??;
             }
         }
@@ -46,7 +46,7 @@ impl Place {
     }
 
     /// Expires sqlqueue's leases. Other brokers detect dead consumers themselves.
-    pub(crate) async fn forget_the_dead(&self) -> Result<(), BoxError> {
+    pub(crate) async fn expire_leases(&self) -> Result<(), BoxError> {
         if self.product == Product::SqlQueue {
             let mut file = self.file().await?;
             let sql =

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
 use super::Done;
-use super::place::{Place, attempts, class, id, named};
+use super::place::{Setup, attempts, class, id, named};
 
 struct Row {
     id: &'static str,
@@ -61,24 +61,24 @@ fn subscription(name: &str) -> Subscription {
 
 pub(crate) async fn each_class(product: Product) -> Done {
     for row in &ROWS {
-        let place = Place::new(product, "table", subscription).await?;
-        followed(&place, row).await.map_err(|error| format!("{}: {error}", row.id))?;
+        let setup = Setup::new(product, "table", subscription).await?;
+        check_row(&setup, row).await.map_err(|error| format!("{}: {error}", row.id))?;
     }
     Ok(())
 }
 
-async fn followed(place: &Place, row: &'static Row) -> Done {
+async fn check_row(setup: &Setup, row: &'static Row) -> Done {
     let counted = Counted::install();
     let (script, seen) = (Script::record(), Arc::new(Mutex::new(Vec::new())));
-    let broker = Arc::new(FaultyBroker::new(place.broker.clone(), script.clone()));
-    let business = Business { row, seen: Arc::clone(&seen) };
-    let consumer = Consumer::new(place.database.inbox(), business).lanes(1).max_batch(1);
-    let running = consumer.start(broker, place.subscription.clone()).await?;
+    let broker = Arc::new(FaultyBroker::new(setup.broker.clone(), script.clone()));
+    let handler = TestHandler { row, seen: Arc::clone(&seen) };
+    let consumer = Consumer::new(setup.database.inbox(), handler).lanes(1).max_batch(1);
+    let running = consumer.start(broker, setup.subscription.clone()).await?;
     let mut sent = named(row.id).with_key("k");
     sent.headers.append("foreign", HeaderValue::text("kept"));
-    place.publish(vec![sent]).await;
+    setup.publish(vec![sent]).await;
     let ended = || {
-        ["applied", "parked"].iter().map(|end| counted.of(place.name(), metric::MESSAGES, end)).sum::<u64>()
+        ["applied", "parked"].iter().map(|end| counted.of(setup.name(), metric::MESSAGES, end)).sum::<u64>()
             == 1
     };
     until_true("it has come to its end", PATIENCE, ended).await;
@@ -87,7 +87,7 @@ async fn followed(place: &Place, row: &'static Row) -> Done {
 
     let seen = std::mem::take(&mut *seen.lock().unwrap_or_else(PoisonError::into_inner));
     assert_eq!(seen.len(), row.calls, "{}: calls", row.id);
-    came_in_time(row, &seen);
+    check_delays(row, &seen);
     for (_, message) in &seen {
         assert_eq!(
             (message.body.as_deref(), message.key.as_deref()),
@@ -95,14 +95,14 @@ async fn followed(place: &Place, row: &'static Row) -> Done {
         );
         assert_eq!(message.headers.get("foreign").and_then(HeaderValue::as_str), Some("kept"));
     }
-    told_in_order(place, row, &script).await?;
-    let letters = place.letters(row.letter.iter().count()).await?;
+    check_settle_order(setup, row, &script).await?;
+    let letters = setup.letters(row.letter.iter().count()).await?;
     assert_eq!(letters.get(row.id).map(class), row.letter);
     if let Some(letter) = letters.get(row.id) {
         assert_eq!(attempts(letter), row.calls as i64);
         assert_eq!(letter.body.as_deref(), Some(row.id.as_bytes()));
     }
-    place.database.has_one_effect_each(&effects(row), Duration::ZERO).await;
+    setup.database.has_one_effect_each(&effects(row), Duration::ZERO).await;
     Ok(())
 }
 
@@ -111,7 +111,7 @@ fn effects(row: &Row) -> Vec<String> {
 }
 
 /// Asserts that no retry precedes its tier's delay, allowing for 10% jitter and broker clock error.
-fn came_in_time(row: &Row, seen: &[(Instant, Message)]) {
+fn check_delays(row: &Row, seen: &[(Instant, Message)]) {
     if row.id == "outage" {
         return;
     }
@@ -122,11 +122,11 @@ fn came_in_time(row: &Row, seen: &[(Instant, Message)]) {
 }
 
 /// Each copy is published and confirmed before its original is settled, and nothing is settled twice.
-async fn told_in_order(place: &Place, row: &Row, script: &Script) -> Result<(), BoxError> {
-    let source = place.broker.source(&place.subscription).await?;
+async fn check_settle_order(setup: &Setup, row: &Row, script: &Script) -> Result<(), BoxError> {
+    let source = setup.broker.source(&setup.subscription).await?;
     let has_tiers = matches!(source.capabilities().delay, Delay::Held { .. });
     source.close().await?;
-    let told: Vec<_> = script
+    let trace: Vec<_> = script
         .trace()
         .into_iter()
         .filter(|point| matches!(point.seam, Seam::Publish | Seam::Ack))
@@ -149,24 +149,24 @@ async fn told_in_order(place: &Place, row: &Row, script: &Script) -> Result<(), 
         wanted.extend(settled);
     }
     // On a busy machine a copy may arrive and fail before the original's acknowledgement returns.
-    let at = |point| told.iter().enumerate().filter(move |(_, told)| **told == point).map(|(at, _)| at);
+    let at = |point| trace.iter().enumerate().filter(move |(_, step)| **step == point).map(|(at, _)| at);
     let is_confirmed_first =
         at((Seam::Publish, Side::After)).zip(at(settled[0])).all(|(copy, ack)| copy < ack);
-    assert!(is_confirmed_first, "{}: settled before its copy was confirmed: {told:?}", row.id);
+    assert!(is_confirmed_first, "{}: settled before its copy was confirmed: {trace:?}", row.id);
     for point in [(Seam::Publish, Side::Before), (Seam::Publish, Side::After), settled[0], settled[1]] {
         let count = wanted.iter().filter(|wanted| **wanted == point).count();
-        assert_eq!(at(point).count(), count, "{}: {point:?} in {told:?}", row.id);
+        assert_eq!(at(point).count(), count, "{}: {point:?} in {trace:?}", row.id);
     }
     Ok(())
 }
 
-struct Business {
+struct TestHandler {
     row: &'static Row,
     seen: Arc<Mutex<Vec<(Instant, Message)>>>,
 }
 
 #[async_trait]
-impl Handler<PgInbox> for Business {
+impl Handler<PgInbox> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let calls = {
             let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);

@@ -25,35 +25,35 @@ impl Operator {
 
     /// Publishes a message with every field that the client can set.
     pub(crate) async fn publish(&self, id: &str) -> Seen {
-        self.does(&["publish", &self.source, id]).await
+        self.run(&["publish", &self.source, id]).await
     }
 
-    pub(crate) async fn look(&self, at: &str) -> Seen {
-        self.does(&["look", at]).await
+    pub(crate) async fn peek(&self, at: &str) -> Seen {
+        self.run(&["look", at]).await
     }
 
     /// Republishes the first dead letter unchanged. `end` is `keep` or `remove`, and applies to the original.
     pub(crate) async fn move_back(&self, to: &str, end: &str) -> Seen {
-        let letters = self.place("dead");
+        let letters = self.name_of("dead");
         let group = if self.product == Product::Kafka { &letters } else { &self.consumer };
-        self.does(&["back", group, &letters, to, end]).await
+        self.run(&["back", group, &letters, to, end]).await
     }
 
     /// The documented name of the one-hour retry tier.
     pub(crate) fn tier(&self) -> String {
-        if self.product == Product::Pulsar { self.place("retry") } else { self.place("retry.1h") }
+        if self.product == Product::Pulsar { self.name_of("retry") } else { self.name_of("retry.1h") }
     }
 
     /// The documented destination that reaches only this consumer.
     pub(crate) fn straight(&self) -> String {
-        if self.product == Product::RabbitMq { self.source.clone() } else { self.place("retry") }
+        if self.product == Product::RabbitMq { self.source.clone() } else { self.name_of("retry") }
     }
 
-    fn place(&self, what: &str) -> String {
+    fn name_of(&self, what: &str) -> String {
         format!("{}.{}.{what}", self.source, self.consumer)
     }
 
-    async fn does(&self, step: &[&str]) -> Seen {
+    async fn run(&self, step: &[&str]) -> Seen {
         let (name, python) = match self.product {
             Product::Kafka => ("kafka", python::with_confluent_kafka().map(Command::new)),
             Product::Pulsar => ("pulsar", python::with_pulsar_client()),
@@ -62,8 +62,8 @@ impl Operator {
         let python = python.unwrap_or_else(|error| panic!("{error}"));
         let url = self.product.url(&self.source);
         let script = Script::start_with(python, "shovel.py", &[&[name, &url], step].concat());
-        let said = script.ends_well(PATIENCE).await;
-        let mut seen: Seen = serde_json::from_str(said.last().expect("an answer")).expect("a message");
+        let output = script.finish(PATIENCE).await;
+        let mut seen: Seen = serde_json::from_str(output.last().expect("an answer")).expect("a message");
         // The RabbitMQ publisher's nonce only correlates returns and differs for each copy.
         seen.ours.retain(|(name, _)| name != "nonce");
         seen.has_types = self.product == Product::RabbitMq;
@@ -112,18 +112,18 @@ impl Seen {
                 ("failure-class", json!(failed.class)),
                 ("last-error", json!(failed.error)),
                 ("attempts", attempts),
-                ("first-failed-at", json!(self.says("first-failed-at"))),
-                ("last-failed-at", json!(self.says("last-failed-at"))),
+                ("first-failed-at", json!(self.header("first-failed-at"))),
+                ("last-failed-at", json!(self.header("last-failed-at"))),
             ]
             .map(|(name, value)| (name.to_owned(), value)),
         );
         if self.consumer.ends_with(Product::Pulsar.name()) {
             // The broker and the producer choose their values.
             let names = ["original-producer-name", "original-publish-time", "original-sequence-id"];
-            wanted.extend(names.map(|name| (name.to_owned(), json!(self.says(name)))));
+            wanted.extend(names.map(|name| (name.to_owned(), json!(self.header(name)))));
         }
         if self.consumer.ends_with(Product::Kafka.name()) {
-            wanted.insert("original-timestamp".to_owned(), json!(self.says("original-timestamp")));
+            wanted.insert("original-timestamp".to_owned(), json!(self.header("original-timestamp")));
         }
         let found: BTreeMap<_, _> = self.ours.iter().cloned().collect();
         assert_eq!(found, wanted);
@@ -136,7 +136,7 @@ impl Seen {
         assert!(unknown.is_empty(), "not in the docs: {unknown:?}");
     }
 
-    pub(crate) fn says(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         let found = self.ours.iter().find(|(known, _)| known == name);
         found.and_then(|(_, value)| value.as_str()).unwrap_or_else(|| panic!("no {name}: {self:?}"))
     }
@@ -150,6 +150,6 @@ impl Seen {
     }
 
     fn time(&self, name: &str) -> OffsetDateTime {
-        OffsetDateTime::parse(self.says(name), &Rfc3339).expect("a time as RFC 3339 has it")
+        OffsetDateTime::parse(self.header(name), &Rfc3339).expect("a time as RFC 3339 has it")
     }
 }

@@ -38,56 +38,56 @@ fn number(frame: &[u8]) -> [u8; 4] {
 }
 
 /// What the proxy does with a request.
-pub(crate) enum Fate {
-    Passed,
-    Swallowed,
+pub(crate) enum Action {
+    Forward,
+    Discard,
     /// Responds in place of the broker with this frame, excluding its length prefix.
-    Answered(Vec<u8>),
+    Respond(Vec<u8>),
 }
 
-pub(crate) trait Meddler: Send + Sync + 'static {
-    fn request(&self, kind: Kind, request: &[u8]) -> Fate;
+pub(crate) trait Interceptor: Send + Sync + 'static {
+    fn request(&self, kind: Kind, request: &[u8]) -> Action;
 
     /// Rewrites a response before the client receives it.
-    fn answer(&self, _: Kind, answer: Vec<u8>) -> Vec<u8> {
-        answer
+    fn response(&self, _: Kind, response: Vec<u8>) -> Vec<u8> {
+        response
     }
 }
 
-pub(crate) struct Between {
+pub(crate) struct KafkaProxy {
     door: Door,
     /// Closes the existing connections; later ones pass through unaltered.
     pub(crate) cut: CancellationToken,
     accepting: JoinHandle<()>,
 }
 
-impl Drop for Between {
+impl Drop for KafkaProxy {
     fn drop(&mut self) {
         self.accepting.abort();
     }
 }
 
-impl Between {
-    pub(crate) async fn stand_in(door: Door, meddler: Arc<dyn Meddler>) -> Result<Self, BoxError> {
+impl KafkaProxy {
+    pub(crate) async fn start(door: Door, hook: Arc<dyn Interceptor>) -> Result<Self, BoxError> {
         let (listener, behind) = (TcpListener::bind(door.before()).await?, door.behind());
         let cut = CancellationToken::new();
         let end = cut.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(server) = TcpStream::connect(behind).await else { continue };
-                let (end, meddler) = if end.is_cancelled() {
+                let (end, hook) = if end.is_cancelled() {
                     (CancellationToken::new(), None)
                 } else {
-                    (end.clone(), Some(Arc::clone(&meddler)))
+                    (end.clone(), Some(Arc::clone(&hook)))
                 };
                 tokio::spawn(async move {
-                    let connection = Connection { meddler, kinds: Mutex::default() };
-                    let ((from, back), (answers, to)) = (client.into_split(), server.into_split());
+                    let connection = Connection { hook, kinds: Mutex::default() };
+                    let ((from, back), (responses, to)) = (client.into_split(), server.into_split());
                     let back = Mutex::new(back);
                     // The connection closes when either direction ends.
                     tokio::select! {
                         _ = connection.requests(from, to, &back) => {}
-                        _ = connection.answers(answers, &back) => {}
+                        _ = connection.responses(responses, &back) => {}
                         () = end.cancelled() => {}
                     }
                 });
@@ -102,7 +102,7 @@ impl Between {
 }
 
 struct Connection {
-    meddler: Option<Arc<dyn Meddler>>,
+    hook: Option<Arc<dyn Interceptor>>,
     /// Outstanding requests by correlation id.
     kinds: Mutex<HashMap<[u8; 4], Kind>>,
 }
@@ -117,10 +117,10 @@ impl Connection {
         loop {
             let request = read(&mut from).await?;
             let kind = Kind::of(&request);
-            match self.meddler.as_ref().map_or(Fate::Passed, |meddler| meddler.request(kind, &request)) {
-                Fate::Swallowed => {}
-                Fate::Answered(answer) => write(&mut *back.lock().await, &answer).await?,
-                Fate::Passed => {
+            match self.hook.as_ref().map_or(Action::Forward, |hook| hook.request(kind, &request)) {
+                Action::Discard => {}
+                Action::Respond(response) => write(&mut *back.lock().await, &response).await?,
+                Action::Forward => {
                     self.kinds.lock().await.insert(number(&request[4..]), kind);
                     write(&mut to, &request).await?;
                 }
@@ -128,14 +128,14 @@ impl Connection {
         }
     }
 
-    async fn answers(&self, mut answers: OwnedReadHalf, back: &Mutex<OwnedWriteHalf>) -> Done {
+    async fn responses(&self, mut responses: OwnedReadHalf, back: &Mutex<OwnedWriteHalf>) -> Done {
         loop {
-            let mut answer = read(&mut answers).await?;
-            let kind = self.kinds.lock().await.remove(&number(&answer));
-            if let (Some(meddler), Some(kind)) = (&self.meddler, kind) {
-                answer = meddler.answer(kind, answer);
+            let mut response = read(&mut responses).await?;
+            let kind = self.kinds.lock().await.remove(&number(&response));
+            if let (Some(hook), Some(kind)) = (&self.hook, kind) {
+                response = hook.response(kind, response);
             }
-            write(&mut *back.lock().await, &answer).await?;
+            write(&mut *back.lock().await, &response).await?;
         }
     }
 }

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::timeout;
 
 use super::Done;
-use super::place::{Place, QUIET, ack, by, ids, take};
+use super::place::{QUIET, Setup, ack, by, ids, take};
 use super::threads;
 use crate::fixtures::kafka::server::{Server, Way};
 
@@ -36,14 +36,14 @@ const MORE: Duration = Duration::from_secs(60);
 const ALIVE: Duration = Duration::from_secs(30);
 
 /// How long the client's threads may take to exit once the broker responds.
-const GIVEN_UP: Duration = Duration::from_secs(120);
+const EXIT_WITHIN: Duration = Duration::from_secs(120);
 
 async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
-    let place = Place::new(3).await?;
+    let setup = Setup::new(3).await?;
     for partition in 0..3 {
-        place.send(partition, (0..50).map(|number| format!("{partition}-{number}"))).await?;
+        setup.send(partition, (0..50).map(|number| format!("{partition}-{number}"))).await?;
     }
-    let mut source = place.source(place.config()).await?;
+    let mut source = setup.source(setup.config()).await?;
     let taken = take(&mut source, 150).await?;
     let (mut kept, mut acks) = (Vec::new(), Vec::new());
     for (number, delivery) in taken.into_iter().enumerate() {
@@ -62,7 +62,7 @@ async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
     }
     assert!(confirmed.len() > 30, "only {} were confirmed", confirmed.len());
     source.close().await?;
-    let mut source = place.source(place.config()).await?;
+    let mut source = setup.source(setup.config()).await?;
     let mut again = BTreeSet::<String>::new();
     loop {
         let is_all = kept.iter().all(|(kept, _)| again.contains(kept));
@@ -80,9 +80,9 @@ async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
 }
 
 async fn what_is_out_is_lost_and_comes_again() -> Done {
-    let place = Place::new(1).await?;
-    place.send(0, ids(0..3)).await?;
-    let mut source = place.source(place.config()).await?;
+    let setup = Setup::new(1).await?;
+    setup.send(0, ids(0..3)).await?;
+    let mut source = setup.source(setup.config()).await?;
     let taken = take(&mut source, 3).await?;
     source.close().await?;
     for (number, delivery) in taken.into_iter().enumerate() {
@@ -92,7 +92,7 @@ async fn what_is_out_is_lost_and_comes_again() -> Done {
         };
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
     }
-    let mut source = place.source(place.config()).await?;
+    let mut source = setup.source(setup.config()).await?;
     let again = take(&mut source, 3).await?;
     assert_eq!(again.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(0..3));
     source.close().await?;
@@ -100,25 +100,25 @@ async fn what_is_out_is_lost_and_comes_again() -> Done {
 }
 
 async fn with_a_silent_broker() -> Done {
-    let place = Place::new(2).await?;
-    let way = place.server.way()?;
-    closes_though(&place, by(&way).with_session_timeout(ALIVE)?, async {
+    let setup = Setup::new(2).await?;
+    let way = setup.server.way()?;
+    closes_despite(&setup, by(&way).with_session_timeout(ALIVE)?, async {
         way.proxy().blackhole();
         Ok(())
     })
     .await?;
     // The client waits for its commit response as long as connections are accepted.
     way.proxy().end_blackhole();
-    threads::until_gone(&place.topic, GIVEN_UP).await;
+    threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }
 
 /// Does not wait for the source's threads, which may live until the broker responds.
 async fn with_a_broker_that_refuses() -> Done {
-    let place = Place::new(2).await?;
-    let way = place.server.way()?;
-    closes_though(&place, by(&way).with_session_timeout(ALIVE)?, async {
-        take_away(&way);
+    let setup = Setup::new(2).await?;
+    let way = setup.server.way()?;
+    closes_despite(&setup, by(&way).with_session_timeout(ALIVE)?, async {
+        disconnect(&way);
         Ok(())
     })
     .await
@@ -127,39 +127,39 @@ async fn with_a_broker_that_refuses() -> Done {
 async fn with_a_broker_frozen_killed_and_stopped() -> Done {
     let server = Server::own().await?;
     // One topic per case: threads are counted by topic, and earlier ones may still exist.
-    let place = || Place::on(Arc::clone(&server), 2, &[]);
+    let setup = || Setup::on(Arc::clone(&server), 2, &[]);
     // Stopping a broker is slow.
-    let patient = |place: &Place| place.config().with_session_timeout(ALIVE * 4);
-    let first = place().await?;
-    closes_though(&first, patient(&first)?, server.does(|node| node.freeze())).await?;
+    let long_session = |setup: &Setup| setup.config().with_session_timeout(ALIVE * 4);
+    let first = setup().await?;
+    closes_despite(&first, long_session(&first)?, server.does(|node| node.freeze())).await?;
     server.does(|node| node.thaw()).await?;
-    let second = place().await?;
-    closes_though(&second, patient(&second)?, server.does(|node| node.kill())).await?;
+    let second = setup().await?;
+    closes_despite(&second, long_session(&second)?, server.does(|node| node.kill())).await?;
     server.does(|node| node.start_again()).await?;
-    let third = place().await?;
-    closes_though(&third, patient(&third)?, server.does(|node| node.stop())).await
+    let third = setup().await?;
+    closes_despite(&third, long_session(&third)?, server.does(|node| node.stop())).await
 }
 
-fn take_away(way: &Way) {
+fn disconnect(way: &Way) {
     way.proxy().refuse();
     way.proxy().cut();
 }
 
 /// Makes the broker unavailable between delivery and settlement, then closes the source.
-async fn closes_though(
-    place: &Place,
+async fn closes_despite(
+    setup: &Setup,
     config: aftercommit_kafka::Config,
-    gone: impl Future<Output = Done> + Send,
+    outage: impl Future<Output = Done> + Send,
 ) -> Done {
     for partition in 0..2 {
-        place.send(partition, ids(0..5)).await?;
+        setup.send(partition, ids(0..5)).await?;
     }
     let config = config.with_close_within(CLOSE_WITHIN)?.with_request_timeout(Duration::from_secs(2))?;
-    let mut source = place.source(config).await?;
+    let mut source = setup.source(config).await?;
     let mut taken = take(&mut source, 10).await?;
     let held = taken.split_off(8);
-    assert_eq!(threads::of(&place.topic), 2);
-    gone.await?;
+    assert_eq!(threads::of(&setup.topic), 2);
+    outage.await?;
     let closing = async {
         let begun = Instant::now();
         (source.close().await, begun.elapsed())
@@ -185,14 +185,14 @@ async fn closes_though(
 
 /// A rebalance waits for an unsettled message for longer than the close timeout.
 async fn while_partitions_are_being_taken() -> Done {
-    let place = Place::new(2).await?;
-    place.send(0, ["0"]).await?;
-    place.send(1, ["1"]).await?;
-    let config = place.shared().with_drain(Duration::from_secs(240))?;
+    let setup = Setup::new(2).await?;
+    setup.send(0, ["0"]).await?;
+    setup.send(1, ["1"]).await?;
+    let config = setup.shared().with_drain(Duration::from_secs(240))?;
     let config = config.with_close_within(Duration::from_secs(10))?;
-    let mut source = place.source(config).await?;
+    let mut source = setup.source(config).await?;
     let taken = take(&mut source, 2).await?;
-    let other = place.source(place.shared()).await?;
+    let other = setup.source(setup.shared()).await?;
     until_true("a partition leaves", PATIENCE, || taken.iter().any(aftercommit_core::Delivery::is_lost))
         .await;
     let begun = Instant::now();
@@ -202,17 +202,17 @@ async fn while_partitions_are_being_taken() -> Done {
     assert!(closed.is_ok(), "the broker was there: {closed:?}");
     drop(taken);
     other.close().await?;
-    threads::until_gone(&place.topic, GIVEN_UP).await;
+    threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }
 
 async fn dropping_a_source_leaves_no_thread() -> Done {
-    let place = Place::new(2).await?;
-    place.send(0, ids(0..5)).await?;
-    let mut source = place.source(place.config()).await?;
+    let setup = Setup::new(2).await?;
+    setup.send(0, ids(0..5)).await?;
+    let mut source = setup.source(setup.config()).await?;
     let taken = take(&mut source, 5).await?;
     drop(source);
-    threads::until_gone(&place.topic, GIVEN_UP).await;
+    threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     for delivery in taken {
         let settled = ack(delivery).await;
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
@@ -221,11 +221,11 @@ async fn dropping_a_source_leaves_no_thread() -> Done {
 }
 
 async fn dropping_a_source_without_a_broker_leaves_no_thread() -> Done {
-    let place = Place::new(2).await?;
-    let way = place.server.way()?;
-    place.send(0, ids(0..5)).await?;
+    let setup = Setup::new(2).await?;
+    let way = setup.server.way()?;
+    setup.send(0, ids(0..5)).await?;
     let config = by(&way).with_close_within(CLOSE_WITHIN)?;
-    let mut source = place.source(config).await?;
+    let mut source = setup.source(config).await?;
     let taken = take(&mut source, 5).await?;
     way.proxy().blackhole();
     let acks: Vec<_> = taken.into_iter().map(|delivery| tokio::spawn(ack(delivery))).collect();
@@ -236,21 +236,21 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> Done {
         assert!(!matches!(settled, Ok(Settled::Confirmed)), "nothing was committed: {settled:?}");
     }
     way.proxy().end_blackhole();
-    threads::until_gone(&place.topic, GIVEN_UP).await;
+    threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }
 
 async fn before_the_group_was_joined() -> Done {
-    let place = Place::new(2).await?;
-    let way = place.server.way()?;
+    let setup = Setup::new(2).await?;
+    let way = setup.server.way()?;
     let config = by(&way).with_close_within(CLOSE_WITHIN)?;
-    let source = place.source(config).await?;
-    take_away(&way);
+    let source = setup.source(config).await?;
+    disconnect(&way);
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();
     assert!(took < CLOSE_WITHIN + MORE, "it took {took:?}");
     assert!(closed.is_ok(), "there was nothing to commit: {closed:?}");
-    threads::until_gone(&place.topic, GIVEN_UP).await;
+    threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, Settled, Source, SourceError};
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 
 use super::Done;
-use super::place::{Place, ack, at, start, start_killable, take};
+use super::place::{Setup, ack, at, start, start_killable, take};
 use super::threads;
 
 trials! { "fenced":
@@ -23,8 +23,8 @@ trials! { "fenced":
 const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one");
 
 /// The fencing instance's session timeout. The fenced member waits for its own, which is longer.
-const GHOSTLY: Duration = Duration::from_secs(6);
-const PATIENT: Duration = Duration::from_secs(16);
+const RIVAL_SESSION: Duration = Duration::from_secs(6);
+const MEMBER_SESSION: Duration = Duration::from_secs(16);
 
 async fn a_member_comes_back_when_who_took_its_name_is_gone_by_range() -> Done {
     comes_back(Assignor::Range).await
@@ -35,46 +35,46 @@ async fn a_member_comes_back_when_who_took_its_name_is_gone_cooperatively() -> D
 }
 
 async fn comes_back(assignor: Assignor) -> Done {
-    let (place, database) = (Arc::new(Place::new(2).await?), database().await?);
-    let (business, ghosts) = (Business::new(|_| Step::Apply), Business::new(|_| Step::Apply));
+    let (setup, database) = (Arc::new(Setup::new(2).await?), database().await?);
+    let (handler, rivals) = (TestHandler::new(|_| Step::Apply), TestHandler::new(|_| Step::Apply));
     let all: Vec<_> = ["before", "meanwhile", "after"].map(str::to_owned).to_vec();
     let config = move |config| NAMED(config).with_assignor(assignor);
-    let patient = at(&place.server.bootstrap()).with_session_timeout(PATIENT)?;
-    let member = start(&place, config(patient), &database, &business, |consumer| consumer).await?;
-    place.send(0, ["before"]).await?;
+    let base = at(&setup.server.bootstrap()).with_session_timeout(MEMBER_SESSION)?;
+    let member = start(&setup, config(base), &database, &handler, |consumer| consumer).await?;
+    setup.send(0, ["before"]).await?;
     database.has_one_effect_each(&all[..1], PATIENCE).await;
     let health = member.health();
     for _ in 0..2 {
-        let ghostly = |before: Config| config(before.with_session_timeout(GHOSTLY).expect("a session"));
-        let ghost = start_killable(&place, ghostly, &database, &ghosts, |consumer| consumer).await?;
+        let short = |before: Config| config(before.with_session_timeout(RIVAL_SESSION).expect("a session"));
+        let rival = start_killable(&setup, short, &database, &rivals, |consumer| consumer).await?;
         until("health says who is fenced", PATIENCE, || async {
-            let says = health.not_ready();
-            let is_said = says.iter().any(|complaint| complaint.reason.contains("group.instance.id"));
-            if is_said { Ok(()) } else { Err(format!("{says:?}")) }
+            let reasons = health.not_ready();
+            let is_reported = reasons.iter().any(|complaint| complaint.reason.contains("group.instance.id"));
+            if is_reported { Ok(()) } else { Err(format!("{reasons:?}")) }
         })
         .await;
-        ghost.kill();
+        rival.kill();
         until_true("it works again", PATIENCE, || health.is_ready()).await;
     }
-    place.send(0, ["meanwhile"]).await?;
-    place.send(1, ["after"]).await?;
+    setup.send(0, ["meanwhile"]).await?;
+    setup.send(1, ["after"]).await?;
     database.has_one_effect_each(&all, PATIENCE).await;
-    assert!(business.calls("meanwhile") == 1 && business.calls("after") == 1);
-    place.until_no_lag().await;
+    assert!(handler.calls("meanwhile") == 1 && handler.calls("after") == 1);
+    setup.until_no_lag().await;
     end(member).await?;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 /// Deliveries in flight at the fencing are lost, and closing waits for neither the instance id nor their holders.
 async fn a_source_that_was_fenced_can_be_closed() -> Done {
-    let place = Place::new(1).await?;
-    place.send(0, ["0"]).await?;
+    let setup = Setup::new(1).await?;
+    setup.send(0, ["0"]).await?;
     // The first source would fail if the instance id stayed taken for longer than this.
-    let config = || NAMED(at(&place.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
-    let mut first = place.source(config()?).await?;
+    let config = || NAMED(at(&setup.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
+    let mut first = setup.source(config()?).await?;
     let of_first = take(&mut first, 1).await?.remove(0);
-    let mut second = place.source(config()?).await?;
+    let mut second = setup.source(config()?).await?;
     let health = first.health();
     let waits = tokio::time::timeout(Duration::from_millis(1), first.recv(1)).await;
     assert!(waits.is_err(), "{waits:?}");
@@ -99,8 +99,8 @@ async fn a_source_that_was_fenced_can_be_closed() -> Done {
     assert!(ack(of_first).await.is_err(), "its partition is another's");
     assert_eq!(id(&again.message), "0");
     assert_eq!(ack(again).await?, Settled::Confirmed);
-    place.until_no_lag().await;
-    until_true("the threads of the first end", PATIENCE, || threads::of(&place.topic) == 2).await;
+    setup.until_no_lag().await;
+    until_true("the threads of the first end", PATIENCE, || threads::of(&setup.topic) == 2).await;
     second.close().await?;
     Ok(())
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use super::place::Place;
+use super::place::Setup;
 
 pub(crate) fn record(partition: i32, key: Option<&str>, value: Option<&str>, headers: &Value) -> Value {
     json!({"partition": partition, "key": key, "value": value, "headers": headers})
@@ -32,11 +32,11 @@ pub(crate) fn read(topic: &str) -> Value {
 }
 
 /// Runs the steps and returns the records of each read.
-pub(crate) async fn does(place: &Place, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
+pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
     let python = xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
     let mut child = Command::new(python)
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign/kafka_steps.py"))
-        .arg(place.server.bootstrap())
+        .arg(setup.server.bootstrap())
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

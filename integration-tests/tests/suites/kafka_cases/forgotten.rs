@@ -8,8 +8,8 @@ use aftercommit_core::{BoxError, Destination, Message, Outgoing, SettleError};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 
 use super::Done;
-use super::between::{Between, Fate, Kind, Meddler};
-use super::place::{Place, SHORT_SESSION, ack, at, broker, ids};
+use super::between::{Action, Interceptor, KafkaProxy, Kind};
+use super::place::{SHORT_SESSION, Setup, ack, at, broker, ids};
 
 trials! { "forgotten":
     a_source_that_was_told_of_no_broker_reads_on,
@@ -17,11 +17,11 @@ trials! { "forgotten":
 }
 
 async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
-    let place = Place::new(1).await?;
-    let silence = Arc::<Silence>::default();
-    let between = Between::stand_in(place.server.door()?, silence.clone()).await?;
+    let setup = Setup::new(1).await?;
+    let no_brokers = Arc::<NoBrokers>::default();
+    let proxy = KafkaProxy::start(setup.server.door()?, no_brokers.clone()).await?;
     // A client without brokers cannot leave its group, so its replacement waits for the session timeout.
-    let mut source = place.source(at(&between.bootstrap()).with_session_timeout(SHORT_SESSION)?).await?;
+    let mut source = setup.source(at(&proxy.bootstrap()).with_session_timeout(SHORT_SESSION)?).await?;
     let settling = async {
         loop {
             for delivery in source.recv(1).await? {
@@ -35,12 +35,12 @@ async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
     };
     let sending = async {
         for id in ids(0..TIMES) {
-            place.send(0, [id]).await?;
-            place.until_no_lag().await;
-            silence.is_kept_once().await;
+            setup.send(0, [id]).await?;
+            setup.until_no_lag().await;
+            no_brokers.apply_once().await;
         }
-        place.send(0, ids(TIMES..TIMES + 1)).await?;
-        place.until_no_lag().await;
+        setup.send(0, ids(TIMES..TIMES + 1)).await?;
+        setup.until_no_lag().await;
         Ok::<_, BoxError>(())
     };
     tokio::select! {
@@ -52,11 +52,11 @@ async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
 }
 
 async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> Done {
-    let place = Place::new(1).await?;
-    let silence = Arc::<Silence>::default();
-    let between = Between::stand_in(place.server.door()?, silence.clone()).await?;
+    let setup = Setup::new(1).await?;
+    let no_brokers = Arc::<NoBrokers>::default();
+    let proxy = KafkaProxy::start(setup.server.door()?, no_brokers.clone()).await?;
     // Recovery must not depend on a publish reaching its deadline.
-    let config = at(&between.bootstrap()).with_publish_deadline(PATIENCE * 2)?;
+    let config = at(&proxy.bootstrap()).with_publish_deadline(PATIENCE * 2)?;
     let publisher = until("a publisher", PATIENCE, || async {
         let opened = async { broker(config.clone()).await?.publisher().await };
         opened.await.map_err(|error| error.to_string())
@@ -64,11 +64,11 @@ async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> Done {
     .await;
     for _ in 0..TIMES {
         until("a publish succeeds", PATIENCE, || async {
-            let to = Outgoing::new(Destination::new(&*place.topic), Message::new("m"));
+            let to = Outgoing::new(Destination::new(&*setup.topic), Message::new("m"));
             publisher.publish(to).await.map(drop).map_err(|error| error.to_string())
         })
         .await;
-        silence.is_kept_once().await;
+        no_brokers.apply_once().await;
     }
     Ok(())
 }
@@ -78,40 +78,40 @@ const TIMES: usize = 12;
 
 /// Removes the brokers from metadata responses.
 #[derive(Default)]
-struct Silence {
-    is_kept: AtomicBool,
-    kept: AtomicUsize,
+struct NoBrokers {
+    is_active: AtomicBool,
+    rewritten: AtomicUsize,
 }
 
-impl Silence {
-    async fn is_kept_once(&self) {
-        let before = self.kept.load(Ordering::SeqCst);
-        self.is_kept.store(true, Ordering::SeqCst);
-        let asked = || self.kept.load(Ordering::SeqCst) > before;
+impl NoBrokers {
+    async fn apply_once(&self) {
+        let before = self.rewritten.load(Ordering::SeqCst);
+        self.is_active.store(true, Ordering::SeqCst);
+        let asked = || self.rewritten.load(Ordering::SeqCst) > before;
         until_true("the client asks for the cluster", PATIENCE, asked).await;
-        self.is_kept.store(false, Ordering::SeqCst);
+        self.is_active.store(false, Ordering::SeqCst);
     }
 }
 
-impl Meddler for Silence {
-    fn request(&self, _: Kind, _: &[u8]) -> Fate {
-        Fate::Passed
+impl Interceptor for NoBrokers {
+    fn request(&self, _: Kind, _: &[u8]) -> Action {
+        Action::Forward
     }
 
-    fn answer(&self, kind: Kind, answer: Vec<u8>) -> Vec<u8> {
-        if kind.key != Kind::METADATA || !self.is_kept.load(Ordering::SeqCst) {
-            return answer;
+    fn response(&self, kind: Kind, response: Vec<u8>) -> Vec<u8> {
+        if kind.key != Kind::METADATA || !self.is_active.load(Ordering::SeqCst) {
+            return response;
         }
-        self.kept.fetch_add(1, Ordering::SeqCst);
-        without_brokers(kind, &answer)
+        self.rewritten.fetch_add(1, Ordering::SeqCst);
+        without_brokers(kind, &response)
     }
 }
 
 /// Empties the broker list of a metadata response of version 9 or later.
-fn without_brokers(kind: Kind, answer: &[u8]) -> Vec<u8> {
+fn without_brokers(kind: Kind, response: &[u8]) -> Vec<u8> {
     assert!(kind.version >= 9, "version {} has another answer", kind.version);
     // Correlation id, tagged fields and throttle time.
-    let (head, mut rest) = answer.split_at(4 + 1 + 4);
+    let (head, mut rest) = response.split_at(4 + 1 + 4);
     for _ in 0..length(&mut rest) {
         skip(&mut rest, 4);
         text(&mut rest);

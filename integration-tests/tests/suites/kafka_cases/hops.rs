@@ -9,7 +9,7 @@ use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header}
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_inbox::letters::{DeadLetters, Filter, Letter, Replayed};
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::Done;
 use super::foreign::{self, named, read, send};
-use super::place::{Place, broker, start};
+use super::place::{Setup, broker, start};
 use crate::fixtures::kafka::server::Server;
 
 trials! { "hops":
@@ -28,12 +28,12 @@ trials! { "hops":
 
 /// Reads `count` dead letters with their messages, and replays them if `replays` is set.
 async fn letters(
-    place: &Place,
+    setup: &Setup,
     config: Config,
     count: usize,
     replays: Option<&Database>,
 ) -> Result<Vec<(Letter, Arc<Message>)>, aftercommit_core::BoxError> {
-    let letters = DeadLetters::new(broker(config).await?, place.subscription()).silence(PATIENCE);
+    let letters = DeadLetters::new(broker(config).await?, setup.subscription()).silence(PATIENCE);
     // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
     let filter = Filter::new().limit(count);
     let mut found = Vec::new();
@@ -57,54 +57,54 @@ async fn letters(
 }
 
 /// The total number of dead letters ever written.
-async fn parked(place: &Place) -> Result<i64, aftercommit_core::BoxError> {
-    let letters = place.letters();
-    let ends = place.server.operate(move |operator| operator.ends(&letters)).await?;
+async fn parked(setup: &Setup) -> Result<i64, aftercommit_core::BoxError> {
+    let letters = setup.letters();
+    let ends = setup.server.operate(move |operator| operator.ends(&letters)).await?;
     Ok(ends.values().map(|ends| ends.end).sum())
 }
 
 /// A handler that fails for these ids until the returned flag is cleared.
-fn broken(ids: &'static [&'static str], words: &str) -> (Business, Arc<AtomicBool>) {
-    let (is_broken, words) = (Arc::new(AtomicBool::new(true)), words.to_owned());
+fn broken(ids: &'static [&'static str], reason: &str) -> (TestHandler, Arc<AtomicBool>) {
+    let (is_broken, reason) = (Arc::new(AtomicBool::new(true)), reason.to_owned());
     let fails = Arc::clone(&is_broken);
     let step = move |id: &str| match ids.contains(&id) && fails.load(Ordering::SeqCst) {
-        true => Step::FailSaying(words.clone()),
+        true => Step::FailWith(reason.clone()),
         false => Step::Apply,
     };
-    (Business::new(step), is_broken)
+    (TestHandler::new(step), is_broken)
 }
 
 async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
-    let place = Place::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
-    let (place, database) = (place.with_tiers(&[Duration::from_millis(300); 2]).await?, database().await?);
-    let (business, is_broken) = broken(&["gone"], "it fails");
+    let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let (setup, database) = (setup.with_tiers(&[Duration::from_millis(300); 2]).await?, database().await?);
+    let (handler, is_broken) = broken(&["gone"], "it fails");
     let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some(""))];
-    foreign::does(&place, vec![send(&place.topic, &records)]).await?;
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place.consumer(), "parked") == 1).await;
+    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+    until_true("it is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
     // Before the replay, which deletes it.
-    let found = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    let found = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!((&found[0]["key"], &found[0]["value"]), (&json!("k"), &Value::Null));
     is_broken.store(false, Ordering::SeqCst);
-    letters(&place, place.config(), 1, Some(&database)).await?;
+    letters(&setup, setup.config(), 1, Some(&database)).await?;
     database.has_one_effect_each(&["next", "gone"].map(str::to_owned), PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(member).await?;
-    for (topic, copies) in [(place.tier(Some("300ms")), 2), (place.letters(), 0), (place.tier(None), 1)] {
-        let found = foreign::does(&place, vec![read(&topic)]).await?.remove(0);
+    for (topic, copies) in [(setup.tier(Some("300ms")), 2), (setup.letters(), 0), (setup.tier(None), 1)] {
+        let found = foreign::run(&setup, vec![read(&topic)]).await?.remove(0);
         assert_eq!(found.len(), copies, "{topic}: {found:?}");
         for copy in found {
             assert_eq!((&copy["key"], &copy["value"]), (&json!("k"), &Value::Null), "{topic}");
         }
     }
-    let seen = business.seen();
+    let seen = handler.seen();
     let of_it: Vec<_> = seen.iter().filter(|message| id(message) == "gone").collect();
     assert_eq!(of_it.len(), 4);
     for message in of_it {
         assert_eq!((message.key.as_deref(), message.body.as_deref()), (Some(&b"k"[..]), None));
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -126,25 +126,24 @@ const ATTEMPTS: usize = 20;
 /// One message is close to the broker's size limit, leaving little room for diagnostics.
 async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics() -> Done {
     let tiers: Vec<_> = (0..ATTEMPTS as u64 - 1).map(|n| Duration::from_millis(200 + 50 * (n % 4))).collect();
-    let (place, database) = (Place::new(1).await?.with_tiers(&tiers).await?, database().await?);
-    let (business, is_broken) = broken(&["small", "large"], &"größe → ∞; ".repeat(4096));
+    let (setup, database) = (Setup::new(1).await?.with_tiers(&tiers).await?, database().await?);
+    let (handler, is_broken) = broken(&["small", "large"], &"größe → ∞; ".repeat(4096));
     // Room for the short diagnostics only: a declared topic has room for all of them.
-    let dead = place.letters();
+    let dead = setup.letters();
     let limit = [("max.message.bytes", "1048718")];
-    place.server.operate(move |operator| operator.configure_topic(&dead, &limit)).await?;
+    setup.server.operate(move |operator| operator.configure_topic(&dead, &limit)).await?;
     let mut large = vec![0; 1_048_588 - 200];
     rand::rng().fill_bytes(&mut large);
     for (id, body) in [("small", b"x".to_vec()), ("large", large.clone())] {
-        place.publish(Message::new(body).with_id(id)).await?;
+        setup.publish(Message::new(body).with_id(id)).await?;
     }
-    let member =
-        start(&place, place.config(), &database, &business, |consumer| consumer.max_batch(1)).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer.max_batch(1)).await?;
     for round in 1..=2 {
         let wanted = 2 * round as u64;
-        until_true("both are parked", PATIENCE, || outcomes(&place.consumer(), "parked") == wanted).await;
+        until_true("both are parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == wanted).await;
         is_broken.store(round == 1, Ordering::SeqCst);
-        assert_eq!(parked(&place).await?, 2 * round, "in round {round}");
-        let found = letters(&place, place.config(), 2, Some(&database)).await?;
+        assert_eq!(parked(&setup).await?, 2 * round, "in round {round}");
+        let found = letters(&setup, setup.config(), 2, Some(&database)).await?;
         for (letter, message) in found {
             assert_eq!(letter.attempts, Some(ATTEMPTS as i64), "{letter:?}");
             let is_small = id(&message) == "small";
@@ -158,7 +157,7 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
     database.has_one_effect_each(&["small", "large"].map(str::to_owned), PATIENCE).await;
     end(member).await?;
     for (of, body) in [("small", &b"x"[..]), ("large", &large)] {
-        let seen: Vec<_> = business.seen().into_iter().filter(|message| id(message) == of).collect();
+        let seen: Vec<_> = handler.seen().into_iter().filter(|message| id(message) == of).collect();
         assert_eq!(seen.len(), 2 * ATTEMPTS + 1, "{of}");
         for round in seen.chunks(ATTEMPTS) {
             assert!(round.iter().all(|message| message.body.as_deref() == Some(body)), "{of}");
@@ -167,27 +166,27 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
             assert!(sets.len() <= 1, "{of}: the set changes from hop to hop: {sets:?}");
         }
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 /// Five megabytes that fit the topic only when compressed. The consumer's size limit must be raised.
 async fn h25_what_came_compressed_goes_on_compressed() -> Done {
-    let place = Place::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
+    let setup = Setup::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
     let database = database().await?;
-    let wide = || place.config().with_max_message_size(6 << 20).expect("a size");
+    let wide = || setup.config().with_max_message_size(6 << 20).expect("a size");
     let publisher = broker(wide().with_compression(Compression::Gzip)).await?.publisher().await?;
     let body = b"{\"order\": 17}".repeat(400_000);
     let message = Message::new(body.clone()).with_id("wide");
-    publisher.publish(aftercommit_core::Outgoing::new(place.to(), message)).await?;
-    let (business, _) = broken(&["wide"], "it fails");
-    let member = start(&place, wide(), &database, &business, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place.consumer(), "parked") == 1).await;
+    publisher.publish(aftercommit_core::Outgoing::new(setup.to(), message)).await?;
+    let (handler, _) = broken(&["wide"], "it fails");
+    let member = start(&setup, wide(), &database, &handler, |consumer| consumer).await?;
+    until_true("it is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
     end(member).await?;
-    assert_eq!(parked(&place).await?, 1);
-    let found = letters(&place, wide(), 1, None).await?;
+    assert_eq!(parked(&setup).await?, 1);
+    let found = letters(&setup, wide(), 1, None).await?;
     assert!(found[0].1.body.as_deref() == Some(&*body), "it has another body: {:?}", found[0].0);
     assert_eq!(found[0].1.headers.get(header::ATTEMPTS).and_then(HeaderValue::as_str), Some("2"));
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! Offsets without deliverable records: compaction gaps, aborted transactions and transaction markers.
 
 use aftercommit_core::Settled;
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 
 use super::Done;
 use super::foreign::{self, named, read, send, transaction};
-use super::place::{Place, ack, ids, start, take, take_all};
+use super::place::{Setup, ack, ids, start, take, take_all};
 use crate::fixtures::kafka::server::Server;
 
 trials! { "logs":
@@ -25,17 +25,17 @@ const COMPACTED: &[(&str, &str)] = &[
 ];
 
 async fn gaps_of_compaction_are_passed() -> Done {
-    let place = Place::on(Server::shared().await?, 1, COMPACTED).await?;
+    let setup = Setup::on(Server::shared().await?, 1, COMPACTED).await?;
     let database = database().await?;
     let keyed =
         |number: usize| named(&format!("m{number:03}"), 0, Some(&format!("k{}", number % 7)), Some("v"));
-    foreign::does(&place, vec![send(&place.topic, &(0..40).map(keyed).collect::<Vec<_>>())]).await?;
+    foreign::run(&setup, vec![send(&setup.topic, &(0..40).map(keyed).collect::<Vec<_>>())]).await?;
     let mut next = 40;
     // Each further record rolls the active segment, so that it can be compacted.
     let left = until("gaps", PATIENCE, || {
         next += 1;
-        let steps = vec![send(&place.topic, &[keyed(next)]), read(&place.topic)];
-        let found = foreign::does(&place, steps);
+        let steps = vec![send(&setup.topic, &[keyed(next)]), read(&setup.topic)];
+        let found = foreign::run(&setup, steps);
         async {
             let found = found.await.map_err(|error| error.to_string())?.remove(0);
             let has_gap = found.windows(2).any(|pair| offset(&pair[1]) > offset(&pair[0]) + 1);
@@ -45,14 +45,14 @@ async fn gaps_of_compaction_are_passed() -> Done {
     .await;
     let last: Vec<String> =
         left.iter().map(|record| record["headers"][0][1].as_str().unwrap().to_owned()).collect();
-    let business = Business::new(|_| Step::Apply);
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    place.until_no_lag().await;
+    let handler = TestHandler::new(|_| Step::Apply);
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+    setup.until_no_lag().await;
     end(member).await?;
     let effects = database.effects().await;
     assert!(last.last().is_some_and(|last| effects.contains_key(last)), "the last one of the log is missing");
     assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -65,8 +65,8 @@ fn named_all(ids: &[String]) -> Vec<serde_json::Value> {
 }
 
 async fn aborted_transactions_are_not_handed_out() -> Done {
-    let place = Place::new(1).await?;
-    let topic = &place.topic;
+    let setup = Setup::new(1).await?;
+    let topic = &setup.topic;
     let aborted: Vec<String> = (0..5).map(|number| format!("aborted-{number}")).collect();
     let steps = vec![
         transaction(topic, "commit", &named_all(&ids(0..5))),
@@ -76,52 +76,52 @@ async fn aborted_transactions_are_not_handed_out() -> Done {
         transaction(topic, "abort", &named_all(&aborted)),
         send(topic, &named_all(&ids(12..15))),
     ];
-    foreign::does(&place, steps).await?;
-    let mut source = place.source(place.config()).await?;
+    foreign::run(&setup, steps).await?;
+    let mut source = setup.source(setup.config()).await?;
     let taken = take(&mut source, 15).await?;
     assert_eq!(taken.iter().map(|taken| id(&taken.message)).collect::<Vec<_>>(), ids(0..15));
     for delivery in taken {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
     assert!(take_all(&mut source).await?.is_empty());
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     source.close().await?;
     Ok(())
 }
 
 /// Markers are not committed while an earlier message is unsettled.
 async fn markers_at_the_end_are_passed() -> Done {
-    let place = Place::new(1).await?;
-    let topic = &place.topic;
+    let setup = Setup::new(1).await?;
+    let topic = &setup.topic;
     let steps = vec![
         transaction(topic, "commit", &named_all(&ids(0..3))),
         transaction(topic, "abort", &named_all(&ids(10..13))),
     ];
-    foreign::does(&place, steps).await?;
-    let mut source = place.source(place.config()).await?;
+    foreign::run(&setup, steps).await?;
+    let mut source = setup.source(setup.config()).await?;
     let mut taken = take(&mut source, 3).await?;
     let open = taken.remove(1);
     for delivery in taken {
         ack(delivery).await?;
     }
     assert!(take_all(&mut source).await?.is_empty());
-    assert_eq!(place.committed().await?[&0], 1, "an open message was passed");
+    assert_eq!(setup.committed().await?[&0], 1, "an open message was passed");
     assert_eq!(ack(open).await?, Settled::Confirmed);
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     source.close().await?;
     Ok(())
 }
 
 async fn nothing_but_an_aborted_transaction_is_a_lag_until_the_next_message() -> Done {
-    let place = Place::new(1).await?;
-    let steps = vec![transaction(&place.topic, "abort", &named_all(&ids(0..3)))];
-    foreign::does(&place, steps).await?;
-    let mut source = place.source(place.config()).await?;
+    let setup = Setup::new(1).await?;
+    let steps = vec![transaction(&setup.topic, "abort", &named_all(&ids(0..3)))];
+    foreign::run(&setup, steps).await?;
+    let mut source = setup.source(setup.config()).await?;
     assert!(take_all(&mut source).await?.is_empty());
-    assert_eq!(place.committed().await?.get(&0), None);
-    place.send(0, ["next"]).await?;
+    assert_eq!(setup.committed().await?.get(&0), None);
+    setup.send(0, ["next"]).await?;
     assert_eq!(ack(take(&mut source, 1).await?.remove(0)).await?, Settled::Confirmed);
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     source.close().await?;
     Ok(())
 }

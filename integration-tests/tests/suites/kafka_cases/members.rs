@@ -5,14 +5,14 @@ use std::time::Duration;
 use aftercommit_core::{Settled, SourceError};
 use aftercommit_inbox::ConsumerError;
 use aftercommit_integration_tests::member::{
-    Business, Step, database, end, forget, id, outcomes, settlements,
+    Step, TestHandler, database, drop_schema, end, id, outcomes, settlements,
 };
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::time::timeout;
 
 use super::Done;
-use super::place::{Place, ack, start, take};
+use super::place::{Setup, ack, start, take};
 use super::threads;
 
 trials! { "members":
@@ -31,97 +31,97 @@ async fn come_and_go_while_messages_are_in_work_cooperatively() -> Done {
 }
 
 async fn come_and_go(assignor: Assignor) -> Done {
-    let (place, database) = (Place::new(6).await?, database().await?);
+    let (setup, database) = (Setup::new(6).await?, database().await?);
     // Enough work to outlast two rebalances, which members learn of only through heartbeats.
-    let business = Business::new(|_| Step::Slow(Duration::from_millis(50)));
+    let handler = TestHandler::new(|_| Step::Slow(Duration::from_millis(50)));
     let mut all = Vec::new();
     for partition in 0..6 {
         let ids: Vec<_> = (0..160).map(|number| format!("{partition}-{number}")).collect();
         // Without a key, lanes share a partition. A lane that had not started at the revocation would leave a gap, and
         // messages applied after the gap would be redelivered.
-        place.send_in_order(partition, &ids).await?;
+        setup.send_in_order(partition, &ids).await?;
         all.extend(ids);
     }
     // Long enough for a busy machine, because an evicted member's messages are redelivered.
     let (session, drain) = (Duration::from_secs(20), Duration::from_secs(60));
     let config = || {
-        let config = place.shared().with_assignor(assignor).with_session_timeout(session);
+        let config = setup.shared().with_assignor(assignor).with_session_timeout(session);
         // A metadata refresh during a rebalance can cost a member its partitions: see docs/kafka.md.
         let config = config.and_then(|config| config.with_metadata_refresh(Duration::from_secs(600)));
         config.and_then(|config| config.with_drain(drain)).expect("times that are allowed")
     };
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.lanes(4).max_batch(5);
-    let first = start(&place, config(), &database, &business, tune).await?;
-    until_true("some are handled", PATIENCE, || business.seen().len() > 20).await;
+    let first = start(&setup, config(), &database, &handler, tune).await?;
+    until_true("some are handled", PATIENCE, || handler.seen().len() > 20).await;
     for _ in 0..2 {
-        let second = start(&place, config(), &database, &business, tune).await?;
-        place.until_members(2).await;
+        let second = start(&setup, config(), &database, &handler, tune).await?;
+        setup.until_members(2).await;
         end(second).await?;
     }
     database.has_one_effect_each(&all, PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(first).await?;
     // Each drain finished in time, so no message changed owner while in flight.
-    business.was_called_once_each(&all);
+    handler.was_called_once_each(&all);
     let (duplicates, lost) =
-        (outcomes(&place.consumer(), "duplicate"), settlements(&place.consumer(), "lost"));
+        (outcomes(&setup.consumer(), "duplicate"), settlements(&setup.consumer(), "lost"));
     assert_eq!((duplicates, lost), (0, 0), "duplicates, and settlements that came too late");
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 /// With the range assignor, any rebalance revokes all partitions from all members.
-fn fixed(place: &Place, instance: &str) -> Config {
-    let config = place.shared().with_assignor(Assignor::Range).with_group_instance_id(instance);
+fn static_id(setup: &Setup, instance: &str) -> Config {
+    let config = setup.shared().with_assignor(Assignor::Range).with_group_instance_id(instance);
     config.with_drain(Duration::from_millis(200)).unwrap()
 }
 
 async fn a_static_member_that_is_started_again_moves_no_partition() -> Done {
-    let place = Place::new(2).await?;
+    let setup = Setup::new(2).await?;
     // Long enough for a restart on a busy machine.
-    let fixed = |instance| fixed(&place, instance).with_session_timeout(Duration::from_secs(30));
-    let mut one = place.source(fixed("one")?).await?;
-    let mut two = place.source(fixed("two")?).await?;
-    place.until_members(2).await;
-    place.send(0, ["0"]).await?;
-    place.send(1, ["1"]).await?;
+    let static_id = |instance| static_id(&setup, instance).with_session_timeout(Duration::from_secs(30));
+    let mut one = setup.source(static_id("one")?).await?;
+    let mut two = setup.source(static_id("two")?).await?;
+    setup.until_members(2).await;
+    setup.send(0, ["0"]).await?;
+    setup.send(1, ["1"]).await?;
     let of_one = take(&mut one, 1).await?.remove(0);
     let of_two = take(&mut two, 1).await?.remove(0);
     two.close().await?;
-    let mut two = place.source(fixed("two")?).await?;
+    let mut two = setup.source(static_id("two")?).await?;
     let again = take(&mut two, 1).await?.remove(0);
     assert_eq!(id(&again.message), id(&of_two.message), "it has its partition again");
     assert_eq!(ack(again).await?, Settled::Confirmed);
     assert_eq!(ack(of_one).await?, Settled::Confirmed, "the other was left alone");
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     one.close().await?;
     two.close().await?;
     Ok(())
 }
 
 async fn the_first_of_two_with_one_instance_id_ends_and_says_why() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
-    place.send(0, ["before"]).await?;
-    let first = start(&place, fixed(&place, "one"), &database, &business, |consumer| consumer).await?;
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
+    setup.send(0, ["before"]).await?;
+    let first = start(&setup, static_id(&setup, "one"), &database, &handler, |consumer| consumer).await?;
     database.has_one_effect_each(&["before".to_owned()], PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     let health = first.health();
     until_true("the first is well", PATIENCE, || health.is_ready()).await;
-    let second = start(&place, fixed(&place, "one"), &database, &business, |consumer| consumer).await?;
+    let second = start(&setup, static_id(&setup, "one"), &database, &handler, |consumer| consumer).await?;
     let ended = timeout(PATIENCE, first.ended()).await.expect("the first goes on");
     let Err(ConsumerError::Source(SourceError::Backend { what, .. })) = ended else { panic!("{ended:?}") };
     assert!(what.contains("group.instance.id"), "it says {what:?}");
-    let says = health.not_ready();
+    let reasons = health.not_ready();
     assert!(
-        says.iter().any(|complaint| complaint.reason.contains("group.instance.id")),
-        "health says {says:?}"
+        reasons.iter().any(|complaint| complaint.reason.contains("group.instance.id")),
+        "health says {reasons:?}"
     );
-    until_true("the threads of the first end", PATIENCE, || threads::of(&place.topic) == 2).await;
-    place.send(0, ["after"]).await?;
+    until_true("the threads of the first end", PATIENCE, || threads::of(&setup.topic) == 2).await;
+    setup.send(0, ["after"]).await?;
     database.has_one_effect_each(&["before", "after"].map(str::to_owned), PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(second).await?;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }

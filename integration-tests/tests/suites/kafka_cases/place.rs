@@ -11,7 +11,7 @@ use aftercommit_core::{
 };
 use aftercommit_inbox::Running;
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Business, Killable, Tune};
+use aftercommit_integration_tests::member::{Killable, TestHandler, Tune};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use aftercommit_kafka::Config;
 use futures_util::future::try_join_all;
@@ -32,14 +32,14 @@ pub(crate) const SHORT_SESSION: Duration = Duration::from_millis(1500);
 /// How long to wait for unexpected messages after the expected ones.
 pub(crate) const QUIET: Duration = Duration::from_secs(2);
 
-pub(crate) struct Place {
+pub(crate) struct Setup {
     pub(crate) server: Arc<Server>,
     pub(crate) topic: String,
     pub(crate) retry: RetryPolicy,
     publisher: Box<dyn Publisher>,
 }
 
-impl Place {
+impl Setup {
     /// On the shared node.
     pub(crate) async fn new(partitions: i32) -> Result<Self, BoxError> {
         Self::on(Server::shared().await?, partitions, &[]).await
@@ -207,12 +207,12 @@ impl Place {
         self.until_group(&format!("{count} partitions of members"), all).await;
     }
 
-    async fn until_group(&self, what: &str, is_so: impl Fn(&Group) -> bool) {
+    async fn until_group(&self, what: &str, is_met: impl Fn(&Group) -> bool) {
         until(what, PATIENCE, || async {
             let group = self.group();
             let group = self.server.operate(move |operator| operator.group(&group)).await;
             match group.map_err(|error| error.to_string())? {
-                Some(group) if group.state == "Stable" && is_so(&group) => Ok(()),
+                Some(group) if group.state == "Stable" && is_met(&group) => Ok(()),
                 group => Err(format!("{group:?}")),
             }
         })
@@ -242,16 +242,16 @@ pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
 }
 
 pub(crate) async fn start(
-    place: &Place,
+    setup: &Setup,
     config: Config,
     database: &Database,
-    business: &Business,
+    handler: &TestHandler,
     tune: Tune,
 ) -> Result<Running, BoxError> {
-    let subscription = place.subscription().with_retry(place.retry.clone());
+    let subscription = setup.subscription().with_retry(setup.retry.clone());
     // The timeouts in `config` may be too short for a busy broker, so retry.
     let started = until("a consumer", PATIENCE, || async {
-        let consumer = tune(business.consumer(database).shutdown_within(PATIENCE));
+        let consumer = tune(handler.consumer(database).shutdown_within(PATIENCE));
         let started = async { consumer.start(broker(config.clone()).await?, subscription.clone()).await };
         match started.await {
             Err(error) if error.is_retryable() => Err(chain(&error)),
@@ -263,20 +263,20 @@ pub(crate) async fn start(
 
 /// Starts a consumer behind its own proxy.
 pub(crate) async fn start_killable(
-    place: &Arc<Place>,
+    setup: &Arc<Setup>,
     change: impl FnOnce(Config) -> Config,
     database: &Database,
-    business: &Business,
+    handler: &TestHandler,
     tune: Tune,
 ) -> Result<Killable, BoxError> {
-    let way = place.server.way()?;
+    let way = setup.server.way()?;
     let config = change(by(&way));
-    let (place, database, business) = (Arc::clone(place), database.clone(), business.clone());
+    let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
     let disconnect = move || {
         way.proxy().refuse();
         way.proxy().cut();
     };
-    Killable::start(async move { start(&place, config, &database, &business, tune).await }, disconnect).await
+    Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
 }
 
 /// Receives exactly `count` deliveries.

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::Message;
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::Done;
 use super::foreign::{self, named, read, record, send};
-use super::place::{Place, ids, start};
+use super::place::{Setup, ids, start};
 use crate::fixtures::kafka::server::Server;
 
 trials! { "records":
@@ -25,19 +25,19 @@ trials! { "records":
 }
 
 async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
     let a = "a".repeat(255);
     let long =
         [format!("{a}1"), format!("{a}2"), "b".repeat(300), "\u{1f980}".repeat(255), "c".repeat(10_000)];
     let whole = [a, "\u{1f980}".repeat(63)];
     let records = long.iter().chain(&whole).map(|id| named(id, 0, None, Some("v"))).collect::<Vec<_>>();
-    foreign::does(&place, vec![send(&place.topic, &records)]).await?;
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    place.until_no_lag().await;
+    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+    setup.until_no_lag().await;
     database.has_one_effect_each(&whole, PATIENCE).await;
     end(member).await?;
-    let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     let mut found: Vec<_> = letters.iter().map(|letter| header(letter, "messageId")).collect();
     found.sort();
     let mut wanted: Vec<_> = long.iter().map(|id| Some(id.clone())).collect();
@@ -47,7 +47,7 @@ async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> Done {
         let error = header(letter, "aftercommit-last-error").unwrap();
         assert!(error.starts_with("message id too long"), "{error:?}");
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -59,8 +59,8 @@ fn header(record: &Value, name: &str) -> Option<String> {
 }
 
 async fn h03_a_null_header_is_no_id() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
     let nameless =
         [json!([]), json!([["messageId", null]]), json!([["messageId", ""]]), json!([["messageId", "   "]])];
     let mut records = Vec::new();
@@ -69,136 +69,136 @@ async fn h03_a_null_header_is_no_id() -> Done {
         records.extend([record(0, None, Some("same"), headers), record(0, None, Some("same"), headers)]);
         records.push(named(&format!("m{number:03}"), 0, None, Some("same")));
     }
-    foreign::does(&place, vec![send(&place.topic, &records)]).await?;
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    place.until_no_lag().await;
+    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+    setup.until_no_lag().await;
     database.has_one_effect_each(&ids(0..4), PATIENCE).await;
     end(member).await?;
-    assert_eq!(outcomes(&place.consumer(), "parked"), 8);
-    let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    assert_eq!(outcomes(&setup.consumer(), "parked"), 8);
+    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     assert_eq!(letters.len(), 8);
     for letter in &letters {
         assert_eq!(header(letter, "aftercommit-last-error").as_deref(), Some("no message id"));
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
     let all = ids(0..100);
     let sent = all.iter().enumerate().map(|(at, id)| if at == 77 { "m003" } else { id });
-    place.send(0, sent.collect::<Vec<_>>()).await?;
+    setup.send(0, sent.collect::<Vec<_>>()).await?;
     let tune = |consumer: aftercommit_inbox::Consumer<_>| {
         consumer.lanes(1).max_batch(100).max_wait(Duration::from_secs(20))
     };
-    let member = start(&place, place.config(), &database, &business, tune).await?;
-    place.until_no_lag().await;
+    let member = start(&setup, setup.config(), &database, &handler, tune).await?;
+    setup.until_no_lag().await;
     let once: Vec<_> = all.into_iter().filter(|id| id != "m077").collect();
     database.has_one_effect_each(&once, PATIENCE).await;
     end(member).await?;
-    assert_eq!(place.committed().await?[&0], 100);
-    assert_eq!((outcomes(&place.consumer(), "applied"), outcomes(&place.consumer(), "duplicate")), (99, 1));
-    business.was_called_once_each(&once);
+    assert_eq!(setup.committed().await?[&0], 100);
+    assert_eq!((outcomes(&setup.consumer(), "applied"), outcomes(&setup.consumer(), "duplicate")), (99, 1));
+    handler.was_called_once_each(&once);
     database.no_attempt_was_spent().await;
     let first =
         database.number("SELECT count(*) FROM effects WHERE message_id = 'm003' AND note = '0/3'").await;
     assert_eq!(first, 1, "the second of them counted");
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 async fn h11_the_same_id_in_two_partitions_at_once() -> Done {
-    let (place, database) = (Place::new(2).await?, database().await?);
+    let (setup, database) = (Setup::new(2).await?, database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let gate = Arc::clone(&permits);
-    let business =
-        Business::new(move |id| if id == "twin" { Step::Wait(Arc::clone(&gate)) } else { Step::Apply });
+    let handler =
+        TestHandler::new(move |id| if id == "twin" { Step::Wait(Arc::clone(&gate)) } else { Step::Apply });
     let others = ids(0..10);
     for partition in 0..2 {
-        place.send(partition, ["twin"]).await?;
-        place.send(partition, &others[partition as usize * 5..partition as usize * 5 + 5]).await?;
+        setup.send(partition, ["twin"]).await?;
+        setup.send(partition, &others[partition as usize * 5..partition as usize * 5 + 5]).await?;
     }
-    let config = || place.shared();
+    let config = || setup.shared();
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.lanes(2).max_batch(1);
-    let first = start(&place, config(), &database, &business, tune).await?;
-    let second = start(&place, config(), &database, &business, tune).await?;
-    place.until_members(2).await;
+    let first = start(&setup, config(), &database, &handler, tune).await?;
+    let second = start(&setup, config(), &database, &handler, tune).await?;
+    setup.until_members(2).await;
     database.has_one_effect_each(&others, PATIENCE).await;
     permits.add_permits(2);
     let all: Vec<_> = others.into_iter().chain(["twin".to_owned()]).collect();
     database.has_one_effect_each(&all, PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(first).await?;
     end(second).await?;
-    assert_eq!(business.calls("twin"), 1);
-    forget(database).await;
+    assert_eq!(handler.calls("twin"), 1);
+    drop_schema(database).await;
     Ok(())
 }
 
-fn seen(business: &Business, of: &str) -> Message {
-    business.seen().into_iter().find(|message| id(message) == of).expect("it was handled")
+fn seen(handler: &TestHandler, of: &str) -> Message {
+    handler.seen().into_iter().find(|message| id(message) == of).expect("it was handled")
 }
 
 /// Uses two topics, because a compacted topic rejects records without a key.
 async fn h24_null_and_empty_are_told_apart() -> Done {
-    let (plain, database) = (Place::new(1).await?, database().await?);
-    let compacted = Place::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let (plain, database) = (Setup::new(1).await?, database().await?);
+    let compacted = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let cases = [("null", Some("k"), None), ("empty", Some("k2"), Some("")), ("both", Some(""), Some(""))];
     let keyless = [("no key", None, Some("v")), ("nothing", None, None)];
     let records = |cases: &[(&str, Option<&str>, Option<&str>)]| {
         cases.iter().map(|(id, key, value)| named(id, 0, *key, *value)).collect::<Vec<_>>()
     };
-    foreign::does(&compacted, vec![send(&compacted.topic, &records(&cases))]).await?;
-    foreign::does(&plain, vec![send(&plain.topic, &records(&keyless))]).await?;
-    let business = Business::new(|_| Step::Apply);
-    for place in [&compacted, &plain] {
-        let member = start(place, place.config(), &database, &business, |consumer| consumer).await?;
-        place.until_no_lag().await;
+    foreign::run(&compacted, vec![send(&compacted.topic, &records(&cases))]).await?;
+    foreign::run(&plain, vec![send(&plain.topic, &records(&keyless))]).await?;
+    let handler = TestHandler::new(|_| Step::Apply);
+    for setup in [&compacted, &plain] {
+        let member = start(setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+        setup.until_no_lag().await;
         end(member).await?;
     }
     for (of, key, value) in cases.into_iter().chain(keyless) {
-        let message = seen(&business, of);
+        let message = seen(&handler, of);
         assert_eq!(message.key.as_deref(), key.map(str::as_bytes), "the key of {of}");
         assert_eq!(message.body.as_deref(), value.map(str::as_bytes), "the body of {of}");
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> Done {
-    let place = Place::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let database = database().await?;
     let broken = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&broken);
-    let business =
-        Business::new(
+    let handler =
+        TestHandler::new(
             move |id| {
                 if id == "gone" && fails.load(Ordering::SeqCst) { Step::Fail } else { Step::Apply }
             },
         );
     let records = vec![named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some("v"))];
-    foreign::does(&place, vec![send(&place.topic, &records)]).await?;
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&place.consumer(), "parked") == 1).await;
-    place.until_no_lag().await;
-    assert_eq!(business.calls("gone"), 3);
-    let letter = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0).remove(0);
+    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+    until_true("it is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
+    setup.until_no_lag().await;
+    assert_eq!(handler.calls("gone"), 3);
+    let letter = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0).remove(0);
     assert_eq!((&letter["key"], &letter["value"]), (&json!("k"), &Value::Null));
     assert_eq!(header(&letter, "messageId").as_deref(), Some("gone"));
     // A manual replay: the unchanged dead letter goes to its source topic.
     broken.store(false, Ordering::SeqCst);
     let again = json!({"key": letter["key"], "value": letter["value"], "headers": letter["headers"]});
-    foreign::does(&place, vec![send(&place.topic, &[again])]).await?;
+    foreign::run(&setup, vec![send(&setup.topic, &[again])]).await?;
     database.has_one_effect_each(&["next", "gone"].map(str::to_owned), PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(member).await?;
-    let log = foreign::does(&place, vec![read(&place.topic)]).await?.remove(0);
+    let log = foreign::run(&setup, vec![read(&setup.topic)]).await?.remove(0);
     let last = log.last().unwrap();
     assert_eq!((&last["key"], &last["value"]), (&json!("k"), &Value::Null));
-    let handled = business.seen().into_iter().rfind(|message| id(message) == "gone").unwrap();
+    let handled = handler.seen().into_iter().rfind(|message| id(message) == "gone").unwrap();
     assert_eq!((handled.key.as_deref(), handled.body.as_deref()), (Some(&b"k"[..]), None));
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }

@@ -8,7 +8,7 @@ use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::timeout;
 
 use super::Done;
-use super::place::{Place, QUIET, ack, broker, take};
+use super::place::{QUIET, Setup, ack, broker, take};
 
 trials! { "room":
     one_open_message_stops_its_partition_and_no_other,
@@ -18,9 +18,9 @@ trials! { "room":
 const AHEAD: usize = 30;
 const PREFETCH: u16 = 10;
 
-async fn narrow(place: &Place) -> Result<Box<dyn Source>, aftercommit_core::BoxError> {
-    let config = place.config().with_run_ahead(AHEAD)?;
-    Ok(broker(config).await?.source(&place.subscription().with_prefetch(PREFETCH)?).await?)
+async fn narrow(setup: &Setup) -> Result<Box<dyn Source>, aftercommit_core::BoxError> {
+    let config = setup.config().with_run_ahead(AHEAD)?;
+    Ok(broker(config).await?.source(&setup.subscription().with_prefetch(PREFETCH)?).await?)
 }
 
 async fn settle(deliveries: Vec<Delivery>) -> Result<Vec<Settled>, aftercommit_core::BoxError> {
@@ -29,14 +29,14 @@ async fn settle(deliveries: Vec<Delivery>) -> Result<Vec<Settled>, aftercommit_c
 }
 
 async fn one_open_message_stops_its_partition_and_no_other() -> Done {
-    let place = Place::new(2).await?;
+    let setup = Setup::new(2).await?;
     let of = |partition: i32, range: std::ops::Range<usize>| {
         range.map(move |number| format!("{partition}-{number:03}")).collect::<Vec<_>>()
     };
     for partition in 0..2 {
-        place.send(partition, of(partition, 0..200)).await?;
+        setup.send(partition, of(partition, 0..200)).await?;
     }
-    let mut source = narrow(&place).await?;
+    let mut source = narrow(&setup).await?;
     let (mut open, mut seen) = (None, BTreeMap::<char, usize>::new());
     loop {
         let is_all = seen.get(&'1') == Some(&200) && seen.get(&'0') >= Some(&AHEAD);
@@ -54,7 +54,7 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
     assert_eq!(seen[&'1'], 200, "the other partition stopped, too");
     // Deliveries already buffered when the limit is reached add to it.
     assert!((AHEAD..=AHEAD + usize::from(PREFETCH) + 1).contains(&stopped), "it stopped after {stopped}");
-    assert_eq!(place.committed().await?.get(&0).copied().unwrap_or_default(), 0);
+    assert_eq!(setup.committed().await?.get(&0).copied().unwrap_or_default(), 0);
     ack(open.unwrap()).await?;
     let mut left = 200 - stopped;
     while left > 0 {
@@ -62,18 +62,18 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
         left -= taken.len();
         settle(taken).await?;
     }
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     source.close().await?;
     Ok(())
 }
 
 /// Holds whichever partition is polled first.
 async fn partitions_take_turns_where_there_is_room_for_one_message() -> Done {
-    let place = Place::new(3).await?;
+    let setup = Setup::new(3).await?;
     for partition in 0..3 {
-        place.send(partition, (0..300).map(|number| format!("{partition}-{number}"))).await?;
+        setup.send(partition, (0..300).map(|number| format!("{partition}-{number}"))).await?;
     }
-    let mut source = narrow(&place).await?;
+    let mut source = narrow(&setup).await?;
     let (mut there, mut turns) = (BTreeSet::new(), BTreeMap::<String, usize>::new());
     while turns.values().sum::<usize>() < 90 {
         let delivery = take(&mut source, 1).await?.remove(0);

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{SettleError, Settled};
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::sync::Semaphore;
 
 use super::Done;
-use super::place::{Place, ack, ids, start, take};
+use super::place::{Setup, ack, ids, start, take};
 
 trials! { "h22":
     a_member_stays_while_its_handler_takes_longer_than_the_poll_interval,
@@ -25,22 +25,22 @@ const POLL_INTERVAL: Duration = Duration::from_secs(7);
 const SESSION: Duration = Duration::from_secs(6);
 const SLOW: Duration = Duration::from_secs(10);
 
-fn impatient(place: &Place) -> Config {
-    let config = place.shared().with_session_timeout(SESSION).unwrap();
+fn short_timeouts(setup: &Setup) -> Config {
+    let config = setup.shared().with_session_timeout(SESSION).unwrap();
     let config = config.with_max_poll_interval(POLL_INTERVAL).unwrap();
     config.with_drain(Duration::from_secs(1)).unwrap()
 }
 
-fn business(slow: Duration) -> Business {
-    Business::new(move |id| if id == "slow" { Step::Slow(slow) } else { Step::Apply })
+fn handler(slow: Duration) -> TestHandler {
+    TestHandler::new(move |id| if id == "slow" { Step::Slow(slow) } else { Step::Apply })
 }
 
-async fn send(place: &Place) -> Result<Vec<String>, aftercommit_core::BoxError> {
+async fn send(setup: &Setup) -> Result<Vec<String>, aftercommit_core::BoxError> {
     let mut all = vec!["slow".to_owned()];
-    place.send(0, ["slow"]).await?;
+    setup.send(0, ["slow"]).await?;
     for partition in 0..3 {
         let ids: Vec<_> = (0..10).map(|number| format!("{partition}-{number}")).collect();
-        place.send(partition, &ids).await?;
+        setup.send(partition, &ids).await?;
         all.extend(ids);
     }
     Ok(all)
@@ -49,21 +49,21 @@ async fn send(place: &Place) -> Result<Vec<String>, aftercommit_core::BoxError> 
 async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() -> Done {
     // A margin, so that a busy machine does not delay polling beyond the interval.
     const MORE: Duration = Duration::from_secs(8);
-    let (place, database, business) = (Place::new(3).await?, database().await?, business(SLOW + MORE));
-    let all = send(&place).await?;
-    let config = impatient(&place).with_session_timeout(SESSION + MORE)?;
+    let (setup, database, handler) = (Setup::new(3).await?, database().await?, handler(SLOW + MORE));
+    let all = send(&setup).await?;
+    let config = short_timeouts(&setup).with_session_timeout(SESSION + MORE)?;
     let config = config.with_max_poll_interval(POLL_INTERVAL + MORE)?;
-    let member = start(&place, config, &database, &business, |consumer| consumer).await?;
-    business.until_called_for("slow").await;
-    place.until_members(1).await;
+    let member = start(&setup, config, &database, &handler, |consumer| consumer).await?;
+    handler.until_called_for("slow").await;
+    setup.until_members(1).await;
     // The member must stay in the group and healthy throughout.
     until("the slow message is applied", PATIENCE, || async {
-        let group = place.group();
-        let group = place.server.operate(move |operator| operator.group(&group)).await.unwrap().unwrap();
+        let group = setup.group();
+        let group = setup.server.operate(move |operator| operator.group(&group)).await.unwrap().unwrap();
         assert!(group.state == "Stable" && group.members.len() == 1, "{group:?}");
-        let says = member.health().not_ready();
+        let reasons = member.health().not_ready();
         // On a busy machine the database may be slow.
-        assert!(says.iter().all(|complaint| complaint.part == "database"), "{says:?}");
+        assert!(reasons.iter().all(|complaint| complaint.part == "database"), "{reasons:?}");
         match database.number("SELECT count(*) FROM effects WHERE message_id = 'slow'").await {
             1 => Ok(()),
             _ => Err("not yet".to_owned()),
@@ -71,11 +71,11 @@ async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() 
     })
     .await;
     database.has_one_effect_each(&all, PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(member).await?;
-    business.was_called_once_each(&all);
-    assert_eq!(outcomes(&place.consumer(), "duplicate"), 0);
-    forget(database).await;
+    handler.was_called_once_each(&all);
+    assert_eq!(outcomes(&setup.consumer(), "duplicate"), 0);
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -88,25 +88,25 @@ async fn a_second_member_comes_and_goes_meanwhile_cooperatively() -> Done {
 }
 
 async fn comes_and_goes(assignor: Assignor) -> Done {
-    let (place, database, business) = (Place::new(3).await?, database().await?, business(SLOW));
-    let all = send(&place).await?;
-    let config = || impatient(&place).with_assignor(assignor);
-    let first = start(&place, config(), &database, &business, |consumer| consumer).await?;
-    business.until_called_for("slow").await;
-    let second = start(&place, config(), &database, &business, |consumer| consumer).await?;
-    place.until_members(2).await;
-    place.send(1, ["between"]).await?;
+    let (setup, database, handler) = (Setup::new(3).await?, database().await?, handler(SLOW));
+    let all = send(&setup).await?;
+    let config = || short_timeouts(&setup).with_assignor(assignor);
+    let first = start(&setup, config(), &database, &handler, |consumer| consumer).await?;
+    handler.until_called_for("slow").await;
+    let second = start(&setup, config(), &database, &handler, |consumer| consumer).await?;
+    setup.until_members(2).await;
+    setup.send(1, ["between"]).await?;
     end(second).await?;
-    place.until_members(1).await;
-    place.send(2, ["after"]).await?;
+    setup.until_members(1).await;
+    setup.send(2, ["after"]).await?;
     let all: Vec<_> = all.into_iter().chain(["between".to_owned(), "after".to_owned()]).collect();
     database.has_one_effect_each(&all, PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(first).await?;
     // The slow message's next owner waited for its claim and saw a duplicate.
-    business.was_called_once_each(&all);
+    handler.was_called_once_each(&all);
     database.no_attempt_was_spent().await;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -116,16 +116,16 @@ fn named(config: Config, name: &str) -> Config {
 }
 
 async fn what_is_settled_after_a_revocation_is_not_committed() -> Done {
-    let place = Place::new(1).await?;
-    place.send(0, ids(0..10)).await?;
+    let setup = Setup::new(1).await?;
+    setup.send(0, ids(0..10)).await?;
     let drain = Duration::from_millis(300);
-    let mut late = place.source(named(place.shared(), "z").with_drain(drain)?).await?;
+    let mut late = setup.source(named(setup.shared(), "z").with_drain(drain)?).await?;
     let mut taken = take(&mut late, 10).await?;
     let held = taken.split_off(3);
     for delivery in taken {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
-    let mut early = place.source(named(place.shared(), "a")).await?;
+    let mut early = setup.source(named(setup.shared(), "a")).await?;
     let first = take(&mut early, 7).await?;
     let at: Vec<_> = first.iter().map(|delivery| id(&delivery.message)).collect();
     assert_eq!(at, ids(3..10), "the next owner begins at the committed offset");
@@ -134,7 +134,7 @@ async fn what_is_settled_after_a_revocation_is_not_committed() -> Done {
         let settled = ack(delivery).await;
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
     }
-    assert_eq!(place.committed().await?[&0], 3, "a revoked partition's results were committed");
+    assert_eq!(setup.committed().await?[&0], 3, "a revoked partition's results were committed");
     // The returned partition resumes from the other member's commit, not from this member's old position.
     let mut settled = first.into_iter();
     assert_eq!(ack(settled.next().unwrap()).await?, Settled::Confirmed);
@@ -145,35 +145,35 @@ async fn what_is_settled_after_a_revocation_is_not_committed() -> Done {
     for delivery in again {
         ack(delivery).await?;
     }
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     late.close().await?;
     Ok(())
 }
 
 async fn the_next_owner_sees_a_duplicate() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
+    let (setup, database) = (Setup::new(1).await?, database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let gate = Arc::clone(&permits);
-    let business =
-        Business::new(move |id| if id == "m001" { Step::Wait(Arc::clone(&gate)) } else { Step::Apply });
-    place.send(0, ids(0..4)).await?;
+    let handler =
+        TestHandler::new(move |id| if id == "m001" { Step::Wait(Arc::clone(&gate)) } else { Step::Apply });
+    setup.send(0, ids(0..4)).await?;
     let drain = Duration::from_millis(300);
-    let config = named(place.shared(), "z").with_drain(drain)?;
+    let config = named(setup.shared(), "z").with_drain(drain)?;
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.lanes(2).max_batch(1);
-    let late = start(&place, config, &database, &business, tune).await?;
+    let late = start(&setup, config, &database, &handler, tune).await?;
     database.has_one_effect_each(&["m000", "m002", "m003"].map(str::to_owned), PATIENCE).await;
-    let early = start(&place, named(place.shared(), "a"), &database, &business, tune).await?;
+    let early = start(&setup, named(setup.shared(), "a"), &database, &handler, tune).await?;
     // The new owner sees the later messages as duplicates and waits for the blocked one's claim.
-    until_true("the next owner sees duplicates", PATIENCE, || outcomes(&place.consumer(), "duplicate") == 2)
+    until_true("the next owner sees duplicates", PATIENCE, || outcomes(&setup.consumer(), "duplicate") == 2)
         .await;
-    assert_eq!(place.committed().await?[&0], 1);
+    assert_eq!(setup.committed().await?[&0], 1);
     permits.add_permits(1);
     database.has_one_effect_each(&ids(0..4), PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(late).await?;
     end(early).await?;
-    business.was_called_once_each(&ids(0..4));
-    assert_eq!(outcomes(&place.consumer(), "duplicate"), 3);
-    forget(database).await;
+    handler.was_called_once_each(&ids(0..4));
+    assert_eq!(outcomes(&setup.consumer(), "duplicate"), 3);
+    drop_schema(database).await;
     Ok(())
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Broker, BrokerError, Settled};
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, id};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::Config;
 
 use super::Done;
 use super::foreign;
-use super::place::{Place, SHORT_SESSION, ack, broker, by, ids, start, take, take_all};
+use super::place::{SHORT_SESSION, Setup, ack, broker, by, ids, start, take, take_all};
 
 trials! { "topics":
     made_again_while_nobody_runs_with_fewer_messages,
@@ -35,18 +35,18 @@ async fn made_again_while_nobody_runs_with_more_messages() -> Done {
     made_again_while_nobody_runs(30).await
 }
 
-async fn make_again(place: &Place) -> Done {
-    let topic = place.topic.clone();
-    place.server.operate(move |operator| operator.delete_topic(&topic)).await?;
-    create(place).await
+async fn recreate(setup: &Setup) -> Done {
+    let topic = setup.topic.clone();
+    setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
+    create(setup).await
 }
 
-async fn create(place: &Place) -> Done {
+async fn create(setup: &Setup) -> Done {
     // The old topic's deletion may still be in progress.
     until("the topic is there again", PATIENCE, || async {
-        let topic = place.topic.clone();
-        let made = place.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
-        made.map_err(|error| error.to_string())
+        let topic = setup.topic.clone();
+        let created = setup.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
+        created.map_err(|error| error.to_string())
     })
     .await;
     Ok(())
@@ -54,24 +54,24 @@ async fn create(place: &Place) -> Done {
 
 /// Deleting a topic also deletes its committed offsets.
 async fn made_again_while_nobody_runs(messages: usize) -> Done {
-    let place = Place::new(1).await?;
-    place.send(0, ids(0..10)).await?;
-    let mut source = place.source(place.config()).await?;
+    let setup = Setup::new(1).await?;
+    setup.send(0, ids(0..10)).await?;
+    let mut source = setup.source(setup.config()).await?;
     for delivery in take(&mut source, 10).await? {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
     source.close().await?;
-    assert_eq!(place.committed().await?[&0], 10);
-    make_again(&place).await?;
+    assert_eq!(setup.committed().await?[&0], 10);
+    recreate(&setup).await?;
     until("the broker forgets the offset", PATIENCE, || async {
-        match place.committed().await.map_err(|error| error.to_string())?.get(&0) {
+        match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
             None => Ok(()),
             known => Err(format!("{known:?}")),
         }
     })
     .await;
-    place.send(0, ids(100..100 + messages)).await?;
-    let mut source = place.source(place.config()).await?;
+    setup.send(0, ids(100..100 + messages)).await?;
+    let mut source = setup.source(setup.config()).await?;
     let found = take(&mut source, messages).await?;
     // After a missing-topic error the publisher retries messages individually, which may reorder them.
     let mut names: Vec<_> = found.iter().map(|found| id(&found.message)).collect();
@@ -80,34 +80,34 @@ async fn made_again_while_nobody_runs(messages: usize) -> Done {
     for delivery in found {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     source.close().await?;
     Ok(())
 }
 
 async fn made_again_while_a_consumer_runs() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
-    place.send(0, ids(0..10)).await?;
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
+    setup.send(0, ids(0..10)).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     database.has_one_effect_each(&ids(0..10), PATIENCE).await;
-    let topic = place.topic.clone();
-    place.server.operate(move |operator| operator.delete_topic(&topic)).await?;
+    let topic = setup.topic.clone();
+    setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
     let health = member.health();
     until_true("health says that the topic is missing", PATIENCE, || {
         health.not_ready().iter().any(|complaint| complaint.part == "source")
     })
     .await;
-    create(&place).await?;
+    create(&setup).await?;
     // More messages than the old topic had, whose offsets must not be reused.
-    place.send(0, ids(100..130)).await?;
+    setup.send(0, ids(100..130)).await?;
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..130)).collect();
     database.has_one_effect_each(&all, PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     until_true("health is well again", PATIENCE, || health.is_ready()).await;
     end(member).await?;
-    business.was_called_once_each(&all);
-    forget(database).await;
+    handler.was_called_once_each(&all);
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -125,20 +125,20 @@ async fn made_again_at_once_and_longer_than_before() -> Done {
 }
 
 async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
-    place.send(0, ids(0..10)).await?;
-    let config = place.config().with_metadata_refresh(Duration::from_secs(600))?;
-    let member = start(&place, config, &database, &business, |consumer| consumer).await?;
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
+    setup.send(0, ids(0..10)).await?;
+    let config = setup.config().with_metadata_refresh(Duration::from_secs(600))?;
+    let member = start(&setup, config, &database, &handler, |consumer| consumer).await?;
     database.has_one_effect_each(&ids(0..10), PATIENCE).await;
-    place.until_no_lag().await;
-    make_again(&place).await?;
+    setup.until_no_lag().await;
+    recreate(&setup).await?;
     // One request, so that the consumer first sees the new topic at its full length.
     let records = ids(100..100 + messages)
         .iter()
         .map(|id| foreign::named(id, 0, None, Some("new")))
         .collect::<Vec<_>>();
-    foreign::does(&place, vec![foreign::send(&place.topic, &records)]).await?;
+    foreign::run(&setup, vec![foreign::send(&setup.topic, &records)]).await?;
     until("what is wanted is applied", PATIENCE, || async {
         let effects = database.effects().await;
         assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
@@ -148,9 +148,9 @@ async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
         }
     })
     .await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(member).await?;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -164,42 +164,42 @@ async fn messages_deleted_above_the_committed_offset_are_skipped() -> Done {
 }
 
 async fn deleted(before: i64, left: std::ops::Range<usize>) -> Done {
-    let place = Place::new(1).await?;
-    place.send(0, ids(0..20)).await?;
-    let mut source = place.source(place.config()).await?;
+    let setup = Setup::new(1).await?;
+    setup.send(0, ids(0..20)).await?;
+    let mut source = setup.source(setup.config()).await?;
     for delivery in take(&mut source, 20).await?.into_iter().take(5) {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
     source.close().await?;
-    let topic = place.topic.clone();
-    place.server.operate(move |operator| operator.delete_records(&topic, 0, before)).await?;
-    let mut source = place.source(place.config()).await?;
+    let topic = setup.topic.clone();
+    setup.server.operate(move |operator| operator.delete_records(&topic, 0, before)).await?;
+    let mut source = setup.source(setup.config()).await?;
     let found = take(&mut source, left.len()).await?;
     assert_eq!(found.iter().map(|found| id(&found.message)).collect::<Vec<_>>(), ids(left));
     for delivery in found {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     source.close().await?;
     Ok(())
 }
 
 async fn a_partition_added_is_read_from_its_beginning() -> Done {
-    let (place, database) = (Place::new(1).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
-    place.send(0, ids(0..5)).await?;
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
+    setup.send(0, ids(0..5)).await?;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     database.has_one_effect_each(&ids(0..5), PATIENCE).await;
-    let topic = place.topic.clone();
-    place.server.operate(move |operator| operator.add_partitions(&topic, 2)).await?;
+    let topic = setup.topic.clone();
+    setup.server.operate(move |operator| operator.add_partitions(&topic, 2)).await?;
     // Uses another client, because this publisher may not know the new partition yet.
     let records = ids(5..10).iter().map(|id| foreign::named(id, 1, None, Some("new"))).collect::<Vec<_>>();
-    foreign::does(&place, vec![foreign::send(&place.topic, &records)]).await?;
+    foreign::run(&setup, vec![foreign::send(&setup.topic, &records)]).await?;
     database.has_one_effect_each(&ids(0..10), PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     end(member).await?;
-    business.was_called_once_each(&ids(0..10));
-    forget(database).await;
+    handler.was_called_once_each(&ids(0..10));
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -215,30 +215,30 @@ async fn connected(config: &Config) -> Arc<dyn Broker> {
 }
 
 async fn no_broker_at_the_start() -> Done {
-    let place = Place::new(1).await?;
-    let way = place.server.way()?;
+    let setup = Setup::new(1).await?;
+    let way = setup.server.way()?;
     let known = connected(&by(&way)).await;
     way.proxy().refuse();
     way.proxy().cut();
     let begun = Instant::now();
     let connected = aftercommit_kafka::connect(by(&way)).await;
     assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "it connected");
-    let source = known.source(&place.subscription()).await;
+    let source = known.source(&setup.subscription()).await;
     assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "it has a source");
     assert!(begun.elapsed() < BOUND, "it took {:?}", begun.elapsed());
     Ok(())
 }
 
 async fn a_silent_broker_at_the_start() -> Done {
-    let place = Place::new(1).await?;
-    let way = place.server.way()?;
+    let setup = Setup::new(1).await?;
+    let way = setup.server.way()?;
     let config = by(&way).with_request_timeout(Duration::from_secs(2))?;
     let known = connected(&config).await;
     way.proxy().blackhole();
     let begun = Instant::now();
     let connected = aftercommit_kafka::connect(config).await;
     assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "it connected");
-    let source = known.source(&place.subscription()).await;
+    let source = known.source(&setup.subscription()).await;
     assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "it has a source");
     assert!(begun.elapsed() < BOUND, "it took {:?}", begun.elapsed());
     way.proxy().end_blackhole();
@@ -246,7 +246,7 @@ async fn a_silent_broker_at_the_start() -> Done {
 }
 
 async fn a_broker_silent_for_longer_than_everything() -> Done {
-    away(
+    outage(
         |way| way.proxy().blackhole(),
         |way| {
             way.proxy().end_blackhole();
@@ -257,7 +257,7 @@ async fn a_broker_silent_for_longer_than_everything() -> Done {
 }
 
 async fn a_broker_away_for_longer_than_everything() -> Done {
-    away(
+    outage(
         |way| {
             way.proxy().refuse();
             way.proxy().cut();
@@ -268,35 +268,35 @@ async fn a_broker_away_for_longer_than_everything() -> Done {
 }
 
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
-async fn away(
-    go: fn(&crate::fixtures::kafka::server::Way),
-    come: fn(&crate::fixtures::kafka::server::Way) -> Done,
+async fn outage(
+    begin: fn(&crate::fixtures::kafka::server::Way),
+    recover: fn(&crate::fixtures::kafka::server::Way) -> Done,
 ) -> Done {
-    let (place, database) = (Place::new(2).await?, database().await?);
-    let way = place.server.way()?;
-    let business =
-        Business::new(|id| if id == "m007" { Step::Slow(Duration::from_secs(2)) } else { Step::Apply });
+    let (setup, database) = (Setup::new(2).await?, database().await?);
+    let way = setup.server.way()?;
+    let handler =
+        TestHandler::new(|id| if id == "m007" { Step::Slow(Duration::from_secs(2)) } else { Step::Apply });
     for partition in 0..2 {
-        place.send(partition, ids(partition as usize * 5..partition as usize * 5 + 5)).await?;
+        setup.send(partition, ids(partition as usize * 5..partition as usize * 5 + 5)).await?;
     }
     let config =
         by(&way).with_session_timeout(SHORT_SESSION)?.with_request_timeout(Duration::from_secs(3))?;
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.max_batch(1);
-    let member = start(&place, config, &database, &business, tune).await?;
-    business.until_called_for("m007").await;
-    go(&way);
-    place.send(0, ids(10..15)).await?;
+    let member = start(&setup, config, &database, &handler, tune).await?;
+    handler.until_called_for("m007").await;
+    begin(&way);
+    setup.send(0, ids(10..15)).await?;
     tokio::time::sleep(SHORT_SESSION * 7).await;
     until_true("health says it", PATIENCE, || !member.health().not_ready().is_empty()).await;
-    come(&way)?;
+    recover(&way)?;
     database.has_one_effect_each(&ids(0..15), PATIENCE).await;
-    place.until_no_lag().await;
+    setup.until_no_lag().await;
     let health = member.health();
     until_true("health is well again", PATIENCE, || health.is_ready()).await;
     end(member).await?;
-    business.was_called_once_each(&ids(0..15));
-    forget(database).await;
-    let mut source = place.source(place.config()).await?;
+    handler.was_called_once_each(&ids(0..15));
+    drop_schema(database).await;
+    let mut source = setup.source(setup.config()).await?;
     assert!(take_all(&mut source).await?.is_empty(), "something comes again");
     source.close().await?;
     Ok(())

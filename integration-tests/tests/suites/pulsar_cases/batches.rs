@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use aftercommit_integration_tests::member::{Business, Step, Tune, database, end, forget, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, drop_schema, end, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use tokio::sync::Semaphore;
 
 use super::Done;
 use super::foreign::{self, message, named, send, send_batches, send_chunks};
-use super::place::{Place, ids, start, start_killable};
+use super::place::{Setup, ids, start, start_killable};
 
 trials! { "batches":
     a_crash_after_the_first_commit_of_10_loses_none_of_the_others,
@@ -32,15 +32,15 @@ async fn a_crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> Do
 }
 
 async fn crash(size: usize, compression: &str) -> Done {
-    let (place, database) = (Arc::new(Place::new(None).await?), database().await?);
+    let (setup, database) = (Arc::new(Setup::new(None).await?), database().await?);
     let all = ids(0..size);
     let messages: Vec<_> = all.iter().map(|id| named(id)).collect();
-    foreign::does(&place, vec![send_batches(&place.topic, size, compression, &messages)]).await?;
-    place.until_entries(1).await;
-    let permits = Arc::new(Semaphore::new(0));
+    foreign::run(&setup, vec![send_batches(&setup.topic, size, compression, &messages)]).await?;
+    setup.until_entries(1).await;
+    let gate = Arc::new(Semaphore::new(0));
     let first =
-        Business::new(move |id| if id == "m0000" { Step::Apply } else { Step::Wait(Arc::clone(&permits)) });
-    let member = start_killable(&place, |config| config, &database, &first, ONE_BY_ONE).await?;
+        TestHandler::new(move |id| if id == "m0000" { Step::Apply } else { Step::Wait(Arc::clone(&gate)) });
+    let member = start_killable(&setup, |config| config, &database, &first, ONE_BY_ONE).await?;
     database.has_one_effect_each(&all[..1], PATIENCE).await;
     // Kill it while it handles the second message.
     until("the second is at work", PATIENCE, || async {
@@ -48,38 +48,38 @@ async fn crash(size: usize, compression: &str) -> Done {
     })
     .await;
     member.kill();
-    place.until_entries(1).await;
-    let second = Business::new(|_| Step::Apply);
-    let member = start(&place, place.config(), &database, &second, |consumer| consumer).await?;
+    setup.until_entries(1).await;
+    let second = TestHandler::new(|_| Step::Apply);
+    let member = start(&setup, setup.config(), &database, &second, |consumer| consumer).await?;
     // Slow: the others were held by a crashed process, so each now runs in its own transaction.
     database.has_one_effect_each(&all, PATIENCE * 2).await;
-    place.until_no_backlog().await;
+    setup.until_no_backlog().await;
     end(member).await?;
     assert_eq!(second.count(), size - 1, "the one that was committed is not handled again");
-    assert_eq!(outcomes(place.consumer(), "duplicate"), 1);
-    forget(database).await;
+    assert_eq!(outcomes(setup.consumer(), "duplicate"), 1);
+    drop_schema(database).await;
     Ok(())
 }
 
 /// The client library does not reassemble chunks. They must be neither delivered nor acknowledged.
 async fn a_message_in_chunks_is_left_and_the_others_flow() -> Done {
-    let (place, database) = (Place::new(None).await?, database().await?);
+    let (setup, database) = (Setup::new(None).await?, database().await?);
     let before = ids(0..5).iter().map(|id| named(id)).collect::<Vec<_>>();
     let after = ids(5..10).iter().map(|id| named(id)).collect::<Vec<_>>();
     let large: Vec<u8> = (0..6_000_000_u32).map(|at| at.to_le_bytes()[at as usize % 4]).collect();
     let large = [message(&large, &serde_json::json!({"messageId": "large"}))];
-    let topic = &place.topic;
+    let topic = &setup.topic;
     let steps = vec![send(topic, &before), send_chunks(topic, &large), send(topic, &after)];
-    foreign::does(&place, steps).await?;
-    place.until_entries(12).await;
-    let business = Business::new(|_| Step::Apply);
-    let member = start(&place, place.config(), &database, &business, |consumer| consumer).await?;
+    foreign::run(&setup, steps).await?;
+    setup.until_entries(12).await;
+    let handler = TestHandler::new(|_| Step::Apply);
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     database.has_one_effect_each(&ids(0..10), PATIENCE).await;
-    place.until_entries(2).await;
+    setup.until_entries(2).await;
     end(member).await?;
-    place.until_entries(2).await;
-    assert_eq!(business.count(), 10);
-    assert_eq!(outcomes(place.consumer(), "parked"), 0);
-    forget(database).await;
+    setup.until_entries(2).await;
+    assert_eq!(handler.count(), 10);
+    assert_eq!(outcomes(setup.consumer(), "parked"), 0);
+    drop_schema(database).await;
     Ok(())
 }

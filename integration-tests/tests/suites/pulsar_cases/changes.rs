@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
 
 use super::Done;
-use super::place::{Place, id_of, start, start_killable};
+use super::place::{Setup, id_of, start, start_killable};
 use crate::fixtures::pulsar::server::Server;
 
 trials! { "changes":
@@ -24,27 +24,27 @@ const EACH: usize = 100;
 
 /// Publishes and consumes concurrently, and runs `happens` halfway.
 async fn stream<F: Future<Output = Done>>(
-    place: &Place,
+    setup: &Setup,
     kind: SubscriptionType,
     database: &Database,
     happens: impl FnOnce() -> F,
 ) -> Done {
-    let business = Business::new(|_| Step::Apply);
-    let config = || place.config().with_subscription_type(kind);
-    let one = start(place, config(), database, &business, |consumer| consumer).await?;
-    let two = start(place, config(), database, &business, |consumer| consumer).await?;
+    let handler = TestHandler::new(|_| Step::Apply);
+    let config = || setup.config().with_subscription_type(kind);
+    let one = start(setup, config(), database, &handler, |consumer| consumer).await?;
+    let two = start(setup, config(), database, &handler, |consumer| consumer).await?;
     let meanwhile = async {
         until("half of it is handled", PATIENCE * 3, || async {
-            let count = business.count();
+            let count = handler.count();
             if count >= KEYS * EACH / 2 { Ok(()) } else { Err(format!("{count} are")) }
         })
         .await;
         happens().await
     };
-    tokio::try_join!(place.send_by_key(KEYS, EACH), meanwhile)?;
+    tokio::try_join!(setup.send_by_key(KEYS, EACH), meanwhile)?;
     let all: Vec<_> = (0..KEYS).flat_map(|key| (0..EACH).map(move |number| id_of(key, number))).collect();
     database.has_one_effect_each(&all, PATIENCE * 3).await;
-    place.until_no_backlog().await;
+    setup.until_no_backlog().await;
     end(one).await?;
     end(two).await
 }
@@ -63,60 +63,60 @@ async fn in_order(database: &Database) {
 }
 
 async fn a_topic_is_unloaded_under_2000_messages() -> Done {
-    let place = Place::new(Some(3)).await?.blocking_keys();
-    let unload = || async { place.operate(|operator, topic| operator.unload(topic)).await };
+    let setup = Setup::new(Some(3)).await?.blocking_keys();
+    let unload = || async { setup.operate(|operator, topic| operator.unload(topic)).await };
     let database = database().await?;
-    stream(&place, SubscriptionType::KeyShared, &database, unload).await?;
+    stream(&setup, SubscriptionType::KeyShared, &database, unload).await?;
     in_order(&database).await;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 async fn a_broker_is_killed_under_2000_messages() -> Done {
     let server = Server::own().await?;
-    let place = Place::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
+    let setup = Setup::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
     let kill = || async { server.does(|node| node.kill().and_then(|()| node.start_again())).await };
     let database = database().await?;
-    stream(&place, SubscriptionType::KeyShared, &database, kill).await?;
+    stream(&setup, SubscriptionType::KeyShared, &database, kill).await?;
     in_order(&database).await;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 /// Keys may move to another partition, so order is not checked.
 async fn partitions_are_added_under_2000_messages() -> Done {
-    let place = Place::new(Some(1)).await?;
+    let setup = Setup::new(Some(1)).await?;
     let add = || async {
-        place.operate(|operator, topic| operator.add_partitions(topic, 4)).await?;
+        setup.operate(|operator, topic| operator.add_partitions(topic, 4)).await?;
         // Gives each partition a message, however far publishing has progressed.
-        place.repeat_first(4).await
+        setup.repeat_first(4).await
     };
     let database = database().await?;
-    stream(&place, SubscriptionType::KeyShared, &database, add).await?;
+    stream(&setup, SubscriptionType::KeyShared, &database, add).await?;
     for partition in 0..4 {
-        let name = format!("{}-partition-{partition}", place.topic);
-        let server = Arc::clone(&place.server);
+        let name = format!("{}-partition-{partition}", setup.topic);
+        let server = Arc::clone(&setup.server);
         let backlog = server.operate(move |operator| operator.stats(&name)).await?;
         assert!(backlog["msgInCounter"].as_u64().unwrap() > 0, "nothing went through partition {partition}");
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
 /// Each partition has one active consumer, and its successor resumes where it stopped.
 async fn an_active_member_dies_under_2000_messages() -> Done {
     let kind = SubscriptionType::Failover;
-    let place = Arc::new(Place::new(Some(3)).await?.blocking_keys());
-    let (database, business) = (database().await?, Business::new(|_| Step::Apply));
+    let setup = Arc::new(Setup::new(Some(3)).await?.blocking_keys());
+    let (database, handler) = (database().await?, TestHandler::new(|_| Step::Apply));
     let change = |config: Config| config.with_subscription_type(kind);
-    let mortal = start_killable(&place, change, &database, &business, |consumer| consumer).await?;
+    let killable = start_killable(&setup, change, &database, &handler, |consumer| consumer).await?;
     let die = || async {
-        until_true("it has a share", PATIENCE, || business.count() > 0).await;
-        mortal.kill();
+        until_true("it has a share", PATIENCE, || handler.count() > 0).await;
+        killable.kill();
         Ok(())
     };
-    stream(&place, kind, &database, die).await?;
+    stream(&setup, kind, &database, die).await?;
     in_order(&database).await;
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use super::place::Place;
+use super::place::Setup;
 
 pub(crate) fn message(body: &[u8], properties: &Value) -> Value {
     json!({"body": STANDARD.encode(body), "properties": properties})
@@ -49,9 +49,9 @@ pub(crate) fn property<'a>(read: &'a Value, name: &str) -> Option<&'a str> {
 }
 
 /// Runs the steps and returns the messages of each read.
-pub(crate) async fn does(place: &Place, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
+pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
     let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
-    let url = place.server.url();
+    let url = setup.server.url();
     let mut child = Command::from(python)
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign/pulsar_steps.py"))
         .arg(url.split('?').next().unwrap_or(&url))

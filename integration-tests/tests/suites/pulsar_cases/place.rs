@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Broker, Destination, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_inbox::Running;
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Business, Killable, Tune};
+use aftercommit_integration_tests::member::{Killable, TestHandler, Tune};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use aftercommit_pulsar::Config;
 use futures_util::future::try_join_all;
@@ -19,13 +19,13 @@ use crate::fixtures::pulsar::server::{Server, Way, with_time};
 /// The delay between the three attempts.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(400);
 
-pub(crate) struct Place {
+pub(crate) struct Setup {
     pub(crate) server: Arc<Server>,
     pub(crate) topic: String,
     retry: RetryPolicy,
 }
 
-impl Place {
+impl Setup {
     /// On the shared node.
     pub(crate) async fn new(partitions: Option<u32>) -> Result<Self, BoxError> {
         Self::on(Server::shared().await?, partitions).await
@@ -35,11 +35,11 @@ impl Place {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         // Metrics are read by this name, so it differs from those of the Kafka cases in the same binary.
         let topic = format!("p{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        let place = Self { server, topic, retry: RetryPolicy::new([BACKOFF; 2])? };
-        place.operate(move |operator, topic| operator.create_topic(topic, partitions)).await?;
+        let setup = Self { server, topic, retry: RetryPolicy::new([BACKOFF; 2])? };
+        setup.operate(move |operator, topic| operator.create_topic(topic, partitions)).await?;
         // Creates the subscription and the dead-letter topic.
-        broker(place.config()).await?.declare(&place.subscription()).await?;
-        Ok(place)
+        broker(setup.config()).await?.declare(&setup.subscription()).await?;
+        Ok(setup)
     }
 
     /// Keeps later messages of a key from overtaking one that is redelivered because the database was busy.
@@ -155,32 +155,32 @@ pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
 }
 
 pub(crate) async fn start(
-    place: &Place,
+    setup: &Setup,
     config: Config,
     database: &Database,
-    business: &Business,
+    handler: &TestHandler,
     tune: Tune,
 ) -> Result<Running, BoxError> {
-    let consumer = business.consumer(database).shutdown_within(Duration::from_secs(60));
-    Ok(tune(consumer).start(broker(config).await?, place.subscription()).await?)
+    let consumer = handler.consumer(database).shutdown_within(Duration::from_secs(60));
+    Ok(tune(consumer).start(broker(config).await?, setup.subscription()).await?)
 }
 
 /// Starts a consumer behind its own proxy.
 pub(crate) async fn start_killable(
-    place: &Arc<Place>,
+    setup: &Arc<Setup>,
     change: impl FnOnce(Config) -> Config,
     database: &Database,
-    business: &Business,
+    handler: &TestHandler,
     tune: Tune,
 ) -> Result<Killable, BoxError> {
-    let way = place.server.way()?;
+    let way = setup.server.way()?;
     let config = change(by(&way));
-    let (place, database, business) = (Arc::clone(place), database.clone(), business.clone());
+    let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
     let disconnect = move || {
         for proxy in way.proxies() {
             proxy.refuse();
             proxy.cut();
         }
     };
-    Killable::start(async move { start(&place, config, &database, &business, tune).await }, disconnect).await
+    Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
 }

@@ -4,7 +4,7 @@ use aftercommit_core::Message;
 use aftercommit_inbox::{Consumer, Handled, Router, typed};
 use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::member::{Business, Step, database, end, forget, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, outcomes};
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_sql::PgInbox;
 use serde_json::json;
@@ -12,7 +12,7 @@ use sqlx::postgres::PgConnection;
 
 use super::Done;
 use super::foreign::{self, body, message, named, property, read, send, send_batches};
-use super::place::{Place, broker, ids, start};
+use super::place::{Setup, broker, ids, start};
 
 trials! { "records":
     h03_missing_and_empty_ids_are_parked_and_collapse_nothing,
@@ -20,8 +20,8 @@ trials! { "records":
 }
 
 async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
-    let (place, database) = (Place::new(None).await?, database().await?);
-    let business = Business::new(|_| Step::Apply);
+    let (setup, database) = (Setup::new(None).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
     let nameless = [json!({}), json!({"messageId": ""}), json!({"messageId": "   "})];
     let mut messages = Vec::new();
     for (number, properties) in nameless.iter().enumerate() {
@@ -29,24 +29,23 @@ async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
         messages.extend([message(b"same", properties), message(b"same", properties)]);
         messages.push(named(&format!("m{number:04}")));
     }
-    let topic = &place.topic;
+    let topic = &setup.topic;
     // Once unbatched, and once as a single batch.
     let steps = vec![send(topic, &messages), send_batches(topic, messages.len(), "LZ4", &messages)];
-    foreign::does(&place, steps).await?;
-    place.until_entries(10).await;
-    let member =
-        start(&place, place.config(), &database, &business, |consumer| consumer.max_batch(1)).await?;
-    place.until_no_backlog().await;
+    foreign::run(&setup, steps).await?;
+    setup.until_entries(10).await;
+    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer.max_batch(1)).await?;
+    setup.until_no_backlog().await;
     database.has_one_effect_each(&ids(0..3), PATIENCE).await;
     end(member).await?;
-    assert_eq!((outcomes(place.consumer(), "parked"), outcomes(place.consumer(), "duplicate")), (12, 3));
-    let letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    assert_eq!((outcomes(setup.consumer(), "parked"), outcomes(setup.consumer(), "duplicate")), (12, 3));
+    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     assert_eq!(letters.len(), 12);
     for letter in &letters {
         assert_eq!(body(letter), b"same");
         assert_eq!(property(letter, "aftercommit-last-error"), Some("no message id"));
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }
 
@@ -69,7 +68,7 @@ fn reading() -> Router<PgInbox> {
 }
 
 async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
-    let (place, database) = (Place::new(None).await?, database().await?);
+    let (setup, database) = (Setup::new(None).await?, database().await?);
     let (known, version) = ("order.created", "1");
     let bad: [(&[u8], &str, &str, &str); 8] = [
         (b"\xff\xfe\x00", known, version, "does not decode"),
@@ -96,28 +95,28 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
             .map(|id| message(json!({"orderId": id}).to_string().as_bytes(), &envelope(id, known, version))),
     );
     // One entry with both valid and invalid messages.
-    foreign::does(&place, vec![send_batches(&place.topic, messages.len(), "ZSTD", &messages)]).await?;
-    place.until_entries(1).await;
+    foreign::run(&setup, vec![send_batches(&setup.topic, messages.len(), "ZSTD", &messages)]).await?;
+    setup.until_entries(1).await;
     Counted::install();
     let consumer = Consumer::new(database.inbox(), reading());
-    let member = consumer.start(broker(place.config()).await?, place.subscription()).await?;
-    place.until_no_backlog().await;
+    let member = consumer.start(broker(setup.config()).await?, setup.subscription()).await?;
+    setup.until_no_backlog().await;
     database.has_one_effect_each(&ids(0..6), PATIENCE).await;
     end(member).await?;
     assert_eq!(
-        (outcomes(place.consumer(), "parked"), outcomes(place.consumer(), "retried")),
+        (outcomes(setup.consumer(), "parked"), outcomes(setup.consumer(), "retried")),
         (8, 0),
         "poison is not tried again"
     );
-    let mut letters = foreign::does(&place, vec![read(&place.letters())]).await?.remove(0);
+    let mut letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     letters.sort_by_key(|letter| property(letter, "messageId").map(str::to_owned));
     assert_eq!(letters.len(), bad.len());
     for (letter, (sent, _, _, reason)) in letters.iter().zip(bad) {
         assert_eq!(body(letter), sent);
         assert_eq!(property(letter, "content-encoding"), Some("gzip"));
-        let said = property(letter, "aftercommit-last-error").unwrap();
-        assert!(said.contains(reason), "{said}");
+        let error = property(letter, "aftercommit-last-error").unwrap();
+        assert!(error.contains(reason), "{error}");
     }
-    forget(database).await;
+    drop_schema(database).await;
     Ok(())
 }

@@ -6,7 +6,7 @@
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Key<'a> {
     /// A group's offset in a partition of a topic.
-    Place(&'a str, &'a str, i32),
+    Commit(&'a str, &'a str, i32),
     /// A group's members.
     Group(&'a str),
 }
@@ -15,7 +15,7 @@ pub(super) enum Key<'a> {
 pub(super) fn key(bytes: &[u8]) -> Option<Key<'_>> {
     let mut bytes = Bytes { left: bytes, is_flexible: false };
     match bytes.short()? {
-        0 | 1 => Some(Key::Place(bytes.text()?, bytes.text()?, bytes.int()?)),
+        0 | 1 => Some(Key::Commit(bytes.text()?, bytes.text()?, bytes.int()?)),
         2 => Some(Key::Group(bytes.text()?)),
         _ => None,
     }
@@ -190,9 +190,9 @@ mod tests {
 
     #[test]
     fn a_key_tells_a_place_or_a_group() {
-        let place = b"\0\x01\0\x01g\0\x01t\0\0\0\x05";
-        assert_eq!(key(place), Some(Key::Place("g", "t", 5)));
-        assert_eq!(key(&place[..9]), None);
+        let offset_key = b"\0\x01\0\x01g\0\x01t\0\0\0\x05";
+        assert_eq!(key(offset_key), Some(Key::Commit("g", "t", 5)));
+        assert_eq!(key(&offset_key[..9]), None);
         assert_eq!(key(b"\0\x02\0\x01g"), Some(Key::Group("g")));
         assert_eq!(key(b"\0\x03\0\x01g"), None);
     }
