@@ -92,10 +92,10 @@ impl Database {
     /// Options for an inbox in this schema, with timeouts long enough that waiting for a slow commit is not a conflict.
     #[must_use]
     pub fn options(&self) -> PgInboxOptions {
-        let options = PgInboxOptions::default().schema(&*self.schema).expect("a plain name");
+        let options = PgInboxOptions::default().schema(&*self.schema).expect("a valid name");
         let options =
             options.lock_timeout(PATIENCE / 2).and_then(|options| options.statement_timeout(PATIENCE));
-        options.expect("times that PostgreSQL knows")
+        options.expect("valid timeouts")
     }
 
     /// An inbox on a pool of its own, of six connections.
@@ -113,7 +113,7 @@ impl Database {
     /// A connection for the test's own queries.
     pub async fn connect(&self) -> PgConnection {
         let outside = self.outside();
-        until("a connection from outside", PATIENCE, || async {
+        until("an observer connection", PATIENCE, || async {
             PgConnection::connect_with(&outside).await.map_err(|error| error.to_string())
         })
         .await
@@ -171,7 +171,7 @@ impl Database {
             if missing.is_empty() {
                 Ok(())
             } else {
-                Err(format!("{} of {} are there, not {missing:?} …", found.len(), wanted.len()))
+                Err(format!("found {} of {}, missing {missing:?} …", found.len(), wanted.len()))
             }
         })
         .await;
@@ -201,7 +201,7 @@ impl Database {
         let old = format!("{sessions} AND clock_timestamp() - state_change > interval '1 second'");
         let in_a_row = AtomicUsize::new(0);
         // A transaction that has just begun may still end, so poll until it is gone or too old.
-        until("sessions out of their transactions", Duration::from_secs(30), || async {
+        until("no session is in a transaction", Duration::from_secs(30), || async {
             match self.number(&old).await {
                 0 => in_a_row.store(0, Ordering::Relaxed),
                 idle => {
@@ -211,7 +211,7 @@ impl Database {
             }
             match self.number(&sessions).await {
                 0 => Ok(()),
-                inside => Err(format!("{inside} are inside")),
+                inside => Err(format!("{inside} in a transaction")),
             }
         })
         .await;

@@ -10,7 +10,7 @@ impl Database {
     pub async fn append(&self, events: &[Event]) {
         let inbox = self.inbox();
         let mut transaction = inbox.pool().begin().await.expect("a transaction");
-        inbox.outbox().append(&mut transaction, events).await.expect("events that can be kept");
+        inbox.outbox().append(&mut transaction, events).await.expect("valid events");
         transaction.commit().await.expect("a commit");
     }
 
@@ -19,7 +19,7 @@ impl Database {
         let sql = format!("SELECT count(*) FROM outbox_events WHERE {filter}");
         until(&format!("{wanted} events with {filter}"), PATIENCE, || async {
             let found = self.number(&sql).await;
-            if usize::try_from(found) == Ok(wanted) { Ok(()) } else { Err(format!("{found} are there")) }
+            if usize::try_from(found) == Ok(wanted) { Ok(()) } else { Err(format!("found {found}")) }
         })
         .await;
     }

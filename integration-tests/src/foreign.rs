@@ -36,7 +36,7 @@ impl Script {
             .kill_on_drop(true)
             .spawn()
             .unwrap_or_else(|error| panic!("{name}: {error}"));
-        let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         Self { name: name.to_owned(), child, lines }
     }
 
@@ -62,7 +62,7 @@ impl Script {
             while let Some(line) = self.lines.next_line().await.expect("UTF-8") {
                 all.push(line);
             }
-            self.child.wait().await.expect("its exit code")
+            self.child.wait().await.expect("an exit status")
         };
         let ended = timeout(limit, reading).await;
         let last = || all[all.len().saturating_sub(30)..].join("\n");

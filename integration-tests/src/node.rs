@@ -52,13 +52,13 @@ impl Private<rabbitmq::Node> {
     pub async fn is_empty(&self, queue: &str) -> Result<(), String> {
         match self.depth(queue).await {
             Some(0) => Ok(()),
-            found => Err(format!("{found:?} messages are there")),
+            found => Err(format!("{found:?} messages remain")),
         }
     }
 }
 
 async fn blocking<T: Send + 'static>(what: impl FnOnce() -> xtask::Result<T> + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(what).await.expect("it does not panic");
+    let done = tokio::task::spawn_blocking(what).await.expect("no panic");
     done.unwrap_or_else(|error| panic!("{error}"))
 }
 

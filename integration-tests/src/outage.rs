@@ -39,7 +39,7 @@ pub async fn run(plan: Plan) {
     let name = format!("outage-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
     let (url, subscription) = (plan.product.url(&name), consumer::subscription(&name));
     let broker = products::connect(&url).await.unwrap_or_else(|error| {
-        panic!("{error}\nIt is needed here: start it with `cargo xtask services up`")
+        panic!("{error}\nStart the broker with `cargo xtask services up`")
     });
     broker.declare(&subscription).await.expect("a new source");
     let publisher = broker.publisher().await.expect("a publisher");
@@ -78,7 +78,7 @@ async fn run_phases(plan: &Plan, load: &Load, server: &Server, consumer: &mut Pr
             let now = consumer.status().await;
             assert!(now.is_paused(), "{phase:?}: the consumer reports the database as available: {now:?}");
             // A lane may have been between its claim and its handler.
-            assert!(now.begun <= killed.begun + LANES, "{phase:?}: handlers start: {killed:?}, {now:?}");
+            assert!(now.begun <= killed.begun + LANES, "{phase:?}: handlers ran: {killed:?}, {now:?}");
             // Prefetched deliveries are lost when the broker connection ends, which may happen twice on a busy machine.
             // A consumer that kept releasing them for redelivery would exceed this bound.
             let gone = now.gone - paused.gone;
@@ -100,5 +100,5 @@ async fn run_phases(plan: &Plan, load: &Load, server: &Server, consumer: &mut Pr
     let limit = LANES * (20 + took.as_secs());
     assert!(tries <= limit, "{tries} connection attempts within {took:?}; the limit is {limit}");
     assert!(took < LONG || used < took / 10, "{used:?} of CPU time within {took:?}");
-    consumer.until("it is ready again", |now| now.not_ready.is_empty()).await;
+    consumer.until("the consumer is ready again", |now| now.not_ready.is_empty()).await;
 }

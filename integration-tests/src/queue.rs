@@ -43,7 +43,7 @@ impl Queue {
         let broker = broker.unwrap_or_else(|error| {
             panic!("{error}\nThe tests need RabbitMQ: start it with `cargo xtask services up rabbitmq`")
         });
-        let subscription = Subscription::new(consumer, queue).expect("plain names");
+        let subscription = Subscription::new(consumer, queue).expect("valid names");
         broker.declare(&subscription).await.expect("a new queue");
         Self { broker, subscription, url: url.to_owned() }
     }
@@ -80,7 +80,7 @@ impl Queue {
         until(&format!("{wanted:?} messages in {queue}"), PATIENCE, || async {
             match depth(&self.url, queue).await {
                 Ok(found) if wanted.contains(&found) => Ok(()),
-                Ok(found) => Err(format!("{found} are there")),
+                Ok(found) => Err(format!("found {found}")),
                 Err(error) => Err(error.to_string()),
             }
         })

@@ -124,14 +124,14 @@ pub async fn run(plan: Plan) {
         () = chaos.inject(plan.faults, is_enough) => {}
         seen = &mut watching => panic!("the watcher ended: {seen:?}"),
     }
-    publishing.await.expect("publishing goes on until all is confirmed");
+    publishing.await.expect("the publisher task succeeds");
     println!("soak: faults end ({chaos}), {} published; draining", load.published());
     tokio::select! {
         () = verdict::check(&world, &fleet, &load) => {}
         seen = &mut watching => panic!("the watcher ended: {seen:?}"),
     }
     unwatched.cancel();
-    watching.await.expect("nothing that it should not see");
+    watching.await.expect("the watcher finds no violation");
 }
 
 async fn watch(world: Arc<World>, unwatched: CancellationToken) {

@@ -53,7 +53,7 @@ async fn h28_messages_that_differ_in_everything_add_no_series() {
             publisher.publish(Outgoing::new(to, message)).await.unwrap();
         }
         let ended = || ENDS.iter().map(|end| counted.of("labels", metric::MESSAGES, end)).sum::<u64>() == to;
-        until_true("all have come to their end", PATIENCE, ended).await;
+        until_true("all messages have an outcome", PATIENCE, ended).await;
         let series = counted.series();
         assert!(!series.is_empty());
         assert_eq!(*known.get_or_insert_with(|| series.clone()), series);

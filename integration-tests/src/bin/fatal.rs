@@ -6,7 +6,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "a test's program fails by panicking"
+    reason = "test programs fail by panicking"
 )]
 
 use std::io::Write as _;

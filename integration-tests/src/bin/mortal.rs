@@ -6,7 +6,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "a test's program fails by panicking"
+    reason = "test programs fail by panicking"
 )]
 
 use std::sync::Arc;
@@ -60,7 +60,7 @@ async fn main() {
     script.release();
     let writes =
         || script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Complete, Side::After));
-    until_true("it writes down what it published", PATIENCE, writes).await;
+    until_true("the relay records its results", PATIENCE, writes).await;
     running.shut_down();
     running.ended().await.unwrap();
 }

@@ -5,7 +5,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "a test's program fails by panicking"
+    reason = "test programs fail by panicking"
 )]
 
 use std::sync::Arc;
@@ -49,7 +49,7 @@ async fn main() {
         .max_batch(2)
         .start(
             Arc::new(FaultyBroker::new(broker, script.clone())),
-            Subscription::new(queue, queue).expect("plain names"),
+            Subscription::new(queue, queue).expect("valid names"),
         )
         .await
         .unwrap();

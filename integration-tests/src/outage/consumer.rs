@@ -23,9 +23,9 @@ pub(super) const PREFETCH: u16 = 100;
 
 /// The subscription to a source, for a consumer of the same name. A single failed attempt dead-letters a message.
 pub(super) fn subscription(name: &str) -> Subscription {
-    let subscription = Subscription::new(name, name).expect("plain names");
-    let retry = RetryPolicy::new([]).expect("no delay that is wrong");
-    subscription.with_retry(retry).with_prefetch(PREFETCH).expect("not zero")
+    let subscription = Subscription::new(name, name).expect("valid names");
+    let retry = RetryPolicy::new([]).expect("a valid policy");
+    subscription.with_retry(retry).with_prefetch(PREFETCH).expect("non-zero")
 }
 
 /// The consumer's state, and its counts since it started.
@@ -53,12 +53,12 @@ impl Status {
 /// Consumes until its input closes, and answers each input line with its status as JSON. The arguments are
 /// `DATABASE-URL SCHEMA BROKER-URL NAME`. `RUST_LOG` sets the log filter, which defaults to errors.
 pub async fn main(args: &[String]) -> ExitCode {
-    let [database, schema, url, name] = args else { panic!("four arguments, not {args:?}") };
+    let [database, schema, url, name] = args else { panic!("expected 4 arguments: {args:?}") };
     let logged = EnvFilter::from_default_env();
     tracing_subscriber::fmt().with_env_filter(logged).with_writer(std::io::stderr).init();
     let counted = Counted::install();
     let begun = Arc::new(AtomicU64::new(0));
-    let lanes = usize::try_from(LANES).expect("a few");
+    let lanes = usize::try_from(LANES).expect("a small count");
     let inbox = Database::existing(database, schema).inbox();
     let consumer = Consumer::new(inbox, handler(Arc::clone(&begun))).lanes(lanes).max_batch(20);
     let broker = products::connect(url).await.expect("the broker");
@@ -69,7 +69,7 @@ pub async fn main(args: &[String]) -> ExitCode {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(_)) = lines.next_line().await {
             let status = status(&counted, name, &begun, &health);
-            println!("{}", serde_json::to_string(&status).expect("plain JSON"));
+            println!("{}", serde_json::to_string(&status).expect("valid JSON"));
         }
     };
     match running.until(serving).await {

@@ -30,19 +30,19 @@ impl Process {
             .kill_on_drop(true)
             .spawn()
             .expect("the consumer's program");
-        let (requests, responses) = child.stdin.take().zip(child.stdout.take()).expect("they are piped");
+        let (requests, responses) = child.stdin.take().zip(child.stdout.take()).expect("pipes");
         Self { child, requests, responses: BufReader::new(responses).lines() }
     }
 
     /// Waits briefly and requests the status. Asserts that the consumer is alive and that no message has failed.
     pub(super) async fn status(&mut self) -> Status {
         sleep(EVERY).await;
-        self.requests.write_all(b"\n").await.expect("the consumer has not ended");
-        let response = timeout(PATIENCE, self.responses.next_line()).await.expect("an answer");
-        let response = response.expect("a pipe").expect("the consumer has not ended");
+        self.requests.write_all(b"\n").await.expect("a running consumer");
+        let response = timeout(PATIENCE, self.responses.next_line()).await.expect("a response");
+        let response = response.expect("a pipe").expect("a running consumer");
         let status: Status = serde_json::from_str(&response).expect("a status");
         assert!(status.alive, "the consumer is not alive: {status:?}");
-        assert!(status.failed == 0, "messages fail: {status:?}");
+        assert!(status.failed == 0, "messages failed: {status:?}");
         status
     }
 
@@ -61,7 +61,7 @@ impl Process {
     pub(super) async fn stop(self) {
         let Self { mut child, requests, responses } = self;
         drop(requests);
-        let status = timeout(PATIENCE, child.wait()).await.expect("it stops").expect("a child of ours");
+        let status = timeout(PATIENCE, child.wait()).await.expect("an exit").expect("a child process");
         assert!(status.success(), "{status}");
         drop(responses);
     }

@@ -65,7 +65,7 @@ impl Server {
             Phase::Denied => {
                 self.node.call(|node| node.start_again()).await;
                 self.takes_connections(false).await;
-                self.proxy.accept().expect("the port is still ours");
+                self.proxy.accept().expect("the port is still free");
             }
         }
     }

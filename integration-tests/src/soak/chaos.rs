@@ -118,7 +118,7 @@ impl Chaos {
         }
         self.stop.cancel();
         for track in tracks {
-            track.await.expect("faults that can be made");
+            track.await.expect("fault injection succeeds");
         }
     }
 
@@ -145,7 +145,7 @@ impl Chaos {
                 deck.extend(whole.iter().filter(again));
                 deck.shuffle(&mut rng);
             }
-            let fault = deck.pop().expect("it was filled");
+            let fault = deck.pop().expect("a non-empty deck");
             self.apply(fault, &mut rng).await;
             self.done[fault.kind().0].fetch_add(1, Ordering::SeqCst);
             self.fleet.check_running().await;

@@ -18,9 +18,9 @@ pub(super) const PUBLISH_WITHIN: Duration = Duration::from_secs(10);
 
 /// Consumes until SIGTERM. The arguments are `DATABASE-URL SCHEMA BROKER-URL CONSUMER SOURCE`.
 pub async fn main(args: &[String]) -> ExitCode {
-    let [database, schema, url, consumer, source] = args else { panic!("five arguments, not {args:?}") };
+    let [database, schema, url, consumer, source] = args else { panic!("expected 5 arguments: {args:?}") };
     let db = Database::existing(database, schema);
-    let subscription = Subscription::new(consumer, source).expect("plain names");
+    let subscription = Subscription::new(consumer, source).expect("valid names");
     let start = || start(&db, url, &subscription, handler());
     process::runs(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }

@@ -57,7 +57,7 @@ impl Fleet {
         let mut slot = self.slots[number].lock().await;
         slot.check_running();
         let Some(child) = &mut slot.child else { return };
-        child.kill().await.expect("a child of ours");
+        child.kill().await.expect("a child process");
         slot.start_again();
     }
 
@@ -134,7 +134,7 @@ impl Fleet {
 impl Slot {
     fn check_running(&mut self) {
         let Some(child) = &mut self.child else { return };
-        let Some(status) = child.try_wait().expect("a child of ours") else { return };
+        let Some(status) = child.try_wait().expect("a child process") else { return };
         panic!("{} exited unexpectedly: {status}\n{}", self.name, self.tail());
     }
 
@@ -147,9 +147,9 @@ impl Slot {
         let child = self.child.as_mut().expect("a running process");
         let ended = timeout(PATIENCE, child.wait()).await;
         let Ok(status) = ended else {
-            panic!("{} does not stop within {PATIENCE:?}\n{}", self.name, self.tail())
+            panic!("{} did not stop within {PATIENCE:?}\n{}", self.name, self.tail())
         };
-        status.expect("a child of ours")
+        status.expect("a child process")
     }
 
     fn signal(&self, signal: Signal) -> bool {
@@ -184,5 +184,5 @@ fn launch(program: &Path, command: &[String], log: &Path) -> Child {
         // When the soak's shell exits, a frozen process in its group would get SIGHUP.
         .process_group(0)
         .spawn()
-        .expect("the soak's own program")
+        .expect("the soak binary")
 }

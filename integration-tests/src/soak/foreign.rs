@@ -54,16 +54,16 @@ impl Producer {
     pub(super) async fn send(&self, lines: &str) {
         let mut running = self.running.lock().await;
         let running = running.as_mut().expect("not flushed yet");
-        running.lines.write_all(lines.as_bytes()).await.expect("the foreign producer runs");
+        running.lines.write_all(lines.as_bytes()).await.expect("a running producer");
     }
 
     /// Waits for all delivery reports. Nothing can be sent afterwards.
     pub(super) async fn flush(&self) {
         let Running { mut child, lines, reports } = self.running.lock().await.take().expect("flushed once");
         drop(lines);
-        let ended = timeout(self.patience, child.wait()).await.expect("it delivers what it has");
+        let ended = timeout(self.patience, child.wait()).await.expect("the producer exits");
         let status = ended.expect("a child");
         assert!(status.success(), "the foreign producer: {status}");
-        reports.await.expect("reports that are understood");
+        reports.await.expect("valid reports");
     }
 }

@@ -83,7 +83,7 @@ impl Kafka {
             .and_then(|config| config.with_session_timeout(PATIENCE));
         let broker = aftercommit_kafka::connect(config.expect("a Kafka URL")).await;
         let broker = broker.unwrap_or_else(|error| panic!("{error}"));
-        let subscription = Subscription::new(CONSUMER, TOPIC).expect("plain names");
+        let subscription = Subscription::new(CONSUMER, TOPIC).expect("valid names");
         broker.declare(&subscription).await.expect("new topics");
         let account = Arc::default();
         let producer = producer::start(&bootstrap, TOPIC, &account);
@@ -95,7 +95,7 @@ impl Kafka {
     async fn commits(&self, partition: i32, from: i64) -> String {
         let bootstrap = self.server.node.bootstrap();
         let query = move || commits::read(&bootstrap, GROUP, TOPIC, partition);
-        match tokio::task::spawn_blocking(query).await.expect("it does not panic") {
+        match tokio::task::spawn_blocking(query).await.expect("no panic") {
             Ok(records) => commits::summary(&records, from),
             Err(error) => error,
         }
@@ -158,15 +158,15 @@ impl Subject for Kafka {
 
     async fn letters(&self) -> Vec<(String, BTreeSet<String>)> {
         let dead = self.broker.dead_letter(&self.subscription).name;
-        let depth = until("a look at the dead letters", PATIENCE, || async {
-            self.server.depth(&dead).await.ok_or_else(|| "no answer".to_owned())
+        let depth = until("the dead-letter count", PATIENCE, || async {
+            self.server.depth(&dead).await.ok_or_else(|| "no response".to_owned())
         })
         .await;
         vec![(dead, letters::read(&*self.broker, &self.subscription, depth).await)]
     }
 
     async fn findings(&self, db: &Database, published: usize, _: &Path) -> Vec<Finding> {
-        until("a last look at broker and database", PATIENCE, || async {
+        until("the final offset check", PATIENCE, || async {
             watch::check(self, db, &mut None)
                 .await
                 .ok_or_else(|| "the broker or the database is unavailable".to_owned())

@@ -76,7 +76,7 @@ pub(super) fn lines(numbers: Range<usize>) -> String {
 pub(super) fn body(number: usize) -> String {
     match kind(number) {
         Kind::Broken => "{".to_owned(),
-        kind => serde_json::to_string(&Body { kind }).expect("plain JSON"),
+        kind => serde_json::to_string(&Body { kind }).expect("valid JSON"),
     }
 }
 

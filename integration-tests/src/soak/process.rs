@@ -30,8 +30,8 @@ where
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr).init();
     eprintln!("{BEGINS}{}", std::process::id());
     // Exit if the soak itself is killed.
-    set_parent_process_death_signal(Some(Signal::KILL)).expect("Linux does that");
-    let mut term = signal(SignalKind::terminate()).expect("a handler of SIGTERM");
+    set_parent_process_death_signal(Some(Signal::KILL)).expect("a parent death signal");
+    let mut term = signal(SignalKind::terminate()).expect("a SIGTERM handler");
     let starting = async {
         loop {
             match start().await {

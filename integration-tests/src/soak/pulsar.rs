@@ -95,7 +95,7 @@ pub(super) struct Pulsar {
 /// The sequence in which a message is ordered: its key within its partition. A position ends with the partition and, in
 /// a batch, the batch index.
 fn line(key: &str, position: &str) -> String {
-    format!("{key} in partition {}", position.split(':').nth(2).expect("a position of Pulsar's"))
+    format!("{key} in partition {}", position.split(':').nth(2).expect("a Pulsar position"))
 }
 
 impl Pulsar {
@@ -107,7 +107,7 @@ impl Pulsar {
             format!("{}&partitions={PARTITIONS}&connect_timeout=60000&request_timeout=60000", node.url());
         let broker = aftercommit_pulsar::connect(Config::new(&url).expect("a Pulsar URL")).await;
         let broker = broker.unwrap_or_else(|error| panic!("{error}"));
-        let subscription = Subscription::new(CONSUMER, TOPIC).expect("plain names");
+        let subscription = Subscription::new(CONSUMER, TOPIC).expect("valid names");
         broker.declare(&subscription).await.expect("new topics");
         let reported = Reported::default();
         let producer = producer::start(&format!("pulsar://127.0.0.1:{}", node.port()), TOPIC, &reported);
@@ -169,13 +169,13 @@ impl Subject for Pulsar {
             let found = self.server.ask(move |operator| operator.backlog(&topic, CONSUMER)).await;
             found.map_err(|error| error.to_string())
         });
-        let depth = usize::try_from(depth.await.entries).expect("not so many");
+        let depth = usize::try_from(depth.await.entries).expect("a small count");
         vec![(dead, letters::read(&*self.broker, &self.subscription, depth).await)]
     }
 
     async fn findings(&self, db: &Database, published: usize, logs: &Path) -> Vec<Finding> {
         // Any message that the members left unacknowledged would remain in the backlog.
-        until("nothing is there without members", PATIENCE, || self.is_drained()).await;
+        until("the backlog stays empty after shutdown", PATIENCE, || self.is_drained()).await;
         let (mut findings, arrivals) = (Vec::new(), Arrivals::read(logs));
         for finding in verdict::in_lines(db, published, line).await {
             if explained_by_delivery_order(db, &arrivals, &finding).await {
@@ -193,7 +193,7 @@ impl Subject for Pulsar {
 async fn explained_by_delivery_order(db: &Database, arrivals: &Arrivals, finding: &Finding) -> bool {
     let Finding::Swapped { first, then, .. } = finding else { return false };
     let (later, earlier) = (db.note(&load::id(*first)).await, db.note(&load::id(*then)).await);
-    let (process, later) = later.split_once(' ').expect("who had it and where it lay");
-    let process = process.parse().expect("the id of a process");
+    let (process, later) = later.split_once(' ').expect("a process id and a position");
+    let process = process.parse().expect("a process id");
     arrivals.overtook(process, later, verdict::position_of(&earlier))
 }

@@ -70,7 +70,7 @@ impl RabbitMq {
         let open = || async {
             let config = Config::new(&self.server.url()).expect("a RabbitMQ URL");
             // Shorter than the default, because publishes are retried and faults are frequent.
-            let config = config.with_publish_deadline(Duration::from_secs(3)).expect("not zero");
+            let config = config.with_publish_deadline(Duration::from_secs(3)).expect("non-zero");
             loop {
                 let Ok(broker) = aftercommit_rabbitmq::connect(config.clone()).await else { continue };
                 if let Ok(publisher) = broker.publisher().await {
@@ -127,8 +127,8 @@ impl Subject for RabbitMq {
         let mut all = Vec::new();
         for queue in &self.queues {
             let name = queue.broker.dead_letter(&queue.subscription).routing_key;
-            let depth = self.server.node.depth(&name).await.expect("a queue of dead letters");
-            let depth = usize::try_from(depth).expect("not so many");
+            let depth = self.server.node.depth(&name).await.expect("a dead-letter queue");
+            let depth = usize::try_from(depth).expect("a small count");
             all.push((name, letters::read(&*queue.broker, &queue.subscription, depth).await));
         }
         all

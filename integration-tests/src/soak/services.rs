@@ -102,7 +102,7 @@ pub fn replay_cmd(plan: &Plan) -> String {
 
 /// One process of a service: `DATABASE-URL SCHEMA ROLE ARGUMENT`, as [`run`] starts it.
 pub async fn main(args: &[String]) -> ExitCode {
-    let [database, schema, role, argument] = args else { panic!("four arguments, not {args:?}") };
+    let [database, schema, role, argument] = args else { panic!("expected 4 arguments: {args:?}") };
     let db = Database::existing(database, schema);
     match role.as_str() {
         producer::ROLE => producer::main(&db, argument.parse().expect("a number")).await,

@@ -75,7 +75,7 @@ pub(super) async fn in_lines(
     let sql = "SELECT message_id, coalesce(note, '') FROM effects ORDER BY number";
     let rows: Vec<(String, String)> = sqlx::query_as(sql).fetch_all(&mut conn).await.expect("effects");
     let rows: Vec<_> =
-        rows.iter().map(|(id, note)| (load::number(id).expect("an id of ours"), position_of(note))).collect();
+        rows.iter().map(|(id, note)| (load::number(id).expect("a soak id"), position_of(note))).collect();
     let effects: Vec<_> = rows.iter().map(|(number, _)| *number).collect();
     let wanted = (0..published).filter(|number| !load::kind(*number).is_parked()).collect();
     let mut findings = history::once(&wanted, &effects);

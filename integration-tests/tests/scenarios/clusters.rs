@@ -135,7 +135,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     database.has_one_effect_each(&ids((0..10_000).collect()), PATIENCE).await;
 
     watching.abort();
-    assert!(watching.await.unwrap_err().is_cancelled(), "health was wrong");
+    assert!(watching.await.unwrap_err().is_cancelled(), "the health check failed");
     running.until(async {}).await.unwrap();
     database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
 }

@@ -77,7 +77,7 @@ fn everywhere(fault: Fault, batch: usize) {
         let first = |point: &Point| (point.seam, point.side) == (seam, side);
         let script = Script::record().at(seam, side, 0, fault);
         let hit = twice(&script, fault, batch, |script| script.trace().into_iter().find(first));
-        assert!(hit.is_some(), "the run never comes to {side:?} {seam:?}");
+        assert!(hit.is_some(), "the run never reached {side:?} {seam:?}");
         *reached.entry((seam, side)).or_default() += 1;
     }
     println!(
@@ -98,7 +98,7 @@ fn twice(
     let hit = hit(script);
     let context = format!("{fault:?} at {hit:?} ({end:?})");
     assert_eq!(end == End::Crashed, fault == Fault::Crash && hit.is_some(), "{context}");
-    assert_eq!(exec(&world, &Script::record(), batch), End::Drained, "the second life after {context}");
+    assert_eq!(exec(&world, &Script::record(), batch), End::Drained, "the restart after {context}");
     world.check(&context);
     hit
 }

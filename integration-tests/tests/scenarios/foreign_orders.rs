@@ -59,10 +59,10 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
     node.empties(ORDERS).await;
     until_true("the consumer is ready", PATIENCE, || running.health().is_ready()).await;
     // Attempt records are deleted after the settlement.
-    until("attempts of parked messages are forgotten", PATIENCE, || async {
+    until("attempts of dead letters are deleted", PATIENCE, || async {
         match db.number("SELECT count(*) FROM inbox_attempts").await {
             0 => Ok(()),
-            left => Err(format!("{left} are left")),
+            left => Err(format!("{left} remain")),
         }
     })
     .await;
@@ -73,7 +73,7 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
 
     let outcome = |name| counted.of(CONSUMER, metric::MESSAGES, name);
     assert_eq!(outcome("applied"), wanted.applicable().count() as u64);
-    assert!(outcome("duplicate") >= 190, "the orders that were published twice");
+    assert!(outcome("duplicate") >= 190, "too few duplicates were detected");
     let dead = queue.broker.dead_letter(&queue.subscription).routing_key;
     let about = ["--manifest", &file("all.json"), "--origin", ORDERS, "--consumer", CONSUMER];
     let letters =
@@ -95,7 +95,7 @@ async fn restart(node: &Private<Node>, health: &Health, kill: bool) {
     node.call(move |node| if kill { node.kill() } else { node.stop() }).await;
     let is_down = || health.not_ready().iter().any(|complaint| complaint.part.contains("source"));
     until_true("the consumer is not ready", PATIENCE, is_down).await;
-    assert!(health.is_alive(), "an outage heals by itself");
+    assert!(health.is_alive(), "an outage must not fail liveness");
     node.call(|node| node.start_again()).await;
     until_true("the consumer is ready again", PATIENCE, || health.is_ready()).await;
 }

@@ -52,7 +52,7 @@ async fn after_the_settlement() {
 #[tokio::test]
 async fn after_the_publish_of_a_dead_letter_before_the_settlement() {
     let found = killed("after-publish").await;
-    assert!(found.left >= 1, "the original is gone before its letter was confirmed");
+    assert!(found.left >= 1, "the original was settled before its dead letter was confirmed");
 }
 
 /// Kills a consumer at `seam`, then drains the queue with a second one. Returns the state in between.
@@ -73,8 +73,8 @@ async fn killed(seam: &str) -> Found {
 
     let arguments = [&amqp, &name, &postgres, database.schema(), seam].map(str::to_owned);
     let mut first = start(&arguments);
-    let status = tokio::time::timeout(PATIENCE, first.wait()).await.expect("it is killed in time").unwrap();
-    assert_eq!(status.signal(), Some(9), "it was to be killed and ended with {status}");
+    let status = tokio::time::timeout(PATIENCE, first.wait()).await.expect("a timely exit").unwrap();
+    assert_eq!(status.signal(), Some(9), "expected SIGKILL, got {status}");
     let left = server.until_back(&name).await;
     let effects = database.number("SELECT count(*) FROM effects").await;
     assert_eq!(
@@ -97,7 +97,7 @@ async fn killed(seam: &str) -> Found {
     }
     second.kill().await.unwrap();
     let left_at_end = server.until_back(&name).await;
-    assert_eq!(left_at_end, 0, "messages came back that were settled");
+    assert_eq!(left_at_end, 0, "settled messages were redelivered");
     database.has_one_effect_each(&ids, Duration::ZERO).await;
 
     database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;

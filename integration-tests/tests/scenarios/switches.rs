@@ -49,8 +49,8 @@ fn failing_of(all: &[Trial], names: &[&str]) -> Vec<String> {
 }
 
 fn all_fail(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) {
-    assert_eq!(failing(broken, defect, names), names, "red with {broken:?} {defect:?}");
-    assert!(failing(None, None, names).is_empty(), "red without a broken promise");
+    assert_eq!(failing(broken, defect, names), names, "must fail with {broken:?} {defect:?}");
+    assert!(failing(None, None, names).is_empty(), "failed without an injected defect");
 }
 
 #[test]

@@ -106,14 +106,14 @@ async fn twice<B: Books>(
 ) -> Done {
     let end = exec(world, script, batch).await?;
     if fault == Fault::Crash && end != End::Crashed {
-        return Err(format!("it did not crash: {end:?}").into());
+        return Err(format!("expected a crash, got {end:?}").into());
     }
     if !script.trace().iter().any(|point| (point.seam, point.side) == target) {
-        return Err("the run never came to this point".into());
+        return Err("the run never reached this point".into());
     }
     let second = exec(world, &Script::record(), batch).await?;
     if second != End::Drained {
-        return Err(format!("after {end:?} the second life ended with {second:?}").into());
+        return Err(format!("after {end:?} the restart ended with {second:?}").into());
     }
     world.check().await
 }

@@ -49,7 +49,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     let operator = Operator::new(product, &name);
     let broker = products::connect(&product.url(&name))
         .await
-        .map_err(|error| format!("{error}\nThe tests need it: start it with `cargo xtask services up`"))?;
+        .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
     let mut subscription = Subscription::new(&operator.consumer, &name)?.with_retry(policy()?);
     if product == Product::RabbitMq {
         subscription = subscription.with_binding(format!("{name}.events"), "order.*");
@@ -80,7 +80,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     let applied = ["fails".to_owned()];
     database.has_one_effect_each(&applied, PATIENCE).await;
     operator.move_back(&operator.straight(), "keep").await;
-    until_true("it is a duplicate", PATIENCE, || outcome("duplicate") == 1).await;
+    until_true("a duplicate is counted", PATIENCE, || outcome("duplicate") == 1).await;
     database.has_one_effect_each(&applied, PATIENCE).await;
     running.shut_down();
     running.ended().await?;
@@ -100,11 +100,11 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
 
 /// Waits until the message is dead-lettered and its attempt record is deleted.
 async fn parked(database: &Database, is_parked: impl Fn() -> bool) {
-    until_true("it is given up", PATIENCE, is_parked).await;
-    until("its attempts are forgotten", PATIENCE, || async {
+    until_true("the message is dead-lettered", PATIENCE, is_parked).await;
+    until("its attempts are deleted", PATIENCE, || async {
         match database.number("SELECT count(*) FROM inbox_attempts WHERE message_id = 'fails'").await {
             0 => Ok(()),
-            _ => Err("they are there".to_owned()),
+            _ => Err("not deleted yet".to_owned()),
         }
     })
     .await;

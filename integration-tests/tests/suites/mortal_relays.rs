@@ -54,7 +54,7 @@ async fn killed(world: World) -> Done {
         let events: Result<Vec<_>, _> = batch.iter().map(|id| world.event(id)).collect();
         world.database.append(&events?).await;
         let status = ends(world.start("killed", step)?).await;
-        assert_eq!(status.signal(), Some(9), "{step}: it was to be killed and ended with {status}");
+        assert_eq!(status.signal(), Some(9), "{step}: expected SIGKILL, got {status}");
         world.database.has_events(done * BATCH, "claims = 1").await;
     }
     // Only the last relay marked its batch.
@@ -69,7 +69,7 @@ async fn killed(world: World) -> Done {
     world.database.has_one_effect_each(&ids, PATIENCE).await;
     // Events that were published but not marked are published again with the same ids.
     let twice = || Counted::install().of(&world.name, metric::MESSAGES, "duplicate") >= BATCH as u64;
-    until_true("what was sent twice is known", PATIENCE, twice).await;
+    until_true("duplicates are detected", PATIENCE, twice).await;
     world.tear_down(consumer).await
 }
 
@@ -103,9 +103,9 @@ async fn frozen(world: World) -> Done {
     for zombie in zombies {
         signal(&zombie, Signal::CONT);
         let status = ends(zombie).await;
-        assert!(status.success(), "awake, it was to finish and ended with {status}");
+        assert!(status.success(), "the resumed relay exited with {status}");
     }
-    assert_eq!(world.rows().await?, before, "they changed what was another's");
+    assert_eq!(world.rows().await?, before, "a relay changed rows after its lease expired");
     script.release();
     world.database.has_events(good.len(), "status = 'published'").await;
     world.database.has_events(2, "status = 'failed' AND attempts = 1").await;
@@ -129,11 +129,11 @@ async fn idle(world: World) -> Done {
     proxy.refuse();
     proxy.cut();
     world.database.append(&events(5..50)?).await;
-    let id = relay.id().expect("it runs");
+    let id = relay.id().expect("a running relay");
     let (since, used) = (Instant::now(), used_by(id));
     sleep(OUTAGE).await;
     let (took, used) = (since.elapsed(), used_by(id) - used);
-    assert!(used < took / 10, "it used {used:?} of a processor within {took:?}");
+    assert!(used < took / 10, "{used:?} of CPU time within {took:?}");
     world.database.has_events(45, "status <> 'published' AND attempts = 0").await;
     proxy.accept()?;
     // This relay would fail an event after a single counted attempt.
@@ -157,7 +157,7 @@ impl World {
         Counted::install();
         let name = format!("mortal-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
         let broker = products::connect(&product.url(&name)).await.map_err(|error| {
-            format!("{error}\nIt is needed here: start it with `cargo xtask services up`")
+            format!("{error}\nStart the broker with `cargo xtask services up`")
         })?;
         let subscription = Subscription::new(&name, &name)?;
         broker.declare(&subscription).await?;
@@ -214,11 +214,11 @@ impl World {
 }
 
 async fn ends(mut relay: Child) -> ExitStatus {
-    timeout(PATIENCE, relay.wait()).await.expect("it ends in time").unwrap()
+    timeout(PATIENCE, relay.wait()).await.expect("a timely exit").unwrap()
 }
 
 fn pid(relay: &Child) -> Pid {
-    Pid::from_raw(i32::try_from(relay.id().expect("it runs")).unwrap()).unwrap()
+    Pid::from_raw(i32::try_from(relay.id().expect("a running relay")).unwrap()).unwrap()
 }
 
 fn signal(relay: &Child, signal: Signal) {
@@ -231,8 +231,8 @@ async fn stops(relay: &Child) {
         WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
     let stops = || {
         let status = waitid(rustix::process::WaitId::Pid(pid(relay)), options).unwrap();
-        assert!(status.as_ref().is_none_or(|status| status.stopped()), "it ended: {status:?}");
+        assert!(status.as_ref().is_none_or(|status| status.stopped()), "the relay exited: {status:?}");
         status.is_some()
     };
-    until_true("it is frozen", PATIENCE, stops).await;
+    until_true("the relay is frozen", PATIENCE, stops).await;
 }

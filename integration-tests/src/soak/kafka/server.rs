@@ -43,7 +43,7 @@ impl KafkaServer {
         what: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
     ) -> Option<T> {
         let operator = Arc::clone(&self.operator);
-        tokio::task::spawn_blocking(move || what(&operator)).await.expect("it does not panic").ok()
+        tokio::task::spawn_blocking(move || what(&operator)).await.expect("no panic").ok()
     }
 
     /// Checks that the group has no lag on a topic with this many partitions.
@@ -56,7 +56,7 @@ impl KafkaServer {
         if lag.len() == partitions && lag.values().all(|lag| lag.offsets() == 0) {
             return Ok(());
         }
-        Err(format!("there is a lag: {lag:?}"))
+        Err(format!("lag remains: {lag:?}"))
     }
 
     /// The number of messages in a topic; `None` while the broker is unavailable.

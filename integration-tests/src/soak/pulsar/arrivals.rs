@@ -31,7 +31,7 @@ impl Arrivals {
                 process = id;
             } else if line.contains(": message received ") {
                 let (session, position) = (field(line, "line="), field(line, "position="));
-                let session = session.parse().expect("the number of a session");
+                let session = session.parse().expect("a session number");
                 self.0.entry((process, session)).or_default().push(position.trim_matches('"').to_owned());
             }
         }

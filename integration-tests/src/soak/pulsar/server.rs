@@ -46,7 +46,7 @@ impl PulsarServer {
         what: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
     ) -> xtask::Result<T> {
         let operator = Arc::clone(&self.operator);
-        tokio::task::spawn_blocking(move || what(&operator)).await.expect("it does not panic")
+        tokio::task::spawn_blocking(move || what(&operator)).await.expect("no panic")
     }
 }
 

@@ -72,7 +72,7 @@ impl Books {
         let seen = noted.chain(self.answers.iter().copied());
         let wrong =
             seen.filter(move |(number, seen)| decided.get(number).is_some_and(|decided| decided != seen));
-        wrong.map(|(number, seen)| format!("order {number}: is_reserved is {seen}, the decision was another"))
+        wrong.map(|(number, seen)| format!("order {number}: is_reserved is {seen}, contrary to the decision"))
     }
 }
 
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn a_wrong_answer_is_found() {
         let found = check(|books| books.orders[2].1 = Some(true));
-        assert_eq!(found, ["order 2: is_reserved is true, the decision was another"]);
+        assert_eq!(found, ["order 2: is_reserved is true, contrary to the decision"]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(super) const ORDERS: &str = "orders";
 /// The subscriptions of the inventory service and of the order service.
 pub(super) fn subscriptions() -> [Subscription; 2] {
     [(INVENTORY, ORDER_EVENTS), (ORDERS, INVENTORY_EVENTS)]
-        .map(|(consumer, source)| Subscription::new(consumer, source).expect("plain names"))
+        .map(|(consumer, source)| Subscription::new(consumer, source).expect("valid names"))
 }
 
 pub(super) async fn inventory(db: &Database, url: &str) -> ExitCode {

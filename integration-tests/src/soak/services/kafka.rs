@@ -51,7 +51,7 @@ impl Topology for Kafka {
             self.server.is_drained(&format!("{source}.{consumer}"), source, PARTITIONS).await?;
             match self.server.depth(dead).await {
                 Some(0) => {}
-                found => return Err(format!("{dead}: {found:?} messages are there")),
+                found => return Err(format!("{dead}: {found:?} messages remain")),
             }
         }
         Ok(())

@@ -30,7 +30,7 @@ pub async fn run(product: Product, downtime: Duration, program: PathBuf) {
             "SELECT count(*) FROM {}.outbox_events WHERE attempts > 0 OR outcome = 'failed'",
             shop.orders.schema()
         );
-        let (spent,): (i64,) = query_one(&shop.orders, &spent).await.expect("PostgreSQL is there");
+        let (spent,): (i64,) = query_one(&shop.orders, &spent).await.expect("PostgreSQL is up");
         assert!(spent == 0, "{spent} events spent an attempt during the outage");
     }
     let (took, used) = (since.elapsed(), fleet.used("relay").await - used);

@@ -13,7 +13,7 @@ use crate::until::until;
 pub(super) async fn check(shop: &Shop, fleet: &Fleet) {
     println!("soak: logs of the processes while it runs: {}", fleet.logs().display());
     let start = Instant::now();
-    fleet.stop_some(0..usize::try_from(PRODUCERS).expect("a few")).await;
+    fleet.stop_some(0..usize::try_from(PRODUCERS).expect("a small count")).await;
     let orders = shop.orders.number("SELECT count(*) FROM orders").await;
     let orders = usize::try_from(orders).expect("not negative");
     drains(fleet, orders, || async { shop.counts().await.map(|counts| counts.answers) }).await;
@@ -32,7 +32,7 @@ pub(super) async fn check(shop: &Shop, fleet: &Fleet) {
     println!("soak: nothing is left after {:.1?}", start.elapsed());
     fleet.stop().await;
     // Any message that the consumers left unacknowledged would remain.
-    until("nothing came back", PATIENCE, || shop.topology.is_drained()).await;
+    until("nothing is redelivered", PATIENCE, || shop.topology.is_drained()).await;
     for db in [&shop.orders, &shop.inventory] {
         db.nothing_is_idle_in_a_transaction().await;
     }

@@ -36,7 +36,7 @@ pub(crate) fn exec(world: &World, script: &Script, batch: usize) -> End {
         let life = timeout(Duration::from_secs(60), consume(world, &connection, script, batch));
         tokio::select! {
             _ = script.crashed() => End::Crashed,
-            end = life => end.expect("a life takes no minute"),
+            end = life => end.expect("the run ends within a minute"),
         }
     });
     // Simulates process exit: sockets close and tasks stop.

@@ -63,7 +63,7 @@ impl World {
         // A duplicate dead letter is allowed; a missing one is a lost message.
         let letters = runtime().block_on(self.letters());
         for id in [BAD, POISON] {
-            assert!(letters.iter().any(|letter| letter == id), "no letter of {id} in {letters:?}: {context}");
+            assert!(letters.iter().any(|letter| letter == id), "{id} not in {letters:?}: {context}");
         }
         assert!(letters.iter().all(|id| [BAD, POISON].contains(&id.as_str())), "{letters:?}: {context}");
     }

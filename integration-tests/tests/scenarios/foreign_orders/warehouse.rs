@@ -59,10 +59,10 @@ pub(crate) async fn has_each_once(db: &Database, wanted: &Manifest) {
     let rows: Vec<Row> = sqlx::query_as("SELECT * FROM reservations").fetch_all(&mut conn).await.unwrap();
     let mut seen = std::collections::HashSet::new();
     for (id, event_id, order_id, sha256, bytes) in &rows {
-        let order = wanted.get(id.as_str()).unwrap_or_else(|| panic!("nobody sent {id:?}"));
+        let order = wanted.get(id.as_str()).unwrap_or_else(|| panic!("{id:?} was never sent"));
         assert!(seen.insert(id), "{id:?} was applied twice");
         assert_eq!((event_id, Some(order_id)), (id, order.order_id.as_ref()));
-        assert_eq!((sha256, *bytes), (&order.sha256, order.bytes), "{id:?}: another body");
+        assert_eq!((sha256, *bytes), (&order.sha256, order.bytes), "{id:?}: the body differs");
     }
     assert_eq!(rows.len(), wanted.len());
 }

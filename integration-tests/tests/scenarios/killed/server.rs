@@ -36,7 +36,7 @@ impl Server {
 
     /// Waits until the broker has requeued the dead consumer's deliveries, and returns the queue depth.
     pub(crate) async fn until_back(&'static self, queue: &str) -> i64 {
-        until("all is taken back", PATIENCE, || async {
+        until("all deliveries are requeued", PATIENCE, || async {
             match self.depth(queue).await? {
                 Depth { ready, unsettled: 0 } => Ok(i64::try_from(ready).unwrap()),
                 found => Err(format!("{found:?}")),
@@ -47,10 +47,10 @@ impl Server {
 
     /// Waits until the queue has neither ready nor unacknowledged messages.
     pub(crate) async fn until_settled(&'static self, queue: &str) {
-        until("all is settled", PATIENCE, || async {
+        until("all messages are settled", PATIENCE, || async {
             match self.depth(queue).await?.total() {
                 0 => Ok(()),
-                left => Err(format!("{left} are left")),
+                left => Err(format!("{left} remain")),
             }
         })
         .await;

@@ -42,7 +42,7 @@ async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
             let starting = consumer(&stage, pool).start(stage.queue.broker.clone(), retrying(&stage));
             starting.await.map_err(|error| error.to_string())
         };
-        running.push(until("it starts on what is left of the pool", PATIENCE, start).await);
+        running.push(until("a consumer starts on the same pool", PATIENCE, start).await);
     }
     let late = ids(100);
     stage.queue.publish(&late).await;

@@ -40,13 +40,13 @@ async fn holds(proxied: Proxied, fault: Trigger) {
     for part in ids.chunks(20) {
         stage.queue.publish(part).await;
     }
-    timeout(PATIENCE, fault.fired()).await.expect("the fault happens");
+    timeout(PATIENCE, fault.fired()).await.expect("the fault fires");
     // The effect is visible before its lane learns the outcome; a shutdown now would release the message undecided.
     let decided = || stage.outcomes("applied") + stage.outcomes("duplicate") == 60;
-    until_true("all are decided", PATIENCE, decided).await;
+    until_true("all messages have an outcome", PATIENCE, decided).await;
     stage.finish_clean([running], &ids).await;
     assert_eq!(stage.faults("unknown"), 1);
-    assert_eq!(stage.outcomes("applied"), 60, "what we committed ourselves is no duplicate");
+    assert_eq!(stage.outcomes("applied"), 60, "our own commit was counted as a duplicate");
     drop(proxy);
 }
 

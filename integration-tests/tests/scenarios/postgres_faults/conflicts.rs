@@ -42,7 +42,7 @@ async fn deadlocks_between_two_consumers_cost_no_attempt() {
     let ids = ids(100);
     stage.queue.publish(&ids).await;
     stage.finish_clean(running, &ids).await;
-    assert!(stage.faults("conflict") > 0, "nothing happened that this test is about");
+    assert!(stage.faults("conflict") > 0, "no conflict occurred");
     assert_eq!(stage.db.number("SELECT min(n) + max(n) FROM hot").await, 200);
 }
 
@@ -73,7 +73,7 @@ async fn h07_a_write_skew_on_hot_rows_costs_no_attempt() {
     let ids = ids(200);
     stage.queue.publish(&ids).await;
     stage.finish_clean(running, &ids).await;
-    assert!(stage.faults("conflict") > 0, "nothing happened that this test is about");
+    assert!(stage.faults("conflict") > 0, "no conflict occurred");
     // Serial execution: each transaction saw all earlier writes.
     let seen = stage.db.number("SELECT count(DISTINCT note) FROM effects").await;
     assert_eq!((seen, stage.db.number("SELECT sum(n)::bigint FROM hot").await), (200, 200));
@@ -123,7 +123,7 @@ async fn batches_of_the_same_ids_in_opposite_order_do_not_deadlock() {
     }
     stage.finish_clean(running, &all).await;
     other.is_empty().await;
-    assert_eq!(stage.faults("conflict"), 0, "claims in one order never wait for each other in a circle");
+    assert_eq!(stage.faults("conflict"), 0, "ordered claims must not deadlock");
     assert_eq!(stage.outcomes("applied") + stage.outcomes("duplicate"), 2 * all.len() as u64);
     assert_eq!(stage.outcomes("applied"), all.len() as u64);
 }

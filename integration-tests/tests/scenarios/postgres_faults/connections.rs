@@ -41,7 +41,7 @@ async fn a_restart_under_load_costs_no_attempt() {
             // The consumer needs a message to notice the outage.
             stage.queue.publish([last]).await;
             stage.database_is(false, &running).await;
-            assert!(running.health().is_alive(), "an outage heals by itself");
+            assert!(running.health().is_alive(), "an outage must not fail liveness");
             node.call(|node| node.start_again()).await;
             stage.database_is(true, &running).await;
         };
@@ -52,7 +52,7 @@ async fn a_restart_under_load_costs_no_attempt() {
 
 async fn until_more_than(stage: &Stage, before: i64) {
     let more = async { while stage.db.number("SELECT count(*) FROM effects").await <= before {} };
-    timeout(PATIENCE, more).await.expect("consumption goes on");
+    timeout(PATIENCE, more).await.expect("consumption continues");
 }
 
 /// The backend dies while the handler is between two statements, and right after its last one.
@@ -101,7 +101,7 @@ async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
 async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     let stage = Stage::new("pool").await;
     let pool = stage.db.short_wait_pool(4);
-    let running = until("it starts, however busy the server is", PATIENCE, || async {
+    let running = until("the consumer starts", PATIENCE, || async {
         let inbox = PgInbox::with_options(pool.clone(), stage.db.options());
         let subscription = stage.queue.subscription.clone().with_retry(quickly());
         let starting =
@@ -121,7 +121,7 @@ async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     are_open(2, "each lane has its connection").await;
 
     let taking: Vec<_> = (0..4).map(|_| tokio::spawn(take(pool.clone()))).collect();
-    are_open(4, "half of the pool is theirs").await;
+    are_open(4, "the application holds half of the pool").await;
     let oldest = format!("SELECT pid {lanes} ORDER BY backend_start LIMIT 2");
     let ended = format!("SELECT count(pg_terminate_backend(pid, 60000)) FROM ({oldest}) AS lane");
     assert_eq!(stage.db.number(&ended).await, 2);
@@ -142,7 +142,7 @@ async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     stage.db.no_attempt_was_spent().await;
     drop(theirs);
     stage.finish_clean([running], &ids).await;
-    assert!(timeout(PATIENCE, pool.acquire()).await.unwrap().is_ok(), "the pool is left to its owner");
+    assert!(timeout(PATIENCE, pool.acquire()).await.unwrap().is_ok(), "the pool must stay open");
 }
 
 async fn take(pool: PgPool) -> PoolConnection<Postgres> {
@@ -192,7 +192,7 @@ async fn h16_handlers_in_flight_never_exceed_the_lanes() {
     let ids = ids(500);
     let own = async {
         for _ in 0..20 {
-            let mut conn = pool.acquire().await.expect("a connection for the owner of the pool");
+            let mut conn = pool.acquire().await.expect("a connection for the application");
             sqlx::query("SELECT 1").execute(&mut *conn).await.unwrap();
         }
     };

@@ -45,14 +45,14 @@ async fn two_copies(name: &str, fails: bool) -> (Stage, u32) {
         running.push(consumer.start(stage.queue.broker.clone(), subscription.clone()).await.unwrap());
     }
     stage.queue.publish(["X"]).await;
-    until_true("the first one runs", PATIENCE, || calls.load(Ordering::SeqCst) == 1).await;
+    until_true("the first handler runs", PATIENCE, || calls.load(Ordering::SeqCst) == 1).await;
     stage.queue.publish(["X"]).await;
     let waits = format!(
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
         stage.db.schema()
     );
-    until("the second one waits", PATIENCE, || async {
-        if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("nobody waits".to_owned()) }
+    until("the second copy waits for the lock", PATIENCE, || async {
+        if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
     })
     .await;
     resume.notify_one();
@@ -78,7 +78,7 @@ async fn h05_the_copy_that_waited_for_a_commit_is_a_duplicate() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h05_the_copy_that_waited_for_a_rollback_runs() {
     let (stage, calls) = two_copies("rolls_back", true).await;
-    assert_eq!(calls, 2, "the failed one, and the one that waited");
+    assert_eq!(calls, 2, "expected one call for each copy");
     let first =
         "SELECT count(*) FROM inbox_attempts WHERE failures = 1 AND last_error = 'the first one fails'";
     assert_eq!(stage.db.number(first).await, 1);

@@ -50,12 +50,12 @@ async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
         stage.db.schema()
     );
     until("the successor waits", PATIENCE, || async {
-        if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("nobody waits".to_owned()) }
+        if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
     })
     .await;
     let idle =
         "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND application_name = ";
-    assert_eq!(stage.db.number(&format!("{idle}'{}'", stage.db.schema())).await, 1, "frozen, not dead");
+    assert_eq!(stage.db.number(&format!("{idle}'{}'", stage.db.schema())).await, 1, "no open session");
     let one = ["X".to_owned()];
     stage.db.has_one_effect_each(&one, PATIENCE).await;
 
@@ -74,7 +74,7 @@ async fn wait_for(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
                 return;
             }
         }
-        panic!("the child ended before it said: {what}");
+        panic!("the child exited before printing: {what}");
     };
     timeout(PATIENCE, wait_for).await.expect(what);
 }

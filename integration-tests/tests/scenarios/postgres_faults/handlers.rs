@@ -36,7 +36,7 @@ async fn a_handler_that_swallows_an_sql_error_is_never_confirmed() {
     publisher.await;
     stage.queue.has_dead_letters(1).await;
     stage.finish([running], &ids).await;
-    assert!(calls.load(Ordering::SeqCst) >= 2, "it ran again");
+    assert!(calls.load(Ordering::SeqCst) >= 2, "the handler was not retried");
 
     let mut letters = stage.queue.broker.dead_letters(&stage.queue.subscription).await.unwrap();
     let letter = timeout(PATIENCE, letters.recv(1)).await.unwrap().unwrap().into_iter().next().unwrap();

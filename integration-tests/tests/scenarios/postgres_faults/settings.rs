@@ -10,7 +10,7 @@ use super::stage::{Stage, ids, writes_a_row};
 async fn refused(stage: &Stage, db: &Database) -> String {
     let consumer = stage.consumer_on(db.inbox(), writes_a_row());
     let started = consumer.start(stage.queue.broker.clone(), stage.queue.subscription.clone()).await;
-    let error = started.expect_err("it must not start");
+    let error = started.expect_err("startup must fail");
     assert!(!error.is_retryable());
     let ConsumerError::Store(error) = error else { panic!("{error}") };
     assert_eq!(error.fault(), Fault::Unsafe, "{error}");

@@ -61,7 +61,7 @@ impl Stage {
         let data = node::common_postgres().await.sql("SHOW data_directory").unwrap();
         let log = Path::new(data.trim()).parent().unwrap().join("server.log");
         let log = String::from_utf8_lossy(&std::fs::read(log).unwrap()).into_owned();
-        assert!(log.contains("LOG:  "), "this is the log");
+        assert!(log.contains("LOG:  "), "not a PostgreSQL log");
         let ours = log.lines().filter(|line| line.contains(self.db.schema()) && line.contains(what));
         ours.map(str::to_owned).collect()
     }

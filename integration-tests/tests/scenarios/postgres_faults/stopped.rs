@@ -41,8 +41,8 @@ async fn nothing_overtakes_what_is_given_back_at_the_end() {
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
         db.schema()
     );
-    until("it waits for the claim", PATIENCE, || async {
-        if db.number(&waiting).await == 1 { Ok(()) } else { Err("nobody waits".to_owned()) }
+    until("the consumer waits for the claim", PATIENCE, || async {
+        if db.number(&waiting).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
     })
     .await;
     running.shut_down();

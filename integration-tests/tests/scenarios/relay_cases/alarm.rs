@@ -44,8 +44,8 @@ async fn h16_a_broker_that_stops_reading_holds_no_transaction() {
     let consumer = consumer.start(Arc::clone(&queue.broker), queue.subscription.clone()).await.unwrap();
 
     let is_down = || relay.signals().iter().any(|signal| signal.part() == "broker" && !signal.is_up());
-    until_true("the relay sees that nothing is taken", PATIENCE, is_down).await;
-    until("handlers go on", PATIENCE, || async {
+    until_true("the relay reports the broker as down", PATIENCE, is_down).await;
+    until("handlers keep running", PATIENCE, || async {
         match db.number("SELECT count(*) FROM effects WHERE message_id LIKE 'order-%'").await {
             50 => Ok(()),
             found => Err(format!("{found} orders are handled")),
@@ -53,7 +53,7 @@ async fn h16_a_broker_that_stops_reading_holds_no_transaction() {
     })
     .await;
     db.nothing_is_idle_in_a_transaction().await;
-    drop(pool.acquire().await.expect("a connection for the owner of the pool"));
+    drop(pool.acquire().await.expect("a connection for the application"));
 
     node.call(|node| node.ctl(&["set_vm_memory_high_watermark", "0.6"])).await;
     db.has_events(550, "status = 'published' AND attempts = 0").await;

@@ -25,7 +25,7 @@ async fn h17_what_a_full_queue_rejects_is_not_published() {
     let relay = quick(db.inbox().outbox()).lanes(1).batch(EVENTS).attempts(u32::MAX);
     let relay = relay.start(broker).await.unwrap();
     for round in 1..=5 {
-        until("it is full again, and all that came to it is marked", PATIENCE, || async {
+        until("the queue is full and its events are marked published", PATIENCE, || async {
             let (published, arrived) = queue.counts(&db).await;
             if published == arrived && arrived >= round * CAPACITY {
                 Ok(())
@@ -42,9 +42,9 @@ async fn h17_what_a_full_queue_rejects_is_not_published() {
             queue.counts(&db).await;
         }
     };
-    timeout(PATIENCE, taking).await.expect("all of them come");
+    timeout(PATIENCE, taking).await.expect("all events arrive");
     db.has_events(EVENTS, "status = 'published'").await;
-    assert_eq!(queue.counts(&db).await, (EVENTS, EVENTS), "some left twice");
+    assert_eq!(queue.counts(&db).await, (EVENTS, EVENTS), "some were published twice");
     assert_eq!(queue.taken.iter().collect::<BTreeSet<_>>().len(), EVENTS);
     end([relay], &db).await;
     queue.channel.queue_delete(queue.name.as_str().into(), QueueDeleteOptions::default()).await.unwrap();
@@ -78,7 +78,7 @@ impl Full {
         let queue = self.channel.queue_declare(self.name.as_str().into(), passive, FieldTable::default());
         let arrived = self.taken.len() + usize::try_from(queue.await.unwrap().message_count()).unwrap();
         let published = usize::try_from(published).unwrap();
-        assert!(published <= arrived, "{published} are published, {arrived} have come to the queue");
+        assert!(published <= arrived, "{published} marked published, but {arrived} reached the queue");
         (published, arrived)
     }
 

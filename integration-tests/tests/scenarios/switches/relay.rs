@@ -15,8 +15,8 @@ fn failing(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str])
 }
 
 fn all_fail(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) {
-    assert_eq!(failing(broker, outbox, names), names, "red with {broker:?} {outbox:?}");
-    assert!(failing(None, None, names).is_empty(), "red without a broken promise");
+    assert_eq!(failing(broker, outbox, names), names, "must fail with {broker:?} {outbox:?}");
+    assert!(failing(None, None, names).is_empty(), "failed without an injected defect");
 }
 
 #[test]

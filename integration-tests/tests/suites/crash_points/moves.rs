@@ -89,6 +89,6 @@ impl Move {
         if script.has_struck() && was_at(target) && earlier.iter().all(|step| was_at((*step, Side::After))) {
             return Ok(());
         }
-        Err(format!("{} was not struck on its way to {}: {path:?}", self.id, self.to).into())
+        Err(format!("no fault hit {} while moving to {}: {path:?}", self.id, self.to).into())
     }
 }

@@ -76,7 +76,7 @@ impl<B: Books> World<B> {
         if count == once && known && all && left == 0 {
             return Ok(());
         }
-        Err(format!("effects {count:?}, letters {letters:?}, {left} messages left").into())
+        Err(format!("effects {count:?}, dead letters {letters:?}, {left} messages left").into())
     }
 
     async fn letters(&self) -> Result<Vec<String>, BoxError> {

@@ -41,7 +41,7 @@ async fn is_parked_alone(product: Product, fatal: Message) -> Done {
         }
         setup.expire_leases().await?;
         crashes += 1;
-        assert!(crashes <= STARTS + 1, "it is never given up");
+        assert!(crashes <= STARTS + 1, "the message is never dead-lettered");
     }
     assert_eq!(crashes, STARTS + 1, "the first start is not counted");
     let letters = setup.letters(1).await?;
@@ -70,12 +70,12 @@ fn start(setup: &Setup) -> Result<Child, BoxError> {
 async fn is_parked_by(consumer: &mut Child) -> Result<bool, BoxError> {
     use std::os::unix::process::ExitStatusExt as _;
 
-    let mut lines = BufReader::new(consumer.stdout.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(consumer.stdout.take().expect("a pipe")).lines();
     if let Some(line) = timeout(PATIENCE, lines.next_line()).await?? {
         assert_eq!(line, "parked crash");
         return Ok(true);
     }
     let status = consumer.wait().await?;
-    assert_eq!(status.signal(), Some(6), "it was to die of its message, and ended with {status}");
+    assert_eq!(status.signal(), Some(6), "expected SIGABRT, got {status}");
     Ok(false)
 }

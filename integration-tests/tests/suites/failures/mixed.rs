@@ -49,8 +49,8 @@ fn ids(messages: usize, of: impl Fn(Kind) -> bool) -> Vec<String> {
 
 fn subscription(name: &str) -> Subscription {
     let tiers =
-        RetryPolicy::new([1, 2].map(Duration::from_secs)).expect("not zero").with_held(Duration::ZERO);
-    Subscription::new(name, name).expect("plain names").with_retry(tiers)
+        RetryPolicy::new([1, 2].map(Duration::from_secs)).expect("non-zero").with_held(Duration::ZERO);
+    Subscription::new(name, name).expect("valid names").with_retry(tiers)
 }
 
 /// Applied, rejected and dead-lettered messages add up to exactly those published.
@@ -67,7 +67,7 @@ pub(crate) async fn accounted_for(product: Product) -> Done {
     // The timeout applies to progress, not to the total time.
     let mut ended = count();
     while ended < messages as u64 {
-        until_true(&format!("more than {ended} come to their end"), PATIENCE, || count() > ended).await;
+        until_true(&format!("more than {ended} have an outcome"), PATIENCE, || count() > ended).await;
         ended = count();
     }
     running.shut_down();

@@ -21,8 +21,8 @@ const TIER: Duration = Duration::from_secs(1);
 const OTHERS: usize = 200;
 
 fn subscription(name: &str) -> Subscription {
-    let tier = RetryPolicy::new([TIER]).expect("not zero").with_held(Duration::ZERO);
-    Subscription::new(name, name).expect("plain names").with_retry(tier)
+    let tier = RetryPolicy::new([TIER]).expect("non-zero").with_held(Duration::ZERO);
+    Subscription::new(name, name).expect("valid names").with_retry(tier)
 }
 
 /// H21: the dead-letter destination is deleted.
@@ -50,9 +50,9 @@ pub(crate) async fn tier(product: Product) -> Done {
     is_held_until_repaired(&setup, &running, "tiers").await;
     let parked = || async {
         let waits = setup.database.number("SELECT count(*) FROM inbox_attempts").await;
-        if waits == 0 { Ok(()) } else { Err("it is not given up yet".to_owned()) }
+        if waits == 0 { Ok(()) } else { Err("not dead-lettered yet".to_owned()) }
     };
-    until("it has gone through its tier", PATIENCE, parked).await;
+    until("the message is retried and dead-lettered", PATIENCE, parked).await;
     running.shut_down();
     running.ended().await?;
     assert!(setup.letters(1).await?.contains_key("bad"));
@@ -63,13 +63,13 @@ async fn is_held_until_repaired(setup: &Setup, running: &Running, part: &'static
     let health = running.health();
     let is_reported = || health.not_ready().iter().any(|complaint: &Complaint| complaint.part == part);
     setup.publish(vec![named("bad")]).await;
-    until_true("somebody is told", PATIENCE, is_reported).await;
+    until_true("health reports the missing destination", PATIENCE, is_reported).await;
     let others: Vec<_> = (0..OTHERS).map(|number| format!("m{number:03}")).collect();
     setup.publish(all_named(&others)).await;
     setup.database.has_one_effect_each(&others, PATIENCE).await;
-    assert!(is_reported(), "it is as it was");
-    setup.broker.declare(&setup.subscription).await.expect("what is missing is made again");
-    until_true("all is well again", PATIENCE, || !is_reported()).await;
+    assert!(is_reported(), "health recovered before the repair");
+    setup.broker.declare(&setup.subscription).await.expect("the topology is recreated");
+    until_true("health recovers", PATIENCE, || !is_reported()).await;
 }
 
 async fn start(setup: &Setup, fails: fn(String) -> Failure) -> Result<Running, aftercommit_core::BoxError> {

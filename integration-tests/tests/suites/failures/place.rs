@@ -31,7 +31,7 @@ impl Setup {
         let name = format!("{test}-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
         let url = product.url(&name);
         let broker = products::connect(&url).await.map_err(|error| {
-            format!("{error}\nThe tests need it: start it with `cargo xtask services up`")
+            format!("{error}\nStart the broker with `cargo xtask services up`")
         })?;
         let subscription = with(&name);
         broker.declare(&subscription).await?;
@@ -66,7 +66,7 @@ impl Setup {
         // Closing without settling leaves them queued.
         source.close().await?;
         if found.len() != count || letters.len() != count {
-            return Err(format!("{} letters of {} messages, not {count}", found.len(), letters.len()).into());
+            return Err(format!("{} dead letters, {} ids, not {count}", found.len(), letters.len()).into());
         }
         Ok(letters)
     }

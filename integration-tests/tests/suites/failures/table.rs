@@ -55,8 +55,8 @@ const TIERS: [Duration; 3] =
     [Duration::from_millis(1000), Duration::from_millis(2000), Duration::from_millis(3000)];
 
 fn subscription(name: &str) -> Subscription {
-    let tiers = RetryPolicy::new(TIERS).expect("not zero").with_held(Duration::ZERO);
-    Subscription::new(name, name).expect("plain names").with_retry(tiers)
+    let tiers = RetryPolicy::new(TIERS).expect("non-zero").with_held(Duration::ZERO);
+    Subscription::new(name, name).expect("valid names").with_retry(tiers)
 }
 
 pub(crate) async fn each_class(product: Product) -> Done {
@@ -81,7 +81,7 @@ async fn check_row(setup: &Setup, row: &'static Row) -> Done {
         ["applied", "parked"].iter().map(|end| counted.of(setup.name(), metric::MESSAGES, end)).sum::<u64>()
             == 1
     };
-    until_true("it has come to its end", PATIENCE, ended).await;
+    until_true("the message has an outcome", PATIENCE, ended).await;
     running.shut_down();
     running.ended().await?;
 
@@ -117,7 +117,7 @@ fn check_delays(row: &Row, seen: &[(Instant, Message)]) {
     }
     for (pair, delay) in seen.windows(2).zip(TIERS) {
         let waited = pair[1].0 - pair[0].0;
-        assert!(waited >= delay.mul_f64(0.85), "{}: again after {waited:?}, not {delay:?}", row.id);
+        assert!(waited >= delay.mul_f64(0.85), "{}: retry after {waited:?}, not {delay:?}", row.id);
     }
 }
 

@@ -63,7 +63,7 @@ impl Operator {
         let url = self.product.url(&self.source);
         let script = Script::start_with(python, "shovel.py", &[&[name, &url], step].concat());
         let output = script.finish(PATIENCE).await;
-        let mut seen: Seen = serde_json::from_str(output.last().expect("an answer")).expect("a message");
+        let mut seen: Seen = serde_json::from_str(output.last().expect("a response")).expect("a message");
         // The RabbitMQ publisher's nonce only correlates returns and differs for each copy.
         seen.ours.retain(|(name, _)| name != "nonce");
         seen.has_types = self.product == Product::RabbitMq;
@@ -127,7 +127,7 @@ impl Seen {
         }
         let found: BTreeMap<_, _> = self.ours.iter().cloned().collect();
         assert_eq!(found, wanted);
-        assert_eq!(found.len(), self.ours.len(), "each once: {:?}", self.ours);
+        assert_eq!(found.len(), self.ours.len(), "duplicate headers: {:?}", self.ours);
         let order = self.first_failed_at().cmp(&self.last_failed_at());
         assert_eq!(order.is_lt(), failed.attempts > 1, "{self:?}");
         let docs = include_str!("../../../../docs/dead-letters.md");
@@ -150,6 +150,6 @@ impl Seen {
     }
 
     fn time(&self, name: &str) -> OffsetDateTime {
-        OffsetDateTime::parse(self.header(name), &Rfc3339).expect("a time as RFC 3339 has it")
+        OffsetDateTime::parse(self.header(name), &Rfc3339).expect("an RFC 3339 timestamp")
     }
 }

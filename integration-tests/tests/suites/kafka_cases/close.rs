@@ -71,9 +71,9 @@ async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
         again.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
     }
     let twice: Vec<_> = confirmed.intersection(&again).collect();
-    assert!(twice.is_empty(), "confirmed, and there again: {twice:?}");
+    assert!(twice.is_empty(), "confirmed but redelivered: {twice:?}");
     for (kept, _) in &kept {
-        assert!(again.contains(kept), "{kept} was not settled and is gone");
+        assert!(again.contains(kept), "{kept} was unsettled but not redelivered");
     }
     source.close().await?;
     Ok(())
@@ -166,15 +166,15 @@ async fn closes_despite(
     };
     // In this order, so that the settlements are recorded before the source closes.
     let (acks, (closed, took)) = join(join_all(taken.into_iter().map(ack)), closing).await;
-    assert!(took < CLOSE_WITHIN + MORE, "it took {took:?}");
+    assert!(took < CLOSE_WITHIN + MORE, "close took {took:?}");
     let Err(SourceError::Backend { what, .. }) = closed else {
-        panic!("it closed as if all was well: {closed:?}")
+        panic!("expected a backend error from close: {closed:?}")
     };
-    assert!(what.contains("could not be committed"), "it says {what:?}");
+    assert!(what.contains("could not be committed"), "unexpected error: {what:?}");
     for settled in acks {
         // An acknowledgement behind an unsettled offset can only be staged.
         let nothing = matches!(settled, Ok(Settled::Staged) | Err(SettleError::Lost { .. }));
-        assert!(nothing, "nothing was committed: {settled:?}");
+        assert!(nothing, "unexpected ack result: {settled:?}");
     }
     for delivery in held {
         let settled = ack(delivery).await;
@@ -193,13 +193,13 @@ async fn while_partitions_are_being_taken() -> Done {
     let mut source = setup.source(config).await?;
     let taken = take(&mut source, 2).await?;
     let other = setup.source(setup.shared()).await?;
-    until_true("a partition leaves", PATIENCE, || taken.iter().any(aftercommit_core::Delivery::is_lost))
+    until_true("a partition is revoked", PATIENCE, || taken.iter().any(aftercommit_core::Delivery::is_lost))
         .await;
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();
-    assert!(took < MORE, "it took {took:?}");
-    assert!(closed.is_ok(), "the broker was there: {closed:?}");
+    assert!(took < MORE, "close took {took:?}");
+    assert!(closed.is_ok(), "close failed with the broker up: {closed:?}");
     drop(taken);
     other.close().await?;
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
@@ -233,7 +233,7 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> Done {
     drop(source);
     for ack in acks {
         let settled = ack.await?;
-        assert!(!matches!(settled, Ok(Settled::Confirmed)), "nothing was committed: {settled:?}");
+        assert!(!matches!(settled, Ok(Settled::Confirmed)), "unexpected ack result: {settled:?}");
     }
     way.proxy().end_blackhole();
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
@@ -249,8 +249,8 @@ async fn before_the_group_was_joined() -> Done {
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();
-    assert!(took < CLOSE_WITHIN + MORE, "it took {took:?}");
-    assert!(closed.is_ok(), "there was nothing to commit: {closed:?}");
+    assert!(took < CLOSE_WITHIN + MORE, "close took {took:?}");
+    assert!(closed.is_ok(), "close failed with nothing to commit: {closed:?}");
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }

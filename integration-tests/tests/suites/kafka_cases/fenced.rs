@@ -47,14 +47,14 @@ async fn comes_back(assignor: Assignor) -> Done {
     for _ in 0..2 {
         let short = |before: Config| config(before.with_session_timeout(RIVAL_SESSION).expect("a session"));
         let rival = start_killable(&setup, short, &database, &rivals, |consumer| consumer).await?;
-        until("health says who is fenced", PATIENCE, || async {
+        until("health reports the fencing", PATIENCE, || async {
             let reasons = health.not_ready();
             let is_reported = reasons.iter().any(|complaint| complaint.reason.contains("group.instance.id"));
             if is_reported { Ok(()) } else { Err(format!("{reasons:?}")) }
         })
         .await;
         rival.kill();
-        until_true("it works again", PATIENCE, || health.is_ready()).await;
+        until_true("the member is ready again", PATIENCE, || health.is_ready()).await;
     }
     setup.send(0, ["meanwhile"]).await?;
     setup.send(1, ["after"]).await?;
@@ -89,18 +89,18 @@ async fn a_source_that_was_fenced_can_be_closed() -> Done {
             Ok::<_, BoxError>(again)
         };
         tokio::select! {
-            ended = receiving => panic!("while the name is looked at: {ended:?}"),
+            ended = receiving => panic!("recv returned during the fencing check: {ended:?}"),
             again = fenced => again?,
         }
     };
     let begun = Instant::now();
     closes(first).await?;
-    assert!(begun.elapsed() < Duration::from_secs(30), "it took {:?}", begun.elapsed());
-    assert!(ack(of_first).await.is_err(), "its partition is another's");
+    assert!(begun.elapsed() < Duration::from_secs(30), "took {:?}", begun.elapsed());
+    assert!(ack(of_first).await.is_err(), "ack succeeded on a reassigned partition");
     assert_eq!(id(&again.message), "0");
     assert_eq!(ack(again).await?, Settled::Confirmed);
     setup.until_no_lag().await;
-    until_true("the threads of the first end", PATIENCE, || threads::of(&setup.topic) == 2).await;
+    until_true("the first member's threads exit", PATIENCE, || threads::of(&setup.topic) == 2).await;
     second.close().await?;
     Ok(())
 }

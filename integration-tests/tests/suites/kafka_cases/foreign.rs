@@ -42,7 +42,7 @@ pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Valu
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    let mut input = child.stdin.take().expect("it is piped");
+    let mut input = child.stdin.take().expect("a pipe");
     input.write_all(Value::from(steps).to_string().as_bytes()).await?;
     drop(input);
     let ended = child.wait_with_output().await?;

@@ -88,7 +88,7 @@ impl NoBrokers {
         let before = self.rewritten.load(Ordering::SeqCst);
         self.is_active.store(true, Ordering::SeqCst);
         let asked = || self.rewritten.load(Ordering::SeqCst) > before;
-        until_true("the client asks for the cluster", PATIENCE, asked).await;
+        until_true("the client requests metadata", PATIENCE, asked).await;
         self.is_active.store(false, Ordering::SeqCst);
     }
 }
@@ -109,7 +109,7 @@ impl Interceptor for NoBrokers {
 
 /// Empties the broker list of a metadata response of version 9 or later.
 fn without_brokers(kind: Kind, response: &[u8]) -> Vec<u8> {
-    assert!(kind.version >= 9, "version {} has another answer", kind.version);
+    assert!(kind.version >= 9, "unsupported response version {}", kind.version);
     // Correlation id, tagged fields and throttle time.
     let (head, mut rest) = response.split_at(4 + 1 + 4);
     for _ in 0..length(&mut rest) {

@@ -81,7 +81,7 @@ async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
     let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some(""))];
     foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
+    until_true("it is dead-lettered", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
     // Before the replay, which deletes it.
     let found = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     assert_eq!(found.len(), 1, "{found:?}");
@@ -140,7 +140,7 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer.max_batch(1)).await?;
     for round in 1..=2 {
         let wanted = 2 * round as u64;
-        until_true("both are parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == wanted).await;
+        until_true("two dead letters", PATIENCE, || outcomes(&setup.consumer(), "parked") == wanted).await;
         is_broken.store(round == 1, Ordering::SeqCst);
         assert_eq!(parked(&setup).await?, 2 * round, "in round {round}");
         let found = letters(&setup, setup.config(), 2, Some(&database)).await?;
@@ -161,7 +161,7 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
         assert_eq!(seen.len(), 2 * ATTEMPTS + 1, "{of}");
         for round in seen.chunks(ATTEMPTS) {
             assert!(round.iter().all(|message| message.body.as_deref() == Some(body)), "{of}");
-            assert!(ours(&round[0]).is_empty(), "a replay begins anew");
+            assert!(ours(&round[0]).is_empty(), "a replay must clear the diagnostics");
             let sets: BTreeSet<_> = round.iter().skip(1).map(ours).collect();
             assert!(sets.len() <= 1, "{of}: the set changes from hop to hop: {sets:?}");
         }
@@ -181,11 +181,11 @@ async fn h25_what_came_compressed_goes_on_compressed() -> Done {
     publisher.publish(aftercommit_core::Outgoing::new(setup.to(), message)).await?;
     let (handler, _) = broken(&["wide"], "it fails");
     let member = start(&setup, wide(), &database, &handler, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
+    until_true("it is dead-lettered", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
     end(member).await?;
     assert_eq!(parked(&setup).await?, 1);
     let found = letters(&setup, wide(), 1, None).await?;
-    assert!(found[0].1.body.as_deref() == Some(&*body), "it has another body: {:?}", found[0].0);
+    assert!(found[0].1.body.as_deref() == Some(&*body), "the body differs: {:?}", found[0].0);
     assert_eq!(found[0].1.headers.get(header::ATTEMPTS).and_then(HeaderValue::as_str), Some("2"));
     drop_schema(database).await;
     Ok(())

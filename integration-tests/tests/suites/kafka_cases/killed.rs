@@ -30,12 +30,12 @@ async fn others_are_applied(setup: &Setup, database: &Database) -> Done {
         assert!(committed.values().all(|committed| *committed <= 5), "committed {committed:?}");
         match database.effects().await.len() {
             19 => Ok(()),
-            found => Err(format!("{found} are")),
+            found => Err(format!("{found} applied")),
         }
     })
     .await;
     // Commits advance up to the unsettled message and no further.
-    until("the offset is at the open message", PATIENCE, || async {
+    until("the offset reaches the unsettled message", PATIENCE, || async {
         match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
             Some(5) => Ok(()),
             other => Err(format!("{other:?}")),
@@ -74,7 +74,7 @@ async fn the_committed_offset_stays_behind_a_slow_message() -> Done {
     database.has_one_effect_each(&ids(0..20), PATIENCE).await;
     setup.until_no_lag().await;
     end(member).await?;
-    assert_eq!(second.seen().len(), 1, "only the open one runs again");
+    assert_eq!(second.seen().len(), 1, "only the unsettled message may be handled again");
     assert_eq!(second.calls("m005"), 1);
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 14);
     drop_schema(database).await;
@@ -115,21 +115,21 @@ async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> Done {
     let proxy = KafkaProxy::start(setup.server.door()?, dropper.clone()).await?;
     let config = at(&proxy.bootstrap()).with_publish_deadline(Duration::from_secs(2))?;
     let member = start_killable(&setup, |_| config, &database, &handler, LANES).await?;
-    until_true("a copy is on its way", PATIENCE, || dropper.published.load(Ordering::SeqCst) > 0).await;
+    until_true("a copy is in flight", PATIENCE, || dropper.published.load(Ordering::SeqCst) > 0).await;
     others_are_applied(&setup, &database).await?;
     dropper.is_dead.store(true, Ordering::SeqCst);
     member.kill();
     dead(&setup).await?;
     let member = start(&setup, setup.config(), &database, &handler, LANES).await?;
     let others: Vec<_> = ids(0..20).into_iter().filter(|id| id != "m005").collect();
-    until_true("the letter is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") > 0).await;
+    until_true("it is dead-lettered", PATIENCE, || outcomes(&setup.consumer(), "parked") > 0).await;
     setup.until_no_lag().await;
     database.has_one_effect_each(&others, PATIENCE).await;
     end(member).await?;
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 14);
     let letters = foreign::run(&setup, vec![foreign::read(&setup.letters())]).await?;
     let values: Vec<_> = letters[0].iter().map(|letter| letter["value"].as_str().unwrap()).collect();
-    assert!(!values.is_empty() && values.iter().all(|value| *value == "m005"), "letters: {values:?}");
+    assert!(!values.is_empty() && values.iter().all(|value| *value == "m005"), "found {values:?}");
     drop_schema(database).await;
     Ok(())
 }

@@ -50,7 +50,7 @@ async fn gaps_of_compaction_are_passed() -> Done {
     setup.until_no_lag().await;
     end(member).await?;
     let effects = database.effects().await;
-    assert!(last.last().is_some_and(|last| effects.contains_key(last)), "the last one of the log is missing");
+    assert!(last.last().is_some_and(|last| effects.contains_key(last)), "the last record has no effect");
     assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
     drop_schema(database).await;
     Ok(())
@@ -105,7 +105,7 @@ async fn markers_at_the_end_are_passed() -> Done {
         ack(delivery).await?;
     }
     assert!(take_all(&mut source).await?.is_empty());
-    assert_eq!(setup.committed().await?[&0], 1, "an open message was passed");
+    assert_eq!(setup.committed().await?[&0], 1, "committed past an unsettled message");
     assert_eq!(ack(open).await?, Settled::Confirmed);
     setup.until_no_lag().await;
     source.close().await?;

@@ -48,7 +48,7 @@ async fn come_and_go(assignor: Assignor) -> Done {
         let config = setup.shared().with_assignor(assignor).with_session_timeout(session);
         // A metadata refresh during a rebalance can cost a member its partitions: see docs/kafka.md.
         let config = config.and_then(|config| config.with_metadata_refresh(Duration::from_secs(600)));
-        config.and_then(|config| config.with_drain(drain)).expect("times that are allowed")
+        config.and_then(|config| config.with_drain(drain)).expect("valid timeouts")
     };
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.lanes(4).max_batch(5);
     let first = start(&setup, config(), &database, &handler, tune).await?;
@@ -65,7 +65,7 @@ async fn come_and_go(assignor: Assignor) -> Done {
     handler.was_called_once_each(&all);
     let (duplicates, lost) =
         (outcomes(&setup.consumer(), "duplicate"), settlements(&setup.consumer(), "lost"));
-    assert_eq!((duplicates, lost), (0, 0), "duplicates, and settlements that came too late");
+    assert_eq!((duplicates, lost), (0, 0), "duplicates and lost settlements");
     drop_schema(database).await;
     Ok(())
 }
@@ -90,9 +90,9 @@ async fn a_static_member_that_is_started_again_moves_no_partition() -> Done {
     two.close().await?;
     let mut two = setup.source(static_id("two")?).await?;
     let again = take(&mut two, 1).await?.remove(0);
-    assert_eq!(id(&again.message), id(&of_two.message), "it has its partition again");
+    assert_eq!(id(&again.message), id(&of_two.message), "the partition was not restored");
     assert_eq!(ack(again).await?, Settled::Confirmed);
-    assert_eq!(ack(of_one).await?, Settled::Confirmed, "the other was left alone");
+    assert_eq!(ack(of_one).await?, Settled::Confirmed, "the other member lost its partition");
     setup.until_no_lag().await;
     one.close().await?;
     two.close().await?;
@@ -107,17 +107,17 @@ async fn the_first_of_two_with_one_instance_id_ends_and_says_why() -> Done {
     database.has_one_effect_each(&["before".to_owned()], PATIENCE).await;
     setup.until_no_lag().await;
     let health = first.health();
-    until_true("the first is well", PATIENCE, || health.is_ready()).await;
+    until_true("the first member is ready", PATIENCE, || health.is_ready()).await;
     let second = start(&setup, static_id(&setup, "one"), &database, &handler, |consumer| consumer).await?;
-    let ended = timeout(PATIENCE, first.ended()).await.expect("the first goes on");
+    let ended = timeout(PATIENCE, first.ended()).await.expect("the first member stops");
     let Err(ConsumerError::Source(SourceError::Backend { what, .. })) = ended else { panic!("{ended:?}") };
-    assert!(what.contains("group.instance.id"), "it says {what:?}");
+    assert!(what.contains("group.instance.id"), "unexpected error: {what:?}");
     let reasons = health.not_ready();
     assert!(
         reasons.iter().any(|complaint| complaint.reason.contains("group.instance.id")),
-        "health says {reasons:?}"
+        "health reports {reasons:?}"
     );
-    until_true("the threads of the first end", PATIENCE, || threads::of(&setup.topic) == 2).await;
+    until_true("the first member's threads exit", PATIENCE, || threads::of(&setup.topic) == 2).await;
     setup.send(0, ["after"]).await?;
     database.has_one_effect_each(&["before", "after"].map(str::to_owned), PATIENCE).await;
     setup.until_no_lag().await;

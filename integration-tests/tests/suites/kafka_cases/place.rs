@@ -57,7 +57,7 @@ impl Setup {
         // A node that has just started or is starved of CPU may briefly report no brokers.
         until("a topic", PATIENCE, || async {
             let (name, subscription) =
-                (name.clone(), Subscription::new(&*name, &*name).expect("plain names"));
+                (name.clone(), Subscription::new(&*name, &*name).expect("valid names"));
             let make = move |operator: &Operator| match operator.ends(&name) {
                 Ok(_) => Ok(()),
                 Err(_) => operator.create_topic(&name, partitions, settings),
@@ -88,7 +88,7 @@ impl Setup {
     }
 
     pub(crate) fn subscription(&self) -> Subscription {
-        Subscription::new(&*self.topic, &*self.topic).expect("plain names")
+        Subscription::new(&*self.topic, &*self.topic).expect("valid names")
     }
 
     pub(crate) fn group(&self) -> String {
@@ -107,7 +107,7 @@ impl Setup {
 
     /// Settings for the group's only member, without a proxy.
     pub(crate) fn config(&self) -> Config {
-        self.shared().with_session_timeout(LONG_SESSION).expect("a session that the server allows")
+        self.shared().with_session_timeout(LONG_SESSION).expect("a valid session timeout")
     }
 
     /// Settings for one of several members.
@@ -204,7 +204,7 @@ impl Setup {
         let all = |group: &Group| {
             group.members.iter().map(|member| member.partitions.len()).sum::<usize>() == count
         };
-        self.until_group(&format!("{count} partitions of members"), all).await;
+        self.until_group(&format!("{count} assigned partitions"), all).await;
     }
 
     async fn until_group(&self, what: &str, is_met: impl Fn(&Group) -> bool) {
@@ -230,7 +230,7 @@ pub(crate) fn at(bootstrap: &str) -> Config {
         .and_then(|config| config.with_session_timeout(SESSION))
         .and_then(|config| config.with_metadata_refresh(Duration::from_millis(500)))
         .and_then(|config| config.with_close_within(Duration::from_secs(5)))
-        .expect("settings that are allowed")
+        .expect("valid settings")
 }
 
 pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
@@ -284,7 +284,7 @@ pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Result<V
     let (mut taken, deadline) = (Vec::new(), Instant::now() + PATIENCE);
     while taken.len() < count {
         let batch = timeout_at(deadline, source.recv(count - taken.len())).await;
-        taken.extend(batch.map_err(|_| format!("{} of {count} messages came", taken.len()))??);
+        taken.extend(batch.map_err(|_| format!("received {} of {count} messages", taken.len()))??);
     }
     Ok(taken)
 }

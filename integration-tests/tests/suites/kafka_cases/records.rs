@@ -42,7 +42,7 @@ async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> Done {
     found.sort();
     let mut wanted: Vec<_> = long.iter().map(|id| Some(id.clone())).collect();
     wanted.sort();
-    assert_eq!(found, wanted, "whole, and each once");
+    assert_eq!(found, wanted, "each id must be dead-lettered once, untruncated");
     for letter in &letters {
         let error = header(letter, "aftercommit-last-error").unwrap();
         assert!(error.starts_with("message id too long"), "{error:?}");
@@ -104,7 +104,7 @@ async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> Done {
     database.no_attempt_was_spent().await;
     let first =
         database.number("SELECT count(*) FROM effects WHERE message_id = 'm003' AND note = '0/3'").await;
-    assert_eq!(first, 1, "the second of them counted");
+    assert_eq!(first, 1, "the second copy was applied instead of the first");
     drop_schema(database).await;
     Ok(())
 }
@@ -138,7 +138,7 @@ async fn h11_the_same_id_in_two_partitions_at_once() -> Done {
 }
 
 fn seen(handler: &TestHandler, of: &str) -> Message {
-    handler.seen().into_iter().find(|message| id(message) == of).expect("it was handled")
+    handler.seen().into_iter().find(|message| id(message) == of).expect("a handled message")
 }
 
 /// Uses two topics, because a compacted topic rejects records without a key.
@@ -181,7 +181,7 @@ async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> Done {
     let records = vec![named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some("v"))];
     foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
-    until_true("it is parked", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
+    until_true("it is dead-lettered", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
     setup.until_no_lag().await;
     assert_eq!(handler.calls("gone"), 3);
     let letter = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0).remove(0);

@@ -53,7 +53,7 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
     let stopped = seen[&'0'];
     assert_eq!(seen[&'1'], 200, "the other partition stopped, too");
     // Deliveries already buffered when the limit is reached add to it.
-    assert!((AHEAD..=AHEAD + usize::from(PREFETCH) + 1).contains(&stopped), "it stopped after {stopped}");
+    assert!((AHEAD..=AHEAD + usize::from(PREFETCH) + 1).contains(&stopped), "stopped after {stopped}");
     assert_eq!(setup.committed().await?.get(&0).copied().unwrap_or_default(), 0);
     ack(open.unwrap()).await?;
     let mut left = 200 - stopped;

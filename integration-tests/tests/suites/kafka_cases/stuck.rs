@@ -44,7 +44,7 @@ async fn is_asked_for_again(assignor: Assignor) -> Done {
     for delivery in take(&mut source, 10).await? {
         ack(delivery).await?;
     }
-    assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "it was asked again");
+    assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
     setup.until_no_lag().await;
     source.close().await?;
     Ok(())
@@ -57,7 +57,7 @@ async fn is_asked_for_again_after_a_loss(assignor: Assignor) -> Done {
     setup.send(0, ids(0..5)).await?;
     setup.send(1, ids(5..10)).await?;
     let mut source = setup.source(at(&proxy.bootstrap()).with_assignor(assignor)).await?;
-    until_true("the place is asked for", PATIENCE, || fault.requests.load(Ordering::SeqCst) > 0).await;
+    until_true("an offset fetch", PATIENCE, || fault.requests.load(Ordering::SeqCst) > 0).await;
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.add_partitions(&topic, 3)).await?;
     setup.until_assigned(3).await;
@@ -110,7 +110,7 @@ impl Interceptor for FetchFault {
 /// A `NOT_COORDINATOR` response to an offset fetch of version 6 or later.
 fn not_coordinator(kind: Kind, request: &[u8]) -> Vec<u8> {
     let (version, correlation) = (kind.version, &request[4..8]);
-    assert!(version >= 6, "version {version} has another answer");
+    assert!(version >= 6, "unsupported response version {version}");
     // No tags, and not throttled.
     let mut response = [correlation, &[0], &[0; 4]].concat();
     if version >= 8 {

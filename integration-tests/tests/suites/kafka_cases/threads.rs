@@ -16,5 +16,5 @@ pub(crate) fn of(topic: &str) -> usize {
 }
 
 pub(crate) async fn until_gone(topic: &str, within: Duration) {
-    until_true(&format!("the threads of {topic} end"), within, || of(topic) == 0).await;
+    until_true(&format!("the threads of {topic} exit"), within, || of(topic) == 0).await;
 }

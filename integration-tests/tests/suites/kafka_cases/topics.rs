@@ -43,7 +43,7 @@ async fn recreate(setup: &Setup) -> Done {
 
 async fn create(setup: &Setup) -> Done {
     // The old topic's deletion may still be in progress.
-    until("the topic is there again", PATIENCE, || async {
+    until("the topic is recreated", PATIENCE, || async {
         let topic = setup.topic.clone();
         let created = setup.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
         created.map_err(|error| error.to_string())
@@ -63,7 +63,7 @@ async fn made_again_while_nobody_runs(messages: usize) -> Done {
     source.close().await?;
     assert_eq!(setup.committed().await?[&0], 10);
     recreate(&setup).await?;
-    until("the broker forgets the offset", PATIENCE, || async {
+    until("the broker deletes the offset", PATIENCE, || async {
         match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
             None => Ok(()),
             known => Err(format!("{known:?}")),
@@ -94,7 +94,7 @@ async fn made_again_while_a_consumer_runs() -> Done {
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
     let health = member.health();
-    until_true("health says that the topic is missing", PATIENCE, || {
+    until_true("health reports the missing topic", PATIENCE, || {
         health.not_ready().iter().any(|complaint| complaint.part == "source")
     })
     .await;
@@ -104,7 +104,7 @@ async fn made_again_while_a_consumer_runs() -> Done {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..130)).collect();
     database.has_one_effect_each(&all, PATIENCE).await;
     setup.until_no_lag().await;
-    until_true("health is well again", PATIENCE, || health.is_ready()).await;
+    until_true("health recovers", PATIENCE, || health.is_ready()).await;
     end(member).await?;
     handler.was_called_once_each(&all);
     drop_schema(database).await;
@@ -139,7 +139,7 @@ async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
         .map(|id| foreign::named(id, 0, None, Some("new")))
         .collect::<Vec<_>>();
     foreign::run(&setup, vec![foreign::send(&setup.topic, &records)]).await?;
-    until("what is wanted is applied", PATIENCE, || async {
+    until("the expected messages are applied", PATIENCE, || async {
         let effects = database.effects().await;
         assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
         match wanted.iter().find(|id| !effects.contains_key(*id)) {
@@ -222,10 +222,10 @@ async fn no_broker_at_the_start() -> Done {
     way.proxy().cut();
     let begun = Instant::now();
     let connected = aftercommit_kafka::connect(by(&way)).await;
-    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "it connected");
+    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
     let source = known.source(&setup.subscription()).await;
-    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "it has a source");
-    assert!(begun.elapsed() < BOUND, "it took {:?}", begun.elapsed());
+    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
+    assert!(begun.elapsed() < BOUND, "took {:?}", begun.elapsed());
     Ok(())
 }
 
@@ -237,10 +237,10 @@ async fn a_silent_broker_at_the_start() -> Done {
     way.proxy().blackhole();
     let begun = Instant::now();
     let connected = aftercommit_kafka::connect(config).await;
-    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "it connected");
+    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
     let source = known.source(&setup.subscription()).await;
-    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "it has a source");
-    assert!(begun.elapsed() < BOUND, "it took {:?}", begun.elapsed());
+    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
+    assert!(begun.elapsed() < BOUND, "took {:?}", begun.elapsed());
     way.proxy().end_blackhole();
     Ok(())
 }
@@ -287,17 +287,17 @@ async fn outage(
     begin(&way);
     setup.send(0, ids(10..15)).await?;
     tokio::time::sleep(SHORT_SESSION * 7).await;
-    until_true("health says it", PATIENCE, || !member.health().not_ready().is_empty()).await;
+    until_true("health reports the outage", PATIENCE, || !member.health().not_ready().is_empty()).await;
     recover(&way)?;
     database.has_one_effect_each(&ids(0..15), PATIENCE).await;
     setup.until_no_lag().await;
     let health = member.health();
-    until_true("health is well again", PATIENCE, || health.is_ready()).await;
+    until_true("health recovers", PATIENCE, || health.is_ready()).await;
     end(member).await?;
     handler.was_called_once_each(&ids(0..15));
     drop_schema(database).await;
     let mut source = setup.source(setup.config()).await?;
-    assert!(take_all(&mut source).await?.is_empty(), "something comes again");
+    assert!(take_all(&mut source).await?.is_empty(), "unexpected redelivery");
     source.close().await?;
     Ok(())
 }

@@ -43,7 +43,7 @@ async fn crash(size: usize, compression: &str) -> Done {
     let member = start_killable(&setup, |config| config, &database, &first, ONE_BY_ONE).await?;
     database.has_one_effect_each(&all[..1], PATIENCE).await;
     // Kill it while it handles the second message.
-    until("the second is at work", PATIENCE, || async {
+    until("the second handler call starts", PATIENCE, || async {
         if first.count() == 2 { Ok(()) } else { Err(format!("{} calls", first.count())) }
     })
     .await;
@@ -55,7 +55,7 @@ async fn crash(size: usize, compression: &str) -> Done {
     database.has_one_effect_each(&all, PATIENCE * 2).await;
     setup.until_no_backlog().await;
     end(member).await?;
-    assert_eq!(second.count(), size - 1, "the one that was committed is not handled again");
+    assert_eq!(second.count(), size - 1, "the committed message must not be handled again");
     assert_eq!(outcomes(setup.consumer(), "duplicate"), 1);
     drop_schema(database).await;
     Ok(())

@@ -34,9 +34,9 @@ async fn stream<F: Future<Output = Done>>(
     let one = start(setup, config(), database, &handler, |consumer| consumer).await?;
     let two = start(setup, config(), database, &handler, |consumer| consumer).await?;
     let meanwhile = async {
-        until("half of it is handled", PATIENCE * 3, || async {
+        until("half of the messages are handled", PATIENCE * 3, || async {
             let count = handler.count();
-            if count >= KEYS * EACH / 2 { Ok(()) } else { Err(format!("{count} are")) }
+            if count >= KEYS * EACH / 2 { Ok(()) } else { Err(format!("{count} handled")) }
         })
         .await;
         happens().await
@@ -111,7 +111,7 @@ async fn an_active_member_dies_under_2000_messages() -> Done {
     let change = |config: Config| config.with_subscription_type(kind);
     let killable = start_killable(&setup, change, &database, &handler, |consumer| consumer).await?;
     let die = || async {
-        until_true("it has a share", PATIENCE, || handler.count() > 0).await;
+        until_true("the member receives a message", PATIENCE, || handler.count() > 0).await;
         killable.kill();
         Ok(())
     };

@@ -40,17 +40,17 @@ async fn is_dead_lettered(kind: SubscriptionType) -> Done {
     // A long deadline, because a copy whose confirmation times out is published again.
     let config = setup.config().with_subscription_type(kind).with_publish_deadline(PATIENCE)?;
     let member = start(&setup, config, &database, &handler, |consumer| consumer.max_batch(1)).await?;
-    until_true("it is parked", PATIENCE, || outcomes(setup.consumer(), "parked") == 1).await;
+    until_true("it is dead-lettered", PATIENCE, || outcomes(setup.consumer(), "parked") == 1).await;
     let others: Vec<_> =
         (0..5).flat_map(|key| (0..20).map(move |number| id_of(key, number))).skip(1).collect();
     database.has_one_effect_each(&others, PATIENCE).await;
     setup.until_no_backlog().await;
     end(member).await?;
     let calls = handler.call_times(&bad);
-    assert_eq!(calls.len(), 3, "as many attempts as the policy has");
+    assert_eq!(calls.len(), 3, "attempts differ from the retry policy");
     for pair in calls.windows(2) {
         // Jitter shortens the delay by up to 10%.
-        assert!(pair[1] - pair[0] >= BACKOFF * 9 / 10, "again after {:?}", pair[1] - pair[0]);
+        assert!(pair[1] - pair[0] >= BACKOFF * 9 / 10, "retry after {:?}", pair[1] - pair[0]);
     }
     let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     let found: Vec<_> = letters.iter().map(|letter| (body(letter), property(letter, "messageId"))).collect();

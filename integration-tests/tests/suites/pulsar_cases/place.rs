@@ -54,7 +54,7 @@ impl Setup {
     }
 
     pub(crate) fn subscription(&self) -> Subscription {
-        Subscription::new(&*self.topic, &*self.topic).expect("plain names").with_retry(self.retry.clone())
+        Subscription::new(&*self.topic, &*self.topic).expect("valid names").with_retry(self.retry.clone())
     }
 
     pub(crate) fn letters(&self) -> String {
@@ -143,7 +143,7 @@ pub(crate) fn by(way: &Way) -> Config {
 fn at(url: &str) -> Config {
     Config::new(url)
         .and_then(|config| with_time(config).with_partitions_refresh(Duration::from_millis(500)))
-        .expect("settings that are allowed")
+        .expect("valid settings")
 }
 
 pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BoxError> {

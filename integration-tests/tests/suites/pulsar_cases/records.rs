@@ -106,7 +106,7 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
     assert_eq!(
         (outcomes(setup.consumer(), "parked"), outcomes(setup.consumer(), "retried")),
         (8, 0),
-        "poison is not tried again"
+        "poison messages must not be retried"
     );
     let mut letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     letters.sort_by_key(|letter| property(letter, "messageId").map(str::to_owned));
