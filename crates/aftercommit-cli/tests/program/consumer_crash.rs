@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::crash::{EXPECTED, fails_by, logs, story};
+use crate::crash::{EXPECTED, assert_fails_by, log_summary, logs};
 use crate::run::{Ended, Home};
 use crate::servers::Servers;
 
@@ -19,7 +19,7 @@ fn the_figures_and_the_lines_are_those_of_the_experiment() {
     let ended = lab(&home, &servers, &[]).expect(0);
     assert_eq!(ended.lines("[assert]"), EXPECTED);
     assert_eq!(
-        story(&ended),
+        log_summary(&ended),
         [
             "[producer] mid-1 - - confirmed",
             "[producer] mid-2 - - confirmed",
@@ -50,8 +50,8 @@ fn the_figures_and_the_lines_are_those_of_the_experiment() {
          schemaVersion=1 aggregateId=order-1001 traceId=trace-1 correlationId=correlation-1 \
          destination=orders.crash routingKey=order.created consumer=- attempt=- redelivered=-"
     );
-    servers.are_clean();
-    home.is_clean();
+    servers.assert_clean();
+    home.assert_clean();
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn ten_runs_have_one_log_on_either_database() {
     let first = &logs[0];
     assert!(first.contains("timestamp=<ts> ") && first.contains("durationMs=<ms> "), "{first}");
     assert!(logs.iter().all(|log| log == first), "the logs differ");
-    servers.are_clean();
+    servers.assert_clean();
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn without_an_inbox_a_message_is_applied_twice() {
 fn counter(name: &str, failed: &[&str]) {
     let (home, servers) = (Home::new(), Servers::new());
     let ended = lab(&home, &servers, &["--counter", name]).expect(1);
-    fails_by(&ended, failed);
-    servers.are_clean();
-    home.is_clean();
+    assert_fails_by(&ended, failed);
+    servers.assert_clean();
+    home.assert_clean();
 }

@@ -20,18 +20,18 @@ pub(crate) const EXPECTED: [&str; 11] = [
 ];
 
 /// The log lines, reduced to role, message id, attempt, redelivery flag and status.
-pub(crate) fn story(ended: &Ended) -> Vec<String> {
+pub(crate) fn log_summary(ended: &Ended) -> Vec<String> {
     let lines = ended.out.lines().filter(|line| line.contains(" timestamp="));
     let value = |line: &str, key: &str| {
         let rest = line.split(&format!(" {key}=")).nth(1).unwrap();
         rest.split(' ').next().unwrap().to_owned()
     };
-    let told = lines.map(|line| {
+    let summaries = lines.map(|line| {
         let who = line.split(' ').next().unwrap();
         let (id, attempt, status) = (value(line, "messageId"), value(line, "attempt"), value(line, "status"));
         format!("{who} {id} {attempt} {} {status}", value(line, "redelivered"))
     });
-    told.collect()
+    summaries.collect()
 }
 
 /// The stored logs of all runs.
@@ -43,7 +43,7 @@ pub(crate) fn logs(runs: &Path) -> Vec<String> {
 }
 
 /// Checks that exactly these assertions fail, and that the verdict calls the failure expected.
-pub(crate) fn fails_by(ended: &Ended, failed: &[&str]) {
+pub(crate) fn assert_fails_by(ended: &Ended, failed: &[&str]) {
     let asserted = ended.lines("[assert]");
     assert_eq!(asserted.len(), EXPECTED.len());
     let not: Vec<_> = asserted.iter().filter(|line| line.contains(" FAIL expected ")).collect();

@@ -29,7 +29,7 @@ fn it_needs_nothing_and_a_seed_repeats_it() {
         ended.err.lines().filter(|line| line.starts_with("crash ")).map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(crashes("7"), crashes("7"));
-    home.is_clean();
+    home.assert_clean();
 }
 
 /// Three figures and the duration vary with the number of deliveries in flight at each crash.
@@ -60,7 +60,7 @@ fn confirming_first_loses_orders_and_says_so() {
     assert!(ended.out.contains("the guarantee was violated: "), "{}", ended.all());
     let lost = ended.lines("lost")[0].split_whitespace().nth(1).unwrap().parse::<u64>().unwrap();
     assert_eq!(lost, 4, "each crash should lose one order: {}", ended.all());
-    home.is_clean();
+    home.assert_clean();
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
@@ -98,7 +98,7 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
 
-    for (step, says) in
+    for (step, expected) in
         [("publishing", "the producer was killed"), ("crash 4", "draining the queue was killed")]
     {
         let home = Home::new();
@@ -115,8 +115,8 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
         let out = String::from_utf8(ended.stdout).unwrap();
         let ended = Ended { code: ended.status.code().unwrap(), out, err }.expect(3);
         let error = ended.json().text("error").to_owned();
-        assert!(error.contains(says) && error.ends_with("killed externally by signal 9"), "{error}");
-        home.is_clean();
+        assert!(error.contains(expected) && error.ends_with("killed externally by signal 9"), "{error}");
+        home.assert_clean();
     }
 }
 
@@ -127,6 +127,6 @@ fn it_does_the_same_on_real_servers() {
     let (broker, database) = (servers.broker(), servers.database());
     let ended = home.run(&["demo", "--json", "--broker", &broker, "--database", &database]).expect(0);
     check(&ended, 1);
-    servers.are_clean();
-    home.is_clean();
+    servers.assert_clean();
+    home.assert_clean();
 }

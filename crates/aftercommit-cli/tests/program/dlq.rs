@@ -4,7 +4,7 @@
 use aftercommit::{FailureClass, Message};
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
-use crate::letters::{Letters, story};
+use crate::letters::{Letters, scenario};
 use crate::run::{Ended, Home};
 
 fn shop() -> (Home, Letters) {
@@ -17,7 +17,7 @@ fn event(id: &str) -> Message {
     Message::new(format!("{{\"id\": \"{id}\"}}")).with_id(id.to_owned()).with_type("order.created")
 }
 
-fn says(ended: &Ended, all: &[&str]) {
+fn prints(ended: &Ended, all: &[&str]) {
     for text in all {
         assert!(ended.all().contains(text), "no {text:?} in\n{}", ended.all());
     }
@@ -26,8 +26,8 @@ fn says(ended: &Ended, all: &[&str]) {
 #[test]
 fn on_the_queue_in_a_file() {
     let home = Home::new();
-    story(&home, &format!("sqlqueue:{}", home.path("orders.db").display()));
-    home.is_clean();
+    scenario(&home, &format!("sqlqueue:{}", home.path("orders.db").display()));
+    home.assert_clean();
 }
 
 #[test]
@@ -43,10 +43,13 @@ fn people_see_what_is_stuck_and_why() {
         "{}",
         listed.all()
     );
-    says(&listed, &["missing field \"amount\"", "2 dead letters; no more arrived within 1s"]);
-    says(&letters.dlq(&home, "list", &["--limit", "1"]).expect(0), &["1 dead letter; stopped at the limit"]);
+    prints(&listed, &["missing field \"amount\"", "2 dead letters; no more arrived within 1s"]);
+    prints(
+        &letters.dlq(&home, "list", &["--limit", "1"]).expect(0),
+        &["1 dead letter; stopped at the limit"],
+    );
     let shown = letters.dlq(&home, "show", &["--id", "evt-2"]).expect(0);
-    says(
+    prints(
         &shown,
         &[
             "message id       evt-2",
@@ -70,27 +73,27 @@ fn people_see_what_is_stuck_and_why() {
 fn what_could_not_be_done_is_said() {
     let (home, letters) = shop();
     letters.park(&event("evt-1"), FailureClass::Invariant);
-    says(&letters.dlq(&home, "replay", &[]).expect(2), &["no dead letters selected", "--all"]);
-    says(&letters.dlq(&home, "discard", &["--limit", "1"]).expect(2), &["no dead letters selected"]);
-    says(
+    prints(&letters.dlq(&home, "replay", &[]).expect(2), &["no dead letters selected", "--all"]);
+    prints(&letters.dlq(&home, "discard", &["--limit", "1"]).expect(2), &["no dead letters selected"]);
+    prints(
         &letters.dlq(&home, "discard", &["--id", "evt-2"]).expect(1),
         &["discarded 0, left 0", "dead letter not found"],
     );
-    says(&letters.dlq(&home, "list", &["--older-than", "2"]).expect(2), &["such as 90s, 2h or 7d"]);
-    says(&letters.dlq(&home, "list", &["--look-at", "0"]).expect(2), &["--look-at"]);
+    prints(&letters.dlq(&home, "list", &["--older-than", "2"]).expect(2), &["such as 90s, 2h or 7d"]);
+    prints(&letters.dlq(&home, "list", &["--look-at", "0"]).expect(2), &["--look-at"]);
     // A mistyped path creates no file.
     let queue = ["--source", "orders", "--consumer", "billing"];
     let list = |broker: &str| home.run(&[&["dlq", "list", "--broker", broker], &queue[..]].concat());
-    says(&list("sqlqueue:typo.db").expect(3), &["file typo.db does not exist"]);
-    says(
+    prints(&list("sqlqueue:typo.db").expect(3), &["file typo.db does not exist"]);
+    prints(
         &letters.dlq(&home, "replay", &["--all", "--database", "sqlite:typo.db"]).expect(3),
         &["file typo.db does not exist"],
     );
     assert!(!home.path("typo.db").exists());
     let place = format!("sqlqueue:{}", home.path("orders.db").display());
-    says(&list(&place).expect(3), &["orders.billing.dead", "check that --source and --consumer match"]);
-    says(&list("memory:").expect(2), &["cannot be shared between processes"]);
-    says(
+    prints(&list(&place).expect(3), &["orders.billing.dead", "check that --source and --consumer match"]);
+    prints(&list("memory:").expect(2), &["cannot be shared between processes"]);
+    prints(
         &home.run(&[&["dlq", "list"], &queue[..]].concat()).expect(2),
         &["missing URL; pass --broker", "AFTERCOMMIT_BROKER_URL"],
     );
@@ -128,13 +131,13 @@ fn the_inbox_is_asked() {
         (0, 2, "applied", "forgotten")
     );
     let ended = letters.dlq(&home, "replay", &ask).expect(1);
-    says(&ended, &["(--discard-handled discards it): done (order.created)", "replayed 1, left 1"]);
+    prints(&ended, &["(--discard-handled discards it): done (order.created)", "replayed 1, left 1"]);
     assert_eq!(letters.listed(&home, &[]), ["done".to_owned()].into());
-    says(
+    prints(
         &letters.dlq(&home, "replay", &[&ask[..], &["--discard-handled", "--dry-run"]].concat()).expect(0),
         &["would discard done (order.created)", "would replay 0, left 0, discarded 1 already handled"],
     );
-    says(
+    prints(
         &letters.dlq(&home, "replay", &[&ask[..], &["--force"]].concat()).expect(0),
         &["replayed 1, left 0"],
     );
@@ -142,8 +145,8 @@ fn the_inbox_is_asked() {
     let discarded =
         letters.dlq(&home, "replay", &[&ask[..], &["--discard-handled", "--json"]].concat()).expect(0);
     assert_eq!((discarded.json().number("replayed"), discarded.json().number("discarded")), (0, 1));
-    let unasked = letters.dlq(&home, "replay", &["--all"]).expect(0);
-    says(&unasked, &["not checking for messages that were already handled", "replayed 0, left 0"]);
+    let unchecked = letters.dlq(&home, "replay", &["--all"]).expect(0);
+    prints(&unchecked, &["not checking for messages that were already handled", "replayed 0, left 0"]);
 }
 
 #[test]
@@ -160,9 +163,9 @@ fn an_interrupted_run_leaves_the_rest() {
     }
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     let ended = child.wait_with_output().unwrap();
-    let said: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
+    let output: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
     assert_eq!(
-        (ended.status.code(), &said["replayed"], &said["error"]),
+        (ended.status.code(), &output["replayed"], &output["error"]),
         (Some(130), &1.into(), &"interrupted".into())
     );
 }

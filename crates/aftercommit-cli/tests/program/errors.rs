@@ -2,14 +2,14 @@
 
 use crate::run::{Ended, Home};
 
-fn fails(arguments: &[&str], code: i32, says: &[&str]) -> Ended {
+fn fails(arguments: &[&str], code: i32, expected: &[&str]) -> Ended {
     let home = Home::new();
     let ended = home.run(arguments).expect(code);
-    for text in says {
+    for text in expected {
         assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
     }
     assert!(!ended.all().contains("secret") && !ended.all().contains("cargo xtask"), "{}", ended.all());
-    home.is_clean();
+    home.assert_clean();
     ended
 }
 
@@ -55,11 +55,11 @@ fn a_missing_broker_is_named() {
     let port = unused.get();
     let broker = format!("amqp://user:secret@127.0.0.1:{port}");
     let place = format!("127.0.0.1:{port}");
-    let says = ["cannot be reached", place.as_str(), "check that the server is running"];
-    fails(&["lab", "rabbitmq", "consumer-crash", "--broker", &broker], 3, &says);
-    fails(&["demo", "--broker", &broker], 3, &says);
+    let expected = ["cannot be reached", place.as_str(), "check that the server is running"];
+    fails(&["lab", "rabbitmq", "consumer-crash", "--broker", &broker], 3, &expected);
+    fails(&["demo", "--broker", &broker], 3, &expected);
     let ended =
-        fails(&["dlq", "list", "--broker", &broker, "--source", "s", "--consumer", "c"], 3, &says[1..]);
+        fails(&["dlq", "list", "--broker", &broker, "--source", "s", "--consumer", "c"], 3, &expected[1..]);
     assert_eq!(ended.err.matches("Connection refused").count(), 1, "{}", ended.all());
 }
 
@@ -70,9 +70,9 @@ fn a_missing_database_is_named() {
     let port = unused.get();
     let database = format!("postgres://user:secret@127.0.0.1:{port}/shop");
     let place = format!("PostgreSQL at 127.0.0.1:{port} cannot be reached");
-    let says = [place.as_str(), "check that the server is running"];
-    fails(&["demo", "--database", &database], 3, &says);
-    fails(&["migrate", "--database", &database], 3, &says);
+    let expected = [place.as_str(), "check that the server is running"];
+    fails(&["demo", "--database", &database], 3, &expected);
+    fails(&["migrate", "--database", &database], 3, &expected);
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "postgres"))]
@@ -110,25 +110,25 @@ fn a_url_that_cannot_be_understood_is_2_and_says_what_is_encoded() {
 #[cfg(not(feature = "rabbitmq"))]
 #[test]
 fn a_missing_product_names_its_feature() {
-    let says = ["rabbitmq is not in this build", "--features rabbitmq"];
-    fails(&["lab", "rabbitmq", "consumer-crash"], 3, &says);
-    fails(&["demo", "--broker", "amqp://u:secret@h"], 3, &says);
+    let expected = ["rabbitmq is not in this build", "--features rabbitmq"];
+    fails(&["lab", "rabbitmq", "consumer-crash"], 3, &expected);
+    fails(&["demo", "--broker", "amqp://u:secret@h"], 3, &expected);
 }
 
 #[cfg(not(feature = "pulsar"))]
 #[test]
 fn a_build_without_pulsar_names_its_feature() {
-    let says = ["pulsar is not in this build", "--features pulsar"];
-    fails(&["lab", "pulsar", "consumer-crash"], 3, &says);
-    fails(&["demo", "--broker", "pulsar+ssl://h?token=secret"], 3, &says);
+    let expected = ["pulsar is not in this build", "--features pulsar"];
+    fails(&["lab", "pulsar", "consumer-crash"], 3, &expected);
+    fails(&["demo", "--broker", "pulsar+ssl://h?token=secret"], 3, &expected);
 }
 
 #[cfg(not(feature = "postgres"))]
 #[test]
 fn a_missing_database_names_its_feature() {
-    let says = ["postgres is not in this build", "--features postgres"];
-    fails(&["demo", "--database", "postgres://u:secret@h/d"], 3, &says);
-    fails(&["migrate", "--database", "postgres://u:secret@h/d"], 3, &says);
+    let expected = ["postgres is not in this build", "--features postgres"];
+    fails(&["demo", "--database", "postgres://u:secret@h/d"], 3, &expected);
+    fails(&["migrate", "--database", "postgres://u:secret@h/d"], 3, &expected);
 }
 
 #[cfg(not(any(feature = "rabbitmq", feature = "postgres")))]
@@ -186,18 +186,18 @@ fn a_seed_that_is_none_says_what_one_is() {
 
 #[test]
 fn a_failure_is_one_json_object_too() {
-    let says = |arguments: &[&str], code: i32, says: &str| {
-        let object = fails(arguments, code, &[says]).json();
-        assert!(object.text("error").contains(says), "{}", object.text("error"));
+    let check = |arguments: &[&str], code: i32, expected: &str| {
+        let object = fails(arguments, code, &[expected]).json();
+        assert!(object.text("error").contains(expected), "{}", object.text("error"));
         assert_eq!(object.number("exitCode"), u64::try_from(code).unwrap());
         assert!(!object.text("remedy").is_empty());
     };
-    says(&["demo", "--json", "--seed", "many"], 2, "a whole number");
-    says(&["demo", "--nothing", "--json"], 2, "--nothing");
-    says(&["lab", "sqlqueue", "--json"], 2, "<EXPERIMENT>");
-    says(&["demo", "--json", "--broker", "nats://u:secret@h"], 2, "\"nats\"");
+    check(&["demo", "--json", "--seed", "many"], 2, "a whole number");
+    check(&["demo", "--nothing", "--json"], 2, "--nothing");
+    check(&["lab", "sqlqueue", "--json"], 2, "<EXPERIMENT>");
+    check(&["demo", "--json", "--broker", "nats://u:secret@h"], 2, "\"nats\"");
     #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
-    says(&["lab", "sqlqueue", "consumer-crash", "--json", "--out", "/proc/self"], 3, "/proc/self");
+    check(&["lab", "sqlqueue", "consumer-crash", "--json", "--out", "/proc/self"], 3, "/proc/self");
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
@@ -216,7 +216,7 @@ fn a_folder_that_cannot_be_written_is_found_before_the_run() {
     home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "other"]).expect(0);
     let stored = std::fs::read_dir(home.path("other/sqlqueue-sqlite-consumer-crash")).unwrap();
     assert_eq!(stored.count(), 1, "the write probe should be removed");
-    home.is_clean();
+    home.assert_clean();
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]

@@ -73,12 +73,12 @@ pub(crate) fn interrupted(
     times: u8,
     broker: &str,
     database: &str,
-    there: &dyn Fn() -> bool,
+    resources_exist: &dyn Fn() -> bool,
     frozen: &Proxy,
 ) -> (String, Duration) {
     let home = Home::new();
     let command = home.command(&["demo", "--broker", broker, "--database", database]);
-    let (mut child, mut steps) = wait_for_crash(1, command, there);
+    let (mut child, mut steps) = wait_for_crash(1, command, resources_exist);
     frozen.frozen.store(true, Ordering::Relaxed);
     let mut stderr = String::new();
     let mut since = Instant::now();
@@ -104,7 +104,7 @@ pub(crate) fn interrupted(
     let took = since.elapsed();
     assert_eq!(child.wait().unwrap().code(), Some(130), "{stderr}");
     assert!(!stderr.contains("guest"), "{stderr}");
-    home.is_clean();
+    home.assert_clean();
     (stderr, took)
 }
 
@@ -115,7 +115,7 @@ fn read_until(steps: &mut impl BufRead, stderr: &mut String, text: &str) {
 }
 
 /// Checks that each leftover is listed with its server and a cleanup command.
-pub(crate) fn names_all(stderr: &str, left: &[String], places: [u16; 2]) {
+pub(crate) fn assert_all_listed(stderr: &str, left: &[String], places: [u16; 2]) {
     let lines: Vec<_> = stderr.lines().filter(|line| line.starts_with("left behind: ")).collect();
     for name in left {
         let named =
@@ -138,7 +138,7 @@ fn a_broker_that_is_frozen_costs_no_schema_and_all_of_it_is_named() {
     let left = servers.left();
     assert!(left.iter().all(|name| name.starts_with("orders.demo.")), "the schema was not removed: {left:?}");
     assert_eq!(left.len(), 3, "queue, dead letters, exchange: {left:?}");
-    names_all(&stderr, &left, [broker.port, port(&database)]);
+    assert_all_listed(&stderr, &left, [broker.port, port(&database)]);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_database_that_is_frozen_costs_no_queue_and_is_named() {
     let (stderr, _) = interrupted(1, &broker, &url, &|| servers.left().len() >= 3, &database);
     let left = servers.left();
     assert_eq!(left.len(), 1, "only the schema should remain: {left:?}");
-    names_all(&stderr, &left, [database.port, port(&broker)]);
+    assert_all_listed(&stderr, &left, [database.port, port(&broker)]);
 }
 
 #[test]
@@ -159,5 +159,5 @@ fn a_second_ctrl_c_ends_it_at_once() {
     assert!(took < AT_ONCE, "{took:?}");
     let left = servers.left();
     assert!(left.len() >= 3, "broker resources should remain: {left:?}");
-    names_all(&stderr, &left, [broker.port, port(&database)]);
+    assert_all_listed(&stderr, &left, [broker.port, port(&database)]);
 }

@@ -9,24 +9,24 @@ pub(crate) const START: &str = "check that the server is running";
 const NOT_AMQP: &str = "did not respond with AMQP";
 const NOT_POSTGRES: &str = "did not respond like PostgreSQL";
 
-pub(crate) fn hints(arguments: &[&str], says: &[&str]) -> Ended {
+pub(crate) fn hints(arguments: &[&str], expected: &[&str]) -> Ended {
     let ended = Home::new().run(arguments).expect(3);
-    for text in says {
+    for text in expected {
         assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
     }
-    let starts = says.contains(&START);
+    let starts = expected.contains(&START);
     assert_eq!(ended.err.contains(START), starts, "{}", ended.all());
     assert!(!ended.all().contains("secret") && !ended.all().contains("cargo xtask"), "{}", ended.all());
     ended
 }
 
 /// Starts a server that sends this response to every client, and returns its address.
-pub(crate) fn answering(answer: &'static [u8]) -> String {
+pub(crate) fn mock_tcp(response: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let place = listener.local_addr().unwrap().to_string();
     let serve = move |mut client: TcpStream| {
         let _ = client.read(&mut [0; 1024]);
-        let _ = client.write_all(answer);
+        let _ = client.write_all(response);
     };
     std::thread::spawn(move || listener.incoming().flatten().for_each(serve));
     place
@@ -49,10 +49,10 @@ fn a_broker_that_says_no() {
 
 #[test]
 fn something_else_in_a_brokers_place() {
-    let http = answering(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
+    let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     hints(&["demo", "--broker", &format!("amqp://u:secret@{http}")], &[NOT_AMQP]);
     hints(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[NOT_AMQP]);
-    let closing = answering(b"");
+    let closing = mock_tcp(b"");
     hints(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
     // TLS to a plain-text port.
     let url = xtask::services::rabbitmq::url().unwrap();
@@ -69,15 +69,16 @@ macro_rules! refusal {
 
 #[test]
 fn a_database_that_says_no() {
-    let password = answering(refusal!("28P01"));
-    let role = answering(refusal!("28000"));
-    let database = answering(refusal!("3D000"));
-    for (place, says) in [(password, "the password in the URL"), (role, "createuser"), (database, "createdb")]
+    let password = mock_tcp(refusal!("28P01"));
+    let role = mock_tcp(refusal!("28000"));
+    let database = mock_tcp(refusal!("3D000"));
+    for (place, expected) in
+        [(password, "the password in the URL"), (role, "createuser"), (database, "createdb")]
     {
         // Skip the TLS request, which would come first.
         let url = format!("postgres://u:secret@{place}/d?sslmode=disable");
-        hints(&["demo", "--database", &url], &["nein danke", says]);
-        hints(&["migrate", "--database", &url], &["nein danke", says]);
+        hints(&["demo", "--database", &url], &["nein danke", expected]);
+        hints(&["migrate", "--database", &url], &["nein danke", expected]);
     }
     let url = with_path(&xtask::services::postgres::url().unwrap(), "no_such_database");
     hints(&["migrate", "--database", &url], &["createdb"]);
@@ -87,7 +88,7 @@ fn a_database_that_says_no() {
 /// The driver appends the line in the server's source code (field `L`), and repeats the message as its error's source.
 #[test]
 fn a_database_error_is_printed_once_without_a_line_number() {
-    let server = answering(b"E\0\0\0\x2bSFATAL\0VFATAL\0C28000\0Mnein danke\0L412\0\0");
+    let server = mock_tcp(b"E\0\0\0\x2bSFATAL\0VFATAL\0C28000\0Mnein danke\0L412\0\0");
     let url = format!("postgres://u:secret@{server}/d?sslmode=disable");
     for command in [&["demo"][..], &["migrate"], &["outbox", "list"], &["inbox", "stats"]] {
         let ended = hints(&[command, &["--database", &url]].concat(), &[": nein danke\n"]);
@@ -117,8 +118,8 @@ fn a_failed_tls_handshake_with_postgres_advises_its_own_settings() {
 
 #[test]
 fn something_else_in_a_databases_place() {
-    let http = answering(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
-    let closing = answering(b"");
+    let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
+    let closing = mock_tcp(b"");
     for place in [http, closing] {
         let url = format!("postgres://u:secret@{place}/d?sslmode=disable");
         hints(&["demo", "--database", &url], &[NOT_POSTGRES]);
@@ -137,10 +138,10 @@ fn something_else_in_a_databases_place() {
 fn a_file() {
     let home = Home::new();
     std::fs::write(home.path("text.db"), "no database, however long one reads in it").unwrap();
-    for (file, says) in
+    for (file, expected) in
         [("missing/x.db", "the folder must exist"), ("text.db", "not an SQLite database"), ("tmp", "path")]
     {
         let url = format!("sqlite:{}", home.path(file).display());
-        hints(&["migrate", "--database", &url], &[file, says]);
+        hints(&["migrate", "--database", &url], &[file, expected]);
     }
 }

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::outbox::{says, sqlite};
+use crate::outbox::{prints, sqlite};
 use crate::run::Home;
 
 /// `billing` has been down since February 2020. `sms` has a retention of 30 days, archives, and last caught up in March 2020.
@@ -19,7 +19,7 @@ const ROWS: [&str; 4] = [
      VALUES ('sms', 2592000, true, '2020-03-01T00:00:00.000Z')",
 ];
 
-fn story(home: &Home, url: &str) {
+fn scenario(home: &Home, url: &str) {
     let inbox = |line: &str| {
         home.run(&[&["inbox"], &*Vec::from_iter(line.split(' ')), &["--database", url]].concat())
     };
@@ -29,17 +29,17 @@ fn story(home: &Home, url: &str) {
             .map(|count| stats.at(&format!("/consumers/{count}")).clone())
     };
     assert_eq!(counts(), [2, 1, 2, 1, 0]);
-    says(&inbox("stats --consumer sms").expect(0), &["RETENTION", " 30d "]);
+    prints(&inbox("stats --consumer sms").expect(0), &["RETENTION", " 30d "]);
 
     let listed = inbox("list").expect(0);
-    says(&listed, &[r"fail\u{1b}[2Jing", r"time\u{7}out", "6 messages"]);
+    prints(&listed, &[r"fail\u{1b}[2Jing", r"time\u{7}out", "6 messages"]);
     assert!(!listed.out.contains(['\x1b', '\x07']), "{}", listed.all());
     let cut = inbox("list --consumer sms --state done --limit 1 --json").expect(0).json();
     assert_eq!((cut.at("/messages/0/messageId"), cut.at("/end")), (&json!("within"), &json!("limit")));
 
     let shown = inbox("show old").expect(0);
     assert_eq!(shown.lines("consumer").len(), 2, "{}", shown.all());
-    says(
+    prints(
         &shown,
         &[
             "done: handled; a redelivery is skipped",
@@ -47,14 +47,14 @@ fn story(home: &Home, url: &str) {
             "failures         2",
         ],
     );
-    says(
+    prints(
         &inbox("show live").expect(0),
         &["state            processing", "holder           pod-b:7:b", "taken over from  pod-a:7:a"],
     );
     assert_eq!(inbox("show live --consumer billing --json").expect(1).json().number("exitCode"), 1);
 
     let planned = inbox("prune --older-than 7d --dry-run").expect(0);
-    says(
+    prints(
         &planned,
         &[
             "billing: would delete 1 records",
@@ -69,9 +69,9 @@ fn story(home: &Home, url: &str) {
         ["cutoff", "records", "attempts"].map(|key| pruned.at(&format!("/consumers/0/{key}")).clone());
     assert_eq!(billing, [json!("2020-01-25T00:00:00Z"), json!(1), json!(1)]);
     assert_eq!(counts(), [1, 1, 1, 1, 1]);
-    says(&inbox("show old").expect(0), &["archived: handled and pruned"]);
+    prints(&inbox("show old").expect(0), &["archived: handled and pruned"]);
 
-    says(
+    prints(
         &inbox("prune --older-than 7d --consumer billing --force").expect(0),
         &["billing: deleted 1 records"],
     );
@@ -86,7 +86,7 @@ fn an_inbox_in_sqlite() {
     let home = Home::new();
     home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
     sqlite(&home, "stock.db", &ROWS.join("; "));
-    story(&home, "sqlite:stock.db");
+    scenario(&home, "sqlite:stock.db");
 }
 
 #[cfg(feature = "postgres")]
@@ -97,7 +97,7 @@ fn an_inbox_in_postgres() {
     for rows in ROWS {
         crate::database::sql(&database.url(), rows);
     }
-    story(&home, &database.url());
+    scenario(&home, &database.url());
 }
 
 #[test]
@@ -109,11 +109,11 @@ fn an_old_schema_is_named_and_migrated() {
     )
     .unwrap();
     let run = |words: &[&str]| home.run(&[words, &["--database", "sqlite:old.db"]].concat());
-    says(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
-    says(
+    prints(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
+    prints(
         &run(&["migrate"]).expect(0),
         &["added inbox_leases, inbox_retention, inbox_archive in old.db, version 3"],
     );
-    says(&run(&["migrate"]).expect(0), &["nothing to do"]);
-    says(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);
+    prints(&run(&["migrate"]).expect(0), &["nothing to do"]);
+    prints(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);
 }

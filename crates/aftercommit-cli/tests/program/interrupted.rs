@@ -23,7 +23,7 @@ fn after_crash(number: u8, home: &Home, servers: &Servers) -> (Child, BufReader<
 pub(crate) fn wait_for_crash(
     number: u8,
     mut command: Command,
-    there: &dyn Fn() -> bool,
+    resources_exist: &dyn Fn() -> bool,
 ) -> (Child, BufReader<ChildStderr>) {
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(child.stderr.take().unwrap());
@@ -34,7 +34,7 @@ pub(crate) fn wait_for_crash(
     }
     // Suspend the run, which could otherwise finish while the servers respond.
     let suspended = Suspended::new(&child);
-    assert!(there(), "the run's resources should exist while it runs");
+    assert!(resources_exist(), "the run's resources should exist while it runs");
     drop(suspended);
     (child, steps)
 }
@@ -80,7 +80,7 @@ fn a_run_that_was_told_to_outlive_its_terminal_does() {
     steps.read_to_string(&mut rest).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(0), "{rest}");
     assert!(rest.contains("drained"), "{rest}");
-    servers.are_clean();
+    servers.assert_clean();
 }
 
 /// `timeout` signals the program and then its group.
@@ -95,7 +95,7 @@ fn signals_in_a_row_are_one_on_files_too() {
     let home = Home::new();
     let (child, steps) = wait_for_crash(1, home.command(&["demo"]), &|| true);
     ends_cleanly(child, steps, &[Signal::TERM, Signal::INT]);
-    home.is_clean();
+    home.assert_clean();
 }
 
 fn interrupted_by(which: Signal) {
@@ -118,8 +118,8 @@ fn interrupted_by_all(signals: &[Signal]) {
     let (home, servers) = (Home::new(), Servers::new());
     let (child, steps) = after_crash(1, &home, &servers);
     ends_cleanly(child, steps, signals);
-    servers.are_clean();
-    home.is_clean();
+    servers.assert_clean();
+    home.assert_clean();
 }
 
 /// Nothing can clean up after SIGKILL, but the consumer notices that its parent is gone.
@@ -146,6 +146,6 @@ fn a_reader_that_goes_away_does_no_harm() {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     drop(child.stdout.take());
     assert_eq!(child.wait().unwrap().code(), Some(0));
-    servers.are_clean();
-    home.is_clean();
+    servers.assert_clean();
+    home.assert_clean();
 }

@@ -67,5 +67,5 @@ impl Broker for Kafka {
 /// With one partition, skipped dead letters block the offset and must be moved.
 #[test]
 fn dead_letters_go_to_their_consumer_alone() {
-    crate::letters::story(&Home::new(), &format!("{}&partitions=1", node::url()));
+    crate::letters::scenario(&Home::new(), &format!("{}&partitions=1", node::url()));
 }

@@ -8,7 +8,7 @@ fn failed(broker: &str, more: &[&str], code: i32) -> serde_json::Value {
     let home = Home::new();
     let card = home.run(&[&["lab", broker, "lease-takeover", "--json"], more].concat()).expect(code).json();
     assert_eq!(card.at("/assertions").as_array().unwrap().len(), 12);
-    home.is_clean();
+    home.assert_clean();
     card.at("/failed").clone()
 }
 

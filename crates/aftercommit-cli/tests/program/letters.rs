@@ -110,7 +110,7 @@ fn id(message: &Message) -> &[u8] {
 }
 
 /// Lists, shows, replays and discards dead letters. The replay must reach only their own consumer.
-pub(crate) fn story(home: &Home, url: &str) {
+pub(crate) fn scenario(home: &Home, url: &str) {
     let letters = Letters::new(url);
     let body = b"{\"order\":\xff\x00}";
     let mut tombstone = Message::default().with_id("gone").with_key("order-7");
@@ -137,15 +137,17 @@ pub(crate) fn story(home: &Home, url: &str) {
     assert_eq!(letters.dlq(home, "replay", &poison).expect(0).json().number("replayed"), 2);
     assert_eq!(letters.listed(home, &wait), set(&["stays", "stays too"]));
 
-    let mut came = letters.received(&letters.billing, |got| got.len() == 2);
-    came.sort_by_key(|message| id(message).to_vec());
-    assert_eq!((id(&came[0]), came[0].body.as_deref()), (&b"evt-1"[..], Some(&body[..])));
+    let mut replayed = letters.received(&letters.billing, |got| got.len() == 2);
+    replayed.sort_by_key(|message| id(message).to_vec());
+    assert_eq!((id(&replayed[0]), replayed[0].body.as_deref()), (&b"evt-1"[..], Some(&body[..])));
     assert_eq!(
-        (id(&came[1]), came[1].body.as_deref(), came[1].key.as_deref()),
+        (id(&replayed[1]), replayed[1].body.as_deref(), replayed[1].key.as_deref()),
         (&b"gone"[..], None, Some(&b"order-7"[..]))
     );
     assert!(
-        came.iter().all(|message| message.headers.iter().all(|(name, _)| !name.starts_with("aftercommit-")))
+        replayed
+            .iter()
+            .all(|message| message.headers.iter().all(|(name, _)| !name.starts_with("aftercommit-")))
     );
     // A replay that wrongly reached the other consumer would arrive before this marker.
     letters.publish(Outgoing::new(letters.events.clone(), Message::new("").with_id("last")));
@@ -162,7 +164,7 @@ pub(crate) fn story(home: &Home, url: &str) {
 #[test]
 fn on_rabbitmq() {
     let (home, servers) = (Home::new(), crate::servers::Servers::new());
-    story(&home, &servers.broker());
+    scenario(&home, &servers.broker());
 
     // The inbox may be in PostgreSQL, in a schema of its own.
     let (letters, database) = (Letters::new(&servers.broker()), servers.database());

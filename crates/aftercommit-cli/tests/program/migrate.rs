@@ -37,7 +37,7 @@ fn nothing_but_the_file_is_left() {
 #[test]
 fn a_url_that_names_no_file_is_refused() {
     let home = Home::new();
-    for (url, says) in [
+    for (url, hint) in [
         ("sqlite:", "names no file"),
         ("sqlite::memory:", "in memory"),
         ("sqlite:inventory.db?mode=ro", "\"mode\""),
@@ -45,7 +45,7 @@ fn a_url_that_names_no_file_is_refused() {
         ("inventory.db", "sqlite"),
     ] {
         let ended = home.run(&["migrate", "--database", url]).expect(2);
-        assert!(ended.err.contains(says) && ended.err.contains("--database: "), "{url}: {}", ended.all());
+        assert!(ended.err.contains(hint) && ended.err.contains("--database: "), "{url}: {}", ended.all());
     }
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), 1, "only tmp should exist");
     let absolute = format!("sqlite://{}", home.path("a%20b.db").display());
@@ -83,7 +83,7 @@ const NEWER: &str = "UPDATE inbox_schema_versions SET version = 99 WHERE version
 #[cfg(all(feature = "sqlqueue", feature = "sqlite", feature = "postgres"))]
 #[test]
 fn tables_in_a_file_that_are_not_as_they_must_be_have_a_way_out() {
-    for (before, text, says) in
+    for (before, text, hint) in
         [(true, NEWER, "run a newer program"), (false, FOREIGN, "a table name is already in use")]
     {
         let home = Home::new();
@@ -93,7 +93,7 @@ fn tables_in_a_file_that_are_not_as_they_must_be_have_a_way_out() {
         }
         in_sqlite(&home.path("inventory.db"), text);
         let ended = migrate().expect(3);
-        assert!(ended.err.contains(says) && ended.err.contains("--database sqlite:FILE"), "{}", ended.all());
+        assert!(ended.err.contains(hint) && ended.err.contains("--database sqlite:FILE"), "{}", ended.all());
         assert!(!ended.err.contains("prefix") && !ended.err.contains("processes"), "{}", ended.all());
     }
 }
@@ -102,7 +102,7 @@ fn tables_in_a_file_that_are_not_as_they_must_be_have_a_way_out() {
 #[test]
 fn tables_in_a_schema_that_are_not_as_they_must_be_have_a_way_out() {
     use crate::database::{Database, sql};
-    for (before, text, says) in
+    for (before, text, hint) in
         [(true, NEWER, "run a newer program"), (false, FOREIGN, "\"inbox_messages\" already exists")]
     {
         let (home, database) = (Home::new(), Database::new());
@@ -112,7 +112,7 @@ fn tables_in_a_schema_that_are_not_as_they_must_be_have_a_way_out() {
         }
         sql(&database.url(), text);
         let ended = migrate().expect(3);
-        assert!(ended.err.contains(says) && ended.err.contains("--schema NAME"), "{}", ended.all());
+        assert!(ended.err.contains(hint) && ended.err.contains("--schema NAME"), "{}", ended.all());
         assert!(!ended.err.contains("prefix") && !ended.err.contains("processes"), "{}", ended.all());
         let ended = home.run(&["migrate", "--database", &database.url(), "--schema", "pg_foo"]).expect(3);
         assert!(ended.err.contains("PostgreSQL reserves names that start with pg_"), "{}", ended.all());

@@ -23,20 +23,20 @@ pub(crate) fn sqlite(home: &Home, file: &str, sql: &str) {
     });
 }
 
-pub(crate) fn says(ended: &Ended, all: &[impl AsRef<str>]) {
+pub(crate) fn prints(ended: &Ended, all: &[impl AsRef<str>]) {
     for text in all.iter().map(AsRef::as_ref) {
         assert!(ended.all().contains(text), "no {text:?} in\n{}", ended.all());
     }
 }
 
-fn story(home: &Home, place: &[&str]) {
+fn scenario(home: &Home, place: &[&str]) {
     let outbox = |words: &[&str]| home.run(&[&["outbox", words[0]], place, &words[1..]].concat());
     // Suggested commands must repeat `--schema`.
     let schema = if place.contains(&"--schema") { " --schema shop" } else { "" };
 
     let stats = outbox(&["stats"]).expect(0);
     assert_eq!(stats.lines("orders ").len(), 3, "{}", stats.all());
-    says(&stats, &[format!("`aftercommit outbox list{schema} --status failed`")]);
+    prints(&stats, &[format!("`aftercommit outbox list{schema} --status failed`")]);
     let counted =
         outbox(&["stats", "--status", "failed", "--destination", "orders", "--json"]).expect(0).json();
     let group = counted.at("/groups/0");
@@ -52,14 +52,14 @@ fn story(home: &Home, place: &[&str]) {
         "{}",
         listed.all()
     );
-    says(&listed, &["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
-    says(&listed, &["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
-    says(&outbox(&["list", "--limit", "1"]).expect(0), &["1 event; stopped at the limit"]);
+    prints(&listed, &["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
+    prints(&listed, &["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
+    prints(&outbox(&["list", "--limit", "1"]).expect(0), &["1 event; stopped at the limit"]);
     assert_eq!(
         outbox(&["list", "--status", "published", "--json"]).expect(0).json().at("/events/0/eventId"),
         "gone"
     );
-    says(
+    prints(
         &outbox(&["show", "--id", "evt-1"]).expect(0),
         &[
             "status           failed",
@@ -70,8 +70,8 @@ fn story(home: &Home, place: &[&str]) {
     );
     assert_eq!(outbox(&["show", "--id", "evt-1", "--raw"]).expect(0).out, "{}");
 
-    says(&outbox(&["retry", "--pending"]).expect(2), &["no events selected", "--all"]);
-    says(
+    prints(&outbox(&["retry", "--pending"]).expect(2), &["no events selected", "--all"]);
+    prints(
         &outbox(&["retry", "--all", "--dry-run"]).expect(0),
         &["would retry evt-1 (order.created)", "would retry 2"],
     );
@@ -80,15 +80,15 @@ fn story(home: &Home, place: &[&str]) {
         ("held", "a relay has claimed the event"),
         ("none", "event not found"),
     ] {
-        says(&outbox(&["discard", "--id", id]).expect(1), &["discarded 0", why]);
+        prints(&outbox(&["discard", "--id", id]).expect(1), &["discarded 0", why]);
         assert_eq!(outbox(&["retry", "--id", id, "--json"]).expect(1).json().number("retried"), 0);
     }
-    says(&outbox(&["retry", "--id", "evt-2"]).expect(0), &["retried 1", "the event is behind evt-1"]);
-    says(
+    prints(&outbox(&["retry", "--id", "evt-2"]).expect(0), &["retried 1", "the event is behind evt-1"]);
+    prints(
         &outbox(&["retry", "--destination", "audit"]).expect(0),
         &["retried 1", "a running relay will publish them now"],
     );
-    says(
+    prints(
         &outbox(&["discard", "--all"]).expect(0),
         &[
             "discarded evt-1 (order.created)",
@@ -105,13 +105,16 @@ fn story(home: &Home, place: &[&str]) {
 fn in_a_file() {
     let home = Home::new();
     let place = ["--database", "sqlite:shop.db"];
-    says(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["file shop.db does not exist"]);
+    prints(
+        &home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3),
+        &["file shop.db does not exist"],
+    );
     assert!(!home.path("shop.db").exists());
     home.run(&[&["migrate"], &place[..]].concat()).expect(0);
-    says(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(0), &["no unpublished events"]);
+    prints(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(0), &["no unpublished events"]);
     sqlite(&home, "shop.db", &EVENTS.replace("{bytes}", "BLOB"));
-    story(&home, &place);
-    says(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
+    scenario(&home, &place);
+    prints(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
 }
 
 #[cfg(feature = "postgres")]
@@ -120,11 +123,11 @@ fn on_postgresql() {
     let (home, database) = (Home::new(), crate::database::Database::new());
     let url = database.url();
     let place = ["--database", &*url, "--schema", "shop"];
-    says(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["--schema NAME"]);
+    prints(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["--schema NAME"]);
     home.run(&[&["migrate"], &place[..]].concat()).expect(0);
     let events = EVENTS.replace("{bytes}", "bytea").replace("INTO outbox", "INTO shop.outbox");
     crate::database::sql(&url, &format!("{events} RETURNING event_id"));
-    story(&home, &place);
+    scenario(&home, &place);
 
     // The second database may be of another kind.
     sqlite(

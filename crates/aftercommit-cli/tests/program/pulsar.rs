@@ -46,5 +46,5 @@ impl Broker for Pulsar {
 
 #[test]
 fn dead_letters_go_to_their_consumer_alone() {
-    crate::letters::story(&Home::new(), &node::url());
+    crate::letters::scenario(&Home::new(), &node::url());
 }

@@ -1,7 +1,7 @@
 //! The `inbox reconcile` command.
 #![cfg(feature = "sqlite")]
 
-use crate::outbox::{says, sqlite};
+use crate::outbox::{prints, sqlite};
 use crate::run::{Ended, Home};
 
 const SHOP: &str = "CREATE TABLE orders (id TEXT); INSERT INTO orders VALUES ('a'), ('b'), ('c'), ('B'), ('é'); \
@@ -26,7 +26,7 @@ fn differences_are_found_and_explained() {
         "SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections;",
     );
     let found = reconcile(&home, orders, handled, &[]).expect(1);
-    says(
+    prints(
         &found,
         &[
             "only in the first: 1\n  c  event evt-c failed: no queue",
@@ -48,12 +48,12 @@ fn differences_are_found_and_explained() {
         reservations UNION SELECT order_id FROM rejections) WHERE id <> 'z'",
         &[],
     );
-    says(&agreed.expect(0), &["the databases agree: 4 keys"]);
-    says(
+    prints(&agreed.expect(0), &["the databases agree: 4 keys"]);
+    prints(
         &reconcile(&home, "SELECT id, 1 FROM orders", handled, &[]).expect(2),
         &["--keys: the query has 2 columns"],
     );
-    says(
+    prints(
         &reconcile(&home, "SELECT NULL", "SELECT 1 WHERE false", &[]).expect(1),
         &["rows without a key in the first: 1"],
     );

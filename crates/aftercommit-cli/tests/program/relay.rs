@@ -19,7 +19,7 @@ async fn open(file: &Path) -> SqliteConnection {
 }
 
 /// Waits until one event is published and the other one was refused.
-async fn one_has_left(file: &Path) {
+async fn until_relayed(file: &Path) {
     let sql = "SELECT count(*) FROM outbox_events WHERE status = 'published' AND routing_key = 'orders' \
         OR attempts > 0 AND routing_key = 'nowhere' AND last_error LIKE '%no queue%'";
     let (mut conn, end) = (open(file).await, Instant::now() + Duration::from_secs(60));
@@ -45,7 +45,7 @@ fn what_is_inserted_leaves() {
     command.arg("--default-signal=INT,TERM").arg(home.command(&[]).get_program());
     command.args(["relay", "--database", "sqlite:shop.db", "--broker", &queue]).stderr(Stdio::piped());
     let relay = command.spawn().unwrap();
-    runtime.block_on(one_has_left(&file));
+    runtime.block_on(until_relayed(&file));
     kill_process(Pid::from_raw(relay.id().try_into().unwrap()).unwrap(), Signal::TERM).unwrap();
     let ended = relay.wait_with_output().unwrap();
     assert_eq!(ended.status.code(), Some(0));

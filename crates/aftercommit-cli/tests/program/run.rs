@@ -61,7 +61,7 @@ impl Home {
     }
 
     /// Checks that no temporary file or process is left.
-    pub(crate) fn is_clean(&self) {
+    pub(crate) fn assert_clean(&self) {
         let left: Vec<_> =
             fs::read_dir(self.path("tmp")).unwrap().map(|entry| entry.unwrap().path()).collect();
         assert!(left.is_empty(), "temporary files are left: {left:?}");

@@ -36,7 +36,7 @@ impl Servers {
         [names("queues"), names("exchanges"), self.database.left()].concat()
     }
 
-    pub(crate) fn are_clean(&self) {
+    pub(crate) fn assert_clean(&self) {
         assert_eq!(self.left(), Vec::<String>::new(), "left behind");
     }
 }

@@ -17,7 +17,7 @@ fn ten_runs_of_consumer_crash_hold_and_have_one_log() {
     let logs: Vec<_> = runs.map(|run| fs::read(run.unwrap().path().join("log.txt")).unwrap()).collect();
     assert_eq!(logs.len(), 10);
     assert_eq!(logs.iter().collect::<BTreeSet<_>>().len(), 1, "the logs differ");
-    home.is_clean();
+    home.assert_clean();
 }
 
 #[test]
@@ -31,5 +31,5 @@ fn each_counter_experiment_fails() {
         let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--counter", counter]).expect(1);
         assert!(ended.lines("[assert]").contains(&failed), "{}", ended.all());
     }
-    home.is_clean();
+    home.assert_clean();
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::crash::{EXPECTED, fails_by, logs, story};
+use crate::crash::{EXPECTED, assert_fails_by, log_summary, logs};
 use crate::database::Database;
-use crate::frozen::{AT_ONCE, Proxy, interrupted, names_all};
+use crate::frozen::{AT_ONCE, Proxy, assert_all_listed, interrupted};
 use crate::interrupted::{ends_cleanly, wait_for_crash};
 use crate::role::Suspended;
 use crate::run::{Ended, Home};
@@ -118,7 +118,7 @@ pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>()
     assert_eq!(ended.lines("[assert]"), EXPECTED);
     // Redelivery is unknown, because all three messages may have reached the process that crashed.
     assert_eq!(
-        story(&ended),
+        log_summary(&ended),
         [
             "[producer] mid-1 - - confirmed",
             "[producer] mid-2 - - confirmed",
@@ -146,7 +146,7 @@ pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>()
     assert!(first.contains(" destination=orders.crash routingKey=- "), "{first}");
     assert_eq!([B::left("orders.crash", &run), database.left()].concat(), [""; 0], "left behind");
     assert_no_secret::<B>(&ended.all());
-    home.is_clean();
+    home.assert_clean();
 }
 
 pub(crate) fn ten_runs_have_one_log_on_either_database<B: Broker>() {
@@ -161,7 +161,7 @@ pub(crate) fn ten_runs_have_one_log_on_either_database<B: Broker>() {
     let logs = logs(&home.path("runs"));
     assert_eq!(logs.len(), 10);
     assert!(logs.iter().all(|log| *log == logs[0]), "the logs differ");
-    home.is_clean();
+    home.assert_clean();
 }
 
 pub(crate) fn the_card_says_what_is_known_of_client_and_server<B: Broker>() {
@@ -187,13 +187,13 @@ pub(crate) fn each_counter_experiment_fails_by_what_it_breaks<B: Broker>() {
     let twice = ["duplicatesObserved", "duplicatesApplied", "business_rows"];
     let unrecorded = [&twice[..], &["processed_rows"]].concat();
     let counter = |name: &str, failed: &[&str]| {
-        fails_by(&lab::<B>(&home, &url, &database, &["--counter", name]).expect(1), failed);
+        assert_fails_by(&lab::<B>(&home, &url, &database, &["--counter", name]).expect(1), failed);
     };
     let confirm_first = || counter("confirm-first", &lost);
     let two_transactions = || counter("two-transactions", &twice);
     run_all::<B>(&[&confirm_first, &two_transactions, &|| counter("no-inbox", &unrecorded)]);
     assert_eq!(database.left(), [""; 0], "left behind");
-    home.is_clean();
+    home.assert_clean();
 }
 
 pub(crate) fn the_demonstration_does_the_same<B: Broker>() {
@@ -209,7 +209,7 @@ pub(crate) fn the_demonstration_does_the_same<B: Broker>() {
     };
     run_all::<B>(&[&commit_first, &confirm_first]);
     assert_eq!(database.left(), [""; 0], "left behind");
-    home.is_clean();
+    home.assert_clean();
 }
 
 pub(crate) fn ctrl_c_leaves_nothing<B: Broker>() {
@@ -224,7 +224,7 @@ pub(crate) fn ctrl_c_leaves_nothing<B: Broker>() {
     drop(suspended);
     ends_cleanly(child, steps, &[Signal::INT]);
     assert_eq!([B::left("orders.demo", &run), database.left()].concat(), [""; 0], "left behind");
-    home.is_clean();
+    home.assert_clean();
 }
 
 /// Freezes the broker and interrupts the demo `times` times. Returns its stderr, how long it took to exit, and its run id.
@@ -237,7 +237,7 @@ fn frozen<B: Broker>(proxy: usize, times: u8, database: &Database) -> (String, D
     let run = run.into_inner().unwrap();
     let left = B::left("orders.demo", &run);
     assert_eq!(left.len(), 3, "topic, dead letters, and group or retry topic: {left:?}");
-    names_all(&stderr, &left, [between.port; 2]);
+    assert_all_listed(&stderr, &left, [between.port; 2]);
     (stderr, took, run)
 }
 

@@ -18,31 +18,31 @@ use crate::support::{PATIENCE, unique};
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The extra time for verifying the offsets and leaving the group on a busy machine.
-const MORE: Duration = Duration::from_secs(60);
+const MARGIN: Duration = Duration::from_secs(60);
 
 /// How long the client itself would wait for a response or a coordinator.
-const CLIENT_WAITS: Duration = Duration::from_secs(90);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(90);
 
-type Answer = JoinHandle<Result<Settled, SettleError>>;
+type AckTask = JoinHandle<Result<Settled, SettleError>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_that_was_made_and_not_answered_is_confirmed() {
-    let place = Place::new().await;
-    let (source, delivery) = place.source_and_delivery().await;
-    let lost = place.way.proxy().swallow_answers_after(commit());
+    let setup = Setup::new().await;
+    let (source, delivery) = setup.source_and_delivery().await;
+    let lost = setup.way.proxy().swallow_answers_after(commit());
     let settled = ack(delivery);
     timeout(PATIENCE, lost.fired()).await.expect("no commit was sent");
-    place.until_committed().await;
+    setup.until_committed().await;
     closed(source).await.expect("close should confirm the commit");
     assert_eq!(settled.await.unwrap().unwrap(), Settled::Confirmed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_that_nobody_speaks_of_is_told_with_its_position() {
-    let place = Place::new().await;
-    let (source, delivery) = place.source_and_delivery().await;
-    let lost = place.way.proxy().cut_before(Direction::ToServer, commit());
-    place.way.proxy().refuse();
+    let setup = Setup::new().await;
+    let (source, delivery) = setup.source_and_delivery().await;
+    let lost = setup.way.proxy().cut_before(Direction::ToServer, commit());
+    setup.way.proxy().refuse();
     let settled = ack(delivery);
     timeout(PATIENCE, lost.fired()).await.expect("no commit was sent");
     let Err(SourceError::Backend { what, .. }) = closed(source).await else { panic!("close should fail") };
@@ -64,25 +64,25 @@ fn commit() -> Pattern {
 }
 
 #[expect(clippy::disallowed_methods, reason = "these tests check the result of settling directly")]
-fn ack(delivery: Delivery) -> Answer {
+fn ack(delivery: Delivery) -> AckTask {
     tokio::spawn(async { delivery.into_acker().ack().await })
 }
 
 async fn closed(source: Box<dyn Source>) -> Result<(), SourceError> {
     let begun = Instant::now();
     let closed = source.close().await;
-    assert!(begun.elapsed() < CLOSE_WITHIN + MORE, "took {:?}", begun.elapsed());
+    assert!(begun.elapsed() < CLOSE_WITHIN + MARGIN, "took {:?}", begun.elapsed());
     closed
 }
 
 /// A private topic and group, behind a proxy.
-struct Place {
+struct Setup {
     way: Way,
     server: Arc<Server>,
     subscription: Subscription,
 }
 
-impl Place {
+impl Setup {
     async fn new() -> Self {
         let server = Server::shared().await.unwrap();
         let config = with_time(Config::new(&format!("kafka://{}", server.bootstrap())).unwrap());
@@ -96,8 +96,8 @@ impl Place {
     async fn source_and_delivery(&self) -> (Box<dyn Source>, Delivery) {
         let config = with_time(Config::new(&format!("kafka://{}", self.way.bootstrap())).unwrap());
         let config = config.with_close_within(CLOSE_WITHIN).unwrap();
-        let config = config.with_request_timeout(CLIENT_WAITS).unwrap();
-        let broker = connect(config.with_session_timeout(CLIENT_WAITS).unwrap()).await.unwrap();
+        let config = config.with_request_timeout(CLIENT_TIMEOUT).unwrap();
+        let broker = connect(config.with_session_timeout(CLIENT_TIMEOUT).unwrap()).await.unwrap();
         let mut source = broker.source(&self.subscription).await.unwrap();
         let publisher = broker.publisher().await.unwrap();
         let to = Destination::new(&self.subscription.source);

@@ -10,7 +10,7 @@ use aftercommit_kafka::{Config, connect};
 use futures_util::future::try_join_all;
 
 use crate::server::{Server, Way, with_time};
-use crate::support::{ack, body, broker, config, forget, subscription, take, unique};
+use crate::support::{ack, body, broker, clean_up, config, subscription, take, unique};
 
 /// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.
 const SHORT_SESSION: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ async fn what_is_new_after_a_clean_end_comes_for_the_first_time() {
         }
         source.close().await.unwrap();
     }
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 /// Also when later messages were settled, and when buffered ones were never delivered.
@@ -61,11 +61,11 @@ async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
     let mut source = broker.source(&subscription).await.unwrap();
     for delivery in take(&mut source, 10).await {
         let was_out = body(&delivery).parse::<u32>().unwrap() < 3;
-        let said = if was_out { Redelivered::Unknown } else { Redelivered::No };
-        assert_eq!(delivery.redelivered, said, "{}", body(&delivery));
+        let flag = if was_out { Redelivered::Unknown } else { Redelivered::No };
+        assert_eq!(delivery.redelivered, flag, "{}", body(&delivery));
     }
     source.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 /// A member that survives a revocation was not crashed by any of its messages.
@@ -89,7 +89,7 @@ async fn what_moves_in_order_is_not_suspected() {
     }
     first.close().await.unwrap();
     second.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,7 +107,7 @@ async fn after_a_crash_what_may_have_been_out_is_suspected_and_what_came_later_i
     let mut out = take(&mut source, 5).await;
     assert!(out.iter().all(|delivery| delivery.redelivered == Redelivered::No));
     ack(out.remove(0)).await.unwrap();
-    die(&way);
+    disconnect(&way);
     drop(source);
 
     publish(&*publisher, &subscription.source, 5..300).await;
@@ -117,7 +117,7 @@ async fn after_a_crash_what_may_have_been_out_is_suspected_and_what_came_later_i
         let delivery = take(&mut source, 1).await.remove(0);
         match delivery.redelivered {
             Redelivered::No => {}
-            said => suspected.push((body(&delivery).parse::<u32>().unwrap(), said)),
+            flag => suspected.push((body(&delivery).parse::<u32>().unwrap(), flag)),
         }
         ack(delivery).await.unwrap();
     }
@@ -133,7 +133,7 @@ async fn member(bootstrap: &str, session: Duration) -> Arc<dyn Broker> {
 }
 
 /// The client's remaining requests reach no broker.
-fn die(way: &Way) {
+fn disconnect(way: &Way) {
     way.proxy().refuse();
     way.proxy().cut();
 }

@@ -9,17 +9,17 @@ use tracing::Level;
 
 use crate::support::PATIENCE;
 
-static SAID: Mutex<String> = Mutex::new(String::new());
+static LOG: Mutex<String> = Mutex::new(String::new());
 
-fn said() -> MutexGuard<'static, String> {
-    SAID.lock().unwrap_or_else(PoisonError::into_inner)
+fn captured() -> MutexGuard<'static, String> {
+    LOG.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Listener;
+struct LogWriter;
 
-impl Write for Listener {
+impl Write for LogWriter {
     fn write(&mut self, text: &[u8]) -> Result<usize> {
-        said().push_str(&String::from_utf8_lossy(text));
+        captured().push_str(&String::from_utf8_lossy(text));
         Ok(text.len())
     }
 
@@ -32,14 +32,14 @@ impl Write for Listener {
 pub(crate) fn listen() {
     let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::WARN);
     // Another test may have installed the subscriber.
-    let _ = tracing::subscriber::set_global_default(log.with_writer(|| Listener).finish());
+    let _ = tracing::subscriber::set_global_default(log.with_writer(|| LogWriter).finish());
 }
 
 /// Waits for a line with all these words.
-pub(crate) async fn until_said(words: &[&str]) {
-    let is_said = || said().lines().any(|line| words.iter().all(|word| line.contains(word)));
+pub(crate) async fn wait_for(words: &[&str]) {
+    let is_logged = || captured().lines().any(|line| words.iter().all(|word| line.contains(word)));
     let waiting = async {
-        while !is_said() {
+        while !is_logged() {
             sleep(Duration::from_millis(20)).await;
         }
     };

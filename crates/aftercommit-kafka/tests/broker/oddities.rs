@@ -4,7 +4,7 @@ use aftercommit_core::HeaderValue;
 use tokio::time::timeout;
 
 use crate::raw::{self, Header};
-use crate::support::{PATIENCE, broker, config, forget, subscription};
+use crate::support::{PATIENCE, broker, clean_up, config, subscription};
 
 #[tokio::test]
 async fn header_names_that_are_not_text_stop_nothing() {
@@ -39,5 +39,5 @@ async fn header_names_that_are_not_text_stop_nothing() {
     ];
     assert_eq!(headers, expected.map(|(name, value)| (name.to_owned(), value)));
     source.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }

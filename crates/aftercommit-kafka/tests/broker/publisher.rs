@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::support::{
-    PATIENCE, Topic, broker, config, count, forget, operate, send, subscription, take, unique,
+    PATIENCE, Topic, broker, clean_up, config, count, operate, send, subscription, take, unique,
 };
 
 async fn publisher() -> Box<dyn Publisher> {
@@ -25,10 +25,10 @@ fn incompressible(bytes: usize) -> Vec<u8> {
     std::iter::repeat_with(next).take(bytes).collect()
 }
 
-fn refused(answer: Result<aftercommit_core::Receipt, PublishError>) -> (bool, String) {
-    match answer {
+fn refused(result: Result<aftercommit_core::Receipt, PublishError>) -> (bool, String) {
+    match result {
         Err(PublishError::Refused { later, reason, .. }) => (later, reason),
-        answer => panic!("{answer:?}"),
+        result => panic!("{result:?}"),
     }
 }
 
@@ -105,23 +105,23 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
     // A publish in flight when the topic is deleted may take that long.
     let config = config().with_publish_deadline(Duration::from_secs(10)).unwrap();
     let publisher = broker(config).await.publisher().await.unwrap();
-    let until_kept = async || {
+    let until_stored = async || {
         while let Err(error) = send(&*publisher, topic.to(), Message::new("x")).await {
             assert!(error.is_retryable(), "{error:?}");
         }
     };
     for _ in 0..3 {
-        timeout(PATIENCE, until_kept()).await.expect("publishing should succeed");
+        timeout(PATIENCE, until_stored()).await.expect("publishing should succeed");
     }
     let name = topic.0.clone();
     operate(move |operator| operator.delete_topic(&name)).await;
-    let answer = send(&*publisher, topic.to(), Message::new("gone")).await;
-    let not_kept =
-        matches!(answer, Err(PublishError::Refused { later: true, .. } | PublishError::Unknown { .. }));
-    assert!(not_kept, "{answer:?}");
+    let result = send(&*publisher, topic.to(), Message::new("gone")).await;
+    let not_stored =
+        matches!(result, Err(PublishError::Refused { later: true, .. } | PublishError::Unknown { .. }));
+    assert!(not_stored, "{result:?}");
     let name = topic.0.clone();
     operate(move |operator| operator.create_topic(&name, 1, &[])).await;
-    timeout(PATIENCE, until_kept()).await.expect("the publisher should recover");
+    timeout(PATIENCE, until_stored()).await.expect("the publisher should recover");
     assert!(count(&topic.0).await >= 1);
     topic.end().await;
 }
@@ -132,12 +132,12 @@ async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
     let publisher = publisher().await;
     let large = incompressible(5000);
     let bodies = (0..100).map(|number| if number % 10 == 3 { large.clone() } else { vec![7; 900] });
-    let answers = join_all(bodies.map(|body| send(&*publisher, topic.to(), Message::new(body)))).await;
-    for (number, answer) in answers.into_iter().enumerate() {
-        match answer {
+    let results = join_all(bodies.map(|body| send(&*publisher, topic.to(), Message::new(body)))).await;
+    for (number, result) in results.into_iter().enumerate() {
+        match result {
             Ok(_) if number % 10 != 3 => {}
             Err(PublishError::TooLarge { .. }) if number % 10 == 3 => {}
-            answer => panic!("{number}: {answer:?}"),
+            result => panic!("{number}: {result:?}"),
         }
     }
     assert_eq!(count(&topic.0).await, 90, "every other message should be stored once");
@@ -159,14 +159,14 @@ async fn what_is_over_our_own_limit_is_not_sent() {
     let publisher = broker.publisher().await.unwrap();
     let key_and_body = |bytes: usize| Message::new(vec![0; bytes - 3]).with_key("key");
     send(&*publisher, topic.to(), key_and_body(1000)).await.unwrap();
-    let answer = send(&*publisher, topic.to(), key_and_body(1001)).await;
-    let Err(PublishError::TooLarge { reason, .. }) = answer else { panic!("{answer:?}") };
+    let result = send(&*publisher, topic.to(), key_and_body(1001)).await;
+    let Err(PublishError::TooLarge { reason, .. }) = result else { panic!("{result:?}") };
     assert!(reason.contains("1001") && reason.contains("1000"), "{reason}");
     topic.end().await;
 }
 
 /// Publishes `body` to the source topic as another client would, then as a retry and a dead letter with default settings.
-async fn is_copied(limit: &'static str, compression: Compression, body: Vec<u8>) {
+async fn assert_copied(limit: &'static str, compression: Compression, body: Vec<u8>) {
     let subscription = subscription("large-copy");
     let topic = subscription.source.clone();
     operate(move |operator| operator.create_topic(&topic, 1, &[("max.message.bytes", limit)])).await;
@@ -184,18 +184,18 @@ async fn is_copied(limit: &'static str, compression: Compression, body: Vec<u8>)
     let mut letters = broker.dead_letters(&subscription).await.unwrap();
     assert!(take(&mut letters, 1).await[0].message.body == message.body);
     letters.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
 async fn a_record_above_the_default_size_becomes_a_retry_and_a_dead_letter() {
-    is_copied("8000000", Compression::None, incompressible(7_999_000)).await;
+    assert_copied("8000000", Compression::None, incompressible(7_999_000)).await;
 }
 
 #[tokio::test]
 async fn a_record_that_only_zstd_fits_into_its_topic_becomes_a_retry_and_a_dead_letter() {
     // The repetitions are further apart than gzip's window.
-    is_copied("1000000", Compression::Zstd, incompressible(100_000).repeat(50)).await;
+    assert_copied("1000000", Compression::Zstd, incompressible(100_000).repeat(50)).await;
 }
 
 #[tokio::test]
@@ -207,7 +207,7 @@ async fn h25_a_message_of_exactly_the_brokers_limit_is_named_too_large_or_kept()
         match send(&*publisher, topic.to(), Message::new(incompressible(1_048_588 - less))).await {
             Ok(_) => assert_eq!(count(&topic.0).await, before + 1),
             Err(PublishError::TooLarge { .. }) if less < 200 => assert_eq!(count(&topic.0).await, before),
-            answer => panic!("{less} bytes under the limit: {answer:?}"),
+            result => panic!("{less} bytes under the limit: {result:?}"),
         }
     }
     topic.end().await;
@@ -225,13 +225,13 @@ async fn h24_a_compacted_topic_refuses_what_has_no_key_and_harms_no_other() {
         message.body = number.is_multiple_of(2).then(|| "x".into());
         message
     };
-    let answers = join_all((0..50).map(|number| send(&*publisher, topic.to(), message(number)))).await;
-    for (number, answer) in answers.into_iter().enumerate() {
+    let results = join_all((0..50).map(|number| send(&*publisher, topic.to(), message(number)))).await;
+    for (number, result) in results.into_iter().enumerate() {
         if number % 10 == 3 {
-            let (later, reason) = refused(answer);
+            let (later, reason) = refused(result);
             assert!(!later && reason.contains("needs a key"), "{reason}");
         } else {
-            answer.unwrap();
+            result.unwrap();
         }
     }
     assert_eq!(count(&topic.0).await, 45);

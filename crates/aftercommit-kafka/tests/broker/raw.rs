@@ -13,22 +13,22 @@ pub(crate) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 /// One record without a key into partition 0 of a topic.
 pub(crate) async fn produce(topic: &str, headers: &[Header<'_>], body: &[u8]) {
     let request = request(topic, &batch(&record(headers, body)));
-    let answer = spawn_blocking(move || ask(&request)).await.unwrap();
+    let response = spawn_blocking(move || exchange(&request)).await.unwrap();
     // Correlation id, one topic, its name, one partition, its number: then the error code.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
-    let code = i16::from_be_bytes(answer[at..at + 2].try_into().unwrap());
+    let code = i16::from_be_bytes(response[at..at + 2].try_into().unwrap());
     assert_eq!(code, 0, "the broker returned an error code");
 }
 
-fn ask(request: &[u8]) -> Vec<u8> {
+fn exchange(request: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(xtask::services::kafka::bootstrap().unwrap()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(request).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut answer).unwrap();
-    answer
+    let mut response = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut response).unwrap();
+    response
 }
 
 /// A Produce request, version 3, with `acks=all`.

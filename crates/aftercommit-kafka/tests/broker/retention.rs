@@ -11,7 +11,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use crate::logged;
 use crate::support::{
-    PATIENCE, ack, body, broker, config, forget, operate, publish_to, subscription, take, until,
+    PATIENCE, ack, body, broker, clean_up, config, operate, publish_to, subscription, take, until,
 };
 
 /// The sum of `aftercommit_deleted_unread_total`.
@@ -104,12 +104,12 @@ async fn deleted_records_are_counted_and_holes_left_by_transactions_are_not() {
     let mut source = broker.source(&subscription).await.unwrap();
     consume(&mut source, "committed").await;
     consume(&mut source, "committed").await;
-    logged::until_said(&[&subscription.source, "before they were consumed", "first=1 last=9 count=9"]).await;
+    logged::wait_for(&[&subscription.source, "before they were consumed", "first=1 last=9 count=9"]).await;
     // The statistics that advance the commit past the last marker also drive the check for deleted records.
     until_committed(&subscription, 16).await;
     source.close().await.unwrap();
     assert_eq!(deleted.count(), 9);
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -125,5 +125,5 @@ async fn an_emptied_partition_is_counted_without_a_new_record_and_only_once() {
     consume(&mut source, "next").await;
     source.close().await.unwrap();
     assert_eq!(deleted.count(), 4);
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }

@@ -8,7 +8,7 @@ use aftercommit_core::{Broker, Source, Subscription};
 use aftercommit_kafka::{Config, Start};
 
 use crate::support::{
-    ack, body, broker, config, forget, operate, publish_to, subscription, take, until_ready,
+    ack, body, broker, clean_up, config, operate, publish_to, subscription, take, until_ready,
 };
 
 fn latest() -> Config {
@@ -58,7 +58,7 @@ async fn start_positions_are_committed_before_the_source_is_ready_and_survive_a_
     let mut source = broker.source(&subscription).await.unwrap();
     assert_eq!(consume(&mut source, 3).await, ["new"; 3]);
     source.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn partitions_added_later_are_read_from_their_beginning() {
     add(2).await;
     assert_eq!(consume(&mut source, 1).await, ["added"], "added while the group was running");
     source.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn a_group_with_foreign_commits_keeps_them_and_starts_the_other_partitions
     publish_to(&*broker, &subscription.source, 1, &["new"]).await;
     assert_eq!(consume(&mut source, 2).await, ["new", "old"]);
     source.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -101,5 +101,5 @@ async fn an_offset_out_of_range_continues_at_the_oldest_record() {
     let mut source = broker.source(&subscription).await.unwrap();
     assert_eq!(consume(&mut source, 1).await, ["kept"]);
     source.close().await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }

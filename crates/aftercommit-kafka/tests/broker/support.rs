@@ -94,7 +94,7 @@ pub(crate) fn retries(subscription: &Subscription) -> Vec<String> {
 }
 
 /// Deletes what was declared.
-pub(crate) async fn forget(subscription: &Subscription) {
+pub(crate) async fn clean_up(subscription: &Subscription) {
     let mut topics = retries(subscription);
     topics.extend([subscription.source.clone(), dead(subscription)]);
     operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
@@ -162,7 +162,7 @@ pub(crate) async fn publish_to(broker: &dyn Broker, topic: &str, partition: u16,
 }
 
 /// Returns whether the condition came to hold in time.
-async fn comes_true(condition: impl AsyncFn() -> bool) -> bool {
+async fn eventually(condition: impl AsyncFn() -> bool) -> bool {
     let waiting = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -172,14 +172,14 @@ async fn comes_true(condition: impl AsyncFn() -> bool) -> bool {
 }
 
 pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    assert!(comes_true(condition).await, "timed out waiting until {what}");
+    assert!(eventually(condition).await, "timed out waiting until {what}");
 }
 
 pub(crate) async fn until_ready(health: &Signal) {
-    assert!(comes_true(async || health.is_up()).await, "not ready: {:?}", health.reason());
+    assert!(eventually(async || health.is_up()).await, "not ready: {:?}", health.reason());
 }
 
 pub(crate) async fn until_not_ready(health: &Signal, reason: &str) {
     let has_reason = async || health.reason().is_some_and(|found| found.contains(reason));
-    assert!(comes_true(has_reason).await, "expected {reason:?}, found {:?}", health.reason());
+    assert!(eventually(has_reason).await, "expected {reason:?}, found {:?}", health.reason());
 }

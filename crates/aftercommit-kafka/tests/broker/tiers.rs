@@ -29,7 +29,7 @@ fn subscription(consumer: &str, topic: &str) -> Subscription {
     Subscription::new(consumer, topic).unwrap().with_retry(policy(&[SHORT, LONG]))
 }
 
-async fn forget(topics: &[&Subscription]) {
+async fn clean_up(topics: &[&Subscription]) {
     let mut all = BTreeSet::new();
     for Subscription { source, consumer, .. } in topics {
         all.insert(source.clone());
@@ -83,7 +83,7 @@ async fn a_message_comes_again_at_its_time_and_to_its_consumer_alone() {
     let mut again = broker.source(&ours).await.unwrap();
     assert!(timeout(QUIET, again.recv(1)).await.is_err(), "retry tiers should be committed too");
     again.close().await.unwrap();
-    forget(&[&ours, &theirs]).await;
+    clean_up(&[&ours, &theirs]).await;
 }
 
 /// The prefetch is 1, and a waiting retry never uses that slot.
@@ -106,15 +106,15 @@ async fn others_go_on_meanwhile() {
     let since = defer(&*broker, &*publisher, &ours, short, SHORT).await;
     send(&*publisher, to, Message::new("new")).await.unwrap();
     // Their order depends on the machine's load.
-    let mut came = BTreeSet::new();
+    let mut received = BTreeSet::new();
     for _ in 0..2 {
         let delivery = take(&mut source, 1).await.remove(0);
         let what = body(&delivery);
         assert!(what != "short" || since.elapsed() >= SHORT, "redelivered after only {:?}", since.elapsed());
-        came.insert(what);
+        received.insert(what);
         ack(delivery).await.unwrap();
     }
-    assert_eq!(came, ["new", "short"].map(str::to_owned).into());
+    assert_eq!(received, ["new", "short"].map(str::to_owned).into());
     source.close().await.unwrap();
     let topics = ["", ".tester.dead", ".tester.retry", ".tester.retry.1500ms", ".tester.retry.1h"];
     let topics = topics.map(|part| format!("{}{part}", ours.source));
@@ -134,15 +134,15 @@ async fn member(bootstrap: &str, assignor: Assignor, session: Duration) -> Arc<d
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_die_while_messages_wait_cooperatively() {
-    members_come_and_die(Assignor::CooperativeSticky).await;
+    check_member_crash(Assignor::CooperativeSticky).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_die_while_messages_wait_by_range() {
-    members_come_and_die(Assignor::Range).await;
+    check_member_crash(Assignor::Range).await;
 }
 
-async fn members_come_and_die(assignor: Assignor) {
+async fn check_member_crash(assignor: Assignor) {
     let server = Server::shared().await.unwrap();
     let way = server.way().unwrap();
     let ours = subscription("tester", &unique("members"));
@@ -164,7 +164,7 @@ async fn members_come_and_die(assignor: Assignor) {
     }
     let mut source = second.source(&ours).await.unwrap();
     let joined = async {
-        while !shared(&server, &ours).await {
+        while !is_balanced(&server, &ours).await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -172,24 +172,24 @@ async fn members_come_and_die(assignor: Assignor) {
     way.proxy().refuse();
     way.proxy().cut();
     drop(dying);
-    let mut came = BTreeSet::new();
-    while came.len() < numbers.len() {
+    let mut received = BTreeSet::new();
+    while received.len() < numbers.len() {
         let delivery = take(&mut source, 1).await.remove(0);
         assert!(since.elapsed() >= wait, "{} arrived after only {:?}", body(&delivery), since.elapsed());
         let number = body(&delivery);
         match ack(delivery).await {
-            Ok(_) => drop(came.insert(number)),
+            Ok(_) => drop(received.insert(number)),
             // A busy machine missed the session timeout, so the message is redelivered.
             Err(SettleError::Lost { .. }) => {}
             Err(error) => panic!("{number}: {error}"),
         }
     }
-    assert_eq!(came, numbers);
+    assert_eq!(received, numbers);
     source.close().await.unwrap();
 }
 
 /// Whether two members have half of the topic each.
-async fn shared(server: &Arc<Server>, of: &Subscription) -> bool {
+async fn is_balanced(server: &Arc<Server>, of: &Subscription) -> bool {
     let group = format!("{}.{}", of.source, of.consumer);
     let group = server.operate(move |operator| operator.group(&group)).await.unwrap();
     let members = group.map(|group| group.members).unwrap_or_default();
@@ -198,16 +198,16 @@ async fn shared(server: &Arc<Server>, of: &Subscription) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tier_that_is_made_again_is_read_from_its_beginning_cooperatively() {
-    made_again(Assignor::CooperativeSticky).await;
+    check_recreated_tier(Assignor::CooperativeSticky).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tier_that_is_made_again_is_read_from_its_beginning_by_range() {
-    made_again(Assignor::Range).await;
+    check_recreated_tier(Assignor::Range).await;
 }
 
 /// The old topic's offset must not apply to the new one, which immediately grows to the same length.
-async fn made_again(assignor: Assignor) {
+async fn check_recreated_tier(assignor: Assignor) {
     logged::listen();
     let server = Server::shared().await.unwrap();
     let ours = subscription("tester", &unique("made-again"));
@@ -229,15 +229,15 @@ async fn made_again(assignor: Assignor) {
     let gone = tier.clone();
     server.operate(move |operator| operator.delete_topic(&gone)).await.unwrap();
     // If it were recreated before the next refresh, the client could not tell it from the old one.
-    logged::until_said(&[&tier, "retry topic does not exist"]).await;
+    logged::wait_for(&[&tier, "retry topic does not exist"]).await;
     send(&*publisher, Destination::new(&ours.source), Message::new("other")).await.unwrap();
     let other = take(&mut source, 1).await.remove(0);
     assert_eq!(body(&other), "other", "the main topic should still be consumed");
     ack(other).await.unwrap();
     broker.declare(&ours).await.unwrap();
     defer(10..20).await;
-    let came: Vec<_> = take(&mut source, 10).await.iter().map(body).collect();
-    assert_eq!(came, (10..20).map(|number| number.to_string()).collect::<Vec<_>>());
+    let received: Vec<_> = take(&mut source, 10).await.iter().map(body).collect();
+    assert_eq!(received, (10..20).map(|number| number.to_string()).collect::<Vec<_>>());
     source.close().await.unwrap();
 }
 
@@ -253,7 +253,7 @@ async fn a_tier_that_the_policy_has_no_more_is_emptied() {
     let mut source = broker.source(&now).await.unwrap();
     ack(take(&mut source, 1).await.remove(0)).await.unwrap();
     source.close().await.unwrap();
-    forget(&[&before]).await;
+    clean_up(&[&before]).await;
 }
 
 /// `Start::Latest` applies to the source topic, not to waiting retries.
@@ -274,5 +274,5 @@ async fn what_waits_is_not_left_out_by_who_begins_at_the_end() {
         drop(delivery);
         source.close().await.unwrap();
     }
-    forget(&[&ours]).await;
+    clean_up(&[&ours]).await;
 }

@@ -5,7 +5,7 @@ use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
 
-use crate::support::{Topic, broker, config, count, dead, forget, operate, retries, send, subscription};
+use crate::support::{Topic, broker, clean_up, config, count, dead, operate, retries, send, subscription};
 
 /// Reads a topic's settings with rdkafka.
 async fn setting(topic: &str, name: &str) -> String {
@@ -69,7 +69,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
             assert_eq!(setting(&retry, name).await, value, "{retry}: {name}");
         }
     }
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn dead_letters_of_a_topic_with_large_messages_fit() {
         assert_eq!(setting(&topic, "max.message.bytes").await, "5016384", "{topic}");
     }
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn several_may_declare_at_once() {
     for declared in futures_util::future::join_all(declaring).await {
         declared.unwrap();
     }
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn another_number_of_partitions_is_an_error_only_where_one_is_configured()
     let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
     assert!(place.contains(&topic.0) && reason.contains('2') && reason.contains('3'), "{error}");
     broker(config()).await.declare(&subscription).await.unwrap();
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn a_missing_topic_is_not_opened() {
     }
 }
 
-async fn found(
+async fn only_finding(
     broker: &dyn aftercommit_core::Broker,
     subscription: &aftercommit_core::Subscription,
 ) -> Finding {
@@ -212,14 +212,14 @@ async fn settings_that_lose_messages_are_found() {
     ] {
         let name = topic.clone();
         operate(move |operator| operator.configure_topic(&name, &bad)).await;
-        let finding = found(&*broker, &subscription).await;
+        let finding = only_finding(&*broker, &subscription).await;
         assert_eq!(finding.severity, severity, "{finding}");
         assert!(finding.place.ends_with(topic.as_str()) && finding.what.contains(what), "{finding}");
         let name = topic.clone();
         operate(move |operator| operator.configure_topic(&name, &good)).await;
         assert_eq!(broker.check(&subscription).await.unwrap(), []);
     }
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 /// A member reads only the tier partitions that match its source partitions, so extra ones have no reader.
@@ -231,10 +231,10 @@ async fn more_partitions_than_are_read_are_refused() {
     operate(move |operator| operator.create_topic(&topic, 2, &[])).await;
     broker.declare(&subscription).await.unwrap();
     operate(move |operator| operator.add_partitions(&retry, 3)).await;
-    let finding = found(&*broker, &subscription).await;
+    let finding = only_finding(&*broker, &subscription).await;
     assert!(finding.severity == Severity::Refuse && finding.what.contains("never read"), "{finding}");
     assert!(matches!(broker.declare(&subscription).await, Err(BrokerError::Topology { .. })));
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn a_topic_that_outlives_the_inbox_and_the_offsets_is_found() {
     assert!(texts.iter().any(|text| text.contains("inbox deduplicates them for 7 d")), "{texts:?}");
     assert!(texts.iter().any(|text| text.contains("offsets.retention.minutes")), "{texts:?}");
     assert!(findings.iter().all(|finding| finding.severity == Severity::Warn));
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use xtask::services::kafka::{Node, NodeOptions, Operator, Proxied};
 const LISTENERS: usize = 24;
 
 /// The default timeout for broker requests.
-const ANSWERED: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Server {
     node: Node,
@@ -41,7 +41,7 @@ impl Server {
         let options = NodeOptions { proxied, ..NodeOptions::default() };
         let node = Node::start(options)
             .map_err(|error| format!("no private Kafka node: {error}; `cargo xtask setup` installs it"))?;
-        let operator = Operator::at(&node.bootstrap(), ANSWERED).map_err(|error| error.to_string())?;
+        let operator = Operator::at(&node.bootstrap(), REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
         let free = Mutex::new(node.proxied().iter().copied().collect());
         Ok(Self { node, operator, free })
     }
@@ -88,8 +88,8 @@ impl Server {
 /// Raises the timeouts for a busy machine. Not for clients whose broker is stopped, which would wait as long.
 pub(crate) fn with_time(config: Config) -> Config {
     config
-        .with_request_timeout(ANSWERED)
-        .and_then(|config| config.with_publish_deadline(ANSWERED))
+        .with_request_timeout(REQUEST_TIMEOUT)
+        .and_then(|config| config.with_publish_deadline(REQUEST_TIMEOUT))
         .expect("the timeouts should be valid")
 }
 

@@ -22,7 +22,7 @@ const REQUEST: Duration = Duration::from_secs(20);
 /// times out first, even if a quarter of it has passed since the last heartbeat.
 const SESSION: Duration = Duration::from_secs(16);
 /// How often the client checks whether its session has expired.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LARGEST: usize = 2 << 20;
 
 pub(crate) struct Fixture {
@@ -168,7 +168,7 @@ impl Stage for KafkaStage {
     /// once a second.
     async fn lose(&self) -> Result<(), BoxError> {
         self.take_down().await?;
-        tokio::time::sleep(self.session + LOOK * 2).await;
+        tokio::time::sleep(self.session + POLL_INTERVAL * 2).await;
         self.bring_up().await
     }
 

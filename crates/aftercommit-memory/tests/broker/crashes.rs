@@ -62,7 +62,7 @@ async fn ack(delivery: Delivery) -> Option<Settled> {
     delivery.into_acker().ack().await.ok()
 }
 
-fn is_whole(server: &MemoryBroker, applied: &Applied) {
+fn assert_nothing_lost(server: &MemoryBroker, applied: &Applied) {
     let expected: BTreeSet<_> = ["0", "1", "3"].map(str::to_owned).into();
     assert_eq!(*applied.lock().unwrap(), expected);
     assert_eq!(server.depth("orders").unwrap().total(), 0);
@@ -82,14 +82,14 @@ async fn run_with(number: usize, fault: Fault) {
     }
     process.abandon();
     consume(&server.connect(), &server, &applied).await.unwrap();
-    is_whole(&server, &applied);
+    assert_nothing_lost(&server, &applied);
 }
 
 async fn trace() -> Vec<aftercommit_conformance::faults::Point> {
     let (server, applied, script) = (server().await, Applied::default(), Script::record());
     let broker = FaultyBroker::new(Arc::new(server.connect()), script.clone());
     consume(&broker, &server, &applied).await.unwrap();
-    is_whole(&server, &applied);
+    assert_nothing_lost(&server, &applied);
     script.trace()
 }
 
@@ -132,8 +132,8 @@ async fn lost_answers_leave_the_message() {
     server.lose_answers(1);
     let publisher = server.publisher().await.unwrap();
     let message = || Outgoing::new(Destination::new("").with_routing_key("orders"), Message::new("x"));
-    let answer = publisher.publish(message()).await;
-    assert!(matches!(answer, Err(PublishError::Unknown { .. })), "{answer:?}");
+    let result = publisher.publish(message()).await;
+    assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
     publisher.publish(message()).await.unwrap();
     assert_eq!(server.depth("orders").unwrap().ready, MESSAGES + 2);
 }

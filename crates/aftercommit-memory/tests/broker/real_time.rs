@@ -22,7 +22,7 @@ fn order() -> Outgoing {
     Outgoing::new(Destination::new("").with_routing_key("orders"), Message::new("book").with_id("evt-1"))
 }
 
-async fn comes_again_when_it_is_due(delay: Delay) {
+async fn assert_redelivered_when_due(delay: Delay) {
     let (broker, subscription, publisher) = broker(Settings { delay, ..Settings::default() }).await;
     publisher.publish(order()).await.unwrap();
     let mut source = broker.source(&subscription).await.unwrap();
@@ -37,12 +37,12 @@ async fn comes_again_when_it_is_due(delay: Delay) {
 
 #[tokio::test(start_paused = true)]
 async fn a_message_that_the_client_holds_comes_again_when_it_is_due() {
-    comes_again_when_it_is_due(Settings::default().delay).await;
+    assert_redelivered_when_due(Settings::default().delay).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_message_that_waits_in_the_queue_comes_again_when_it_is_due() {
-    comes_again_when_it_is_due(Delay::Native { longest: Duration::from_secs(600) }).await;
+    assert_redelivered_when_due(Delay::Native { longest: Duration::from_secs(600) }).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,7 +50,7 @@ async fn a_publish_without_an_answer_ends_at_its_deadline() {
     let (broker, _, publisher) = broker(Settings::default()).await;
     broker.stall();
     let start = Instant::now();
-    let answer = timeout(WAIT * 2, publisher.publish(order())).await.unwrap();
-    assert!(matches!(answer, Err(PublishError::Unknown { .. })), "{answer:?}");
+    let result = timeout(WAIT * 2, publisher.publish(order())).await.unwrap();
+    assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
     assert_eq!(start.elapsed().as_secs(), Settings::default().publish_deadline.as_secs());
 }

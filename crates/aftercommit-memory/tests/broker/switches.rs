@@ -21,16 +21,16 @@ fn trials(fixture: stage::Fixture) -> Vec<Trial> {
 }
 
 /// The failing tests, each with its reason.
-fn red(fixture: stage::Fixture) -> BTreeMap<String, String> {
-    let mut red = BTreeMap::new();
+fn failures(fixture: stage::Fixture) -> BTreeMap<String, String> {
+    let mut failures = BTreeMap::new();
     for trial in trials(fixture) {
         match stage::runtime().unwrap().block_on(trial.run()) {
             Outcome::Passed => {}
-            Outcome::Failed(reason) => drop(red.insert(trial.name().to_owned(), reason)),
+            Outcome::Failed(reason) => drop(failures.insert(trial.name().to_owned(), reason)),
             Outcome::Absent(absent) => panic!("memory lacks {}", absent.what),
         }
     }
-    red
+    failures
 }
 
 /// Parses the expected failures: `Switch` or `Switch: all but`, followed by indented test names.
@@ -60,8 +60,8 @@ fn run_all() -> BTreeMap<String, BTreeMap<String, String>> {
             scope.spawn(|| {
                 while let Some(broken) = Broken::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let fixture = stage::Fixture { broken: Some(*broken), ..stage::Fixture::default() };
-                    let red = red(fixture);
-                    found.lock().unwrap().insert(format!("{broken:?}"), red);
+                    let failures = failures(fixture);
+                    found.lock().unwrap().insert(format!("{broken:?}"), failures);
                 }
             });
         }
@@ -75,13 +75,13 @@ fn each_switch_turns_exactly_its_trials_red() {
     let table = table(&all);
     let found = run_all();
     let mut wrong = String::new();
-    for (switch, red) in &found {
-        let red: Names = red.keys().cloned().collect();
+    for (switch, failures) in &found {
+        let failures: Names = failures.keys().cloned().collect();
         let expected = table.get(switch).cloned().unwrap_or_default();
-        assert!(!red.is_empty() || !expected.is_empty(), "no test detects {switch}");
-        if red != expected {
-            let more: Vec<_> = red.difference(&expected).collect();
-            let less: Vec<_> = expected.difference(&red).collect();
+        assert!(!failures.is_empty() || !expected.is_empty(), "no test detects {switch}");
+        if failures != expected {
+            let more: Vec<_> = failures.difference(&expected).collect();
+            let less: Vec<_> = expected.difference(&failures).collect();
             wrong.push_str(&format!("{switch}:\n  failed, but not in the table: {more:?}\n"));
             wrong.push_str(&format!("  in the table, but passed: {less:?}\n"));
         }
@@ -89,7 +89,7 @@ fn each_switch_turns_exactly_its_trials_red() {
     let gone: Vec<_> = table.keys().filter(|switch| !found.contains_key(*switch)).collect();
     assert!(gone.is_empty(), "the table lists unknown switches: {gone:?}");
     assert!(wrong.is_empty(), "{wrong}");
-    let seen: Names = found.values().flat_map(|red| red.keys().cloned()).collect();
+    let seen: Names = found.values().flat_map(|failures| failures.keys().cloned()).collect();
     let never: Vec<_> = all.difference(&seen).collect();
     assert!(never.is_empty(), "no switch makes these tests fail: {never:?}");
 }
@@ -98,12 +98,12 @@ fn each_switch_turns_exactly_its_trials_red() {
 fn a_native_delay_passes_too() {
     let native = Delay::Native { longest: std::time::Duration::from_secs(3600) };
     let settings = Settings { delay: native, ..Settings::default() };
-    let red = red(stage::Fixture { settings, ..stage::Fixture::default() });
-    assert!(red.is_empty(), "{red:#?}");
+    let failures = failures(stage::Fixture { settings, ..stage::Fixture::default() });
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
 fn the_fault_decorators_change_nothing_by_themselves() {
-    let red = red(stage::Fixture { decorated: true, ..stage::Fixture::default() });
-    assert!(red.is_empty(), "{red:#?}");
+    let failures = failures(stage::Fixture { decorated: true, ..stage::Fixture::default() });
+    assert!(failures.is_empty(), "{failures:#?}");
 }

@@ -42,7 +42,7 @@ impl BrokerFixture for Fixture {
     async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         let broker = MemoryBroker::with_settings(self.settings);
         let server = match self.broken {
-            Some(promise) => broker.with_broken(promise),
+            Some(guarantee) => broker.with_broken(guarantee),
             None => broker,
         };
         Ok(Arc::new(MemoryStage { server, fixture: *self }))

@@ -4,7 +4,7 @@ use aftercommit_core::{Destination, Message, Outgoing, PublishError, Subscriptio
 use futures_util::future::join_all;
 use serde_json::json;
 
-use crate::shared::{PATIENCE, Topic, broker, config, operate, publisher, refused, send, send_again, unique};
+use crate::shared::{PATIENCE, Topic, broker, config, operate, publisher, refused, send, send_retry, unique};
 use crate::support::{ack, many};
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn a_routing_key_names_the_partition() {
     assert!(!later && reason.contains("order.created"), "{reason}");
     let name = topic.0.clone();
     operate(move |operator| operator.add_partitions(&name, 4)).await;
-    send_again(&*publisher, &to("3"), "x").await;
+    send_retry(&*publisher, &to("3"), "x").await;
     let plain = Topic::new("unrouted", None).await;
     send(&*publisher, plain.to().with_routing_key("0"), Message::new("x")).await.unwrap();
     assert!(refused(send(&*publisher, plain.to().with_routing_key("1"), Message::new("x")).await).0);
@@ -104,12 +104,12 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
     }
     let (to, name) = (topic.to(), topic.0.clone());
     topic.end().await;
-    let answer = send(&*publisher, to.clone(), Message::new("gone")).await;
-    let not_kept =
-        matches!(answer, Err(PublishError::Refused { later: true, .. } | PublishError::Unknown { .. }));
-    assert!(not_kept, "{answer:?}");
+    let result = send(&*publisher, to.clone(), Message::new("gone")).await;
+    let not_stored =
+        matches!(result, Err(PublishError::Refused { later: true, .. } | PublishError::Unknown { .. }));
+    assert!(not_stored, "{result:?}");
     let topic = Topic::named(name, None).await;
-    send_again(&*publisher, &to, "y").await;
+    send_retry(&*publisher, &to, "y").await;
     assert_eq!(topic.bodies().await, ["y"]);
     topic.end().await;
 }
@@ -205,7 +205,7 @@ async fn a_full_topic_refuses_for_now() {
     let name = topic.0.clone();
     operate(move |operator| operator.remove_from_topic(&name, "backlogQuota")).await;
     let before = topic.count().await;
-    let copies = send_again(&*publisher, &topic.to(), "there is room").await;
+    let copies = send_retry(&*publisher, &topic.to(), "there is room").await;
     let more = topic.count().await - before;
     assert!((1..=copies).contains(&more), "{more} more stored: refused messages must not be stored");
     topic.end().await;
@@ -218,12 +218,12 @@ async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
     operate(move |operator| operator.set_on_topic(&name, "maxMessageSize", &json!(2000))).await;
     let publisher = publisher().await;
     let bodies = (0..100).map(|number| vec![7; if number % 10 == 3 { 5000 } else { 900 }]);
-    let answers = join_all(bodies.map(|body| send(&*publisher, topic.to(), Message::new(body)))).await;
-    for (number, answer) in answers.into_iter().enumerate() {
-        match answer {
+    let results = join_all(bodies.map(|body| send(&*publisher, topic.to(), Message::new(body)))).await;
+    for (number, result) in results.into_iter().enumerate() {
+        match result {
             Ok(_) if number % 10 != 3 => {}
             Err(PublishError::TooLarge { .. }) if number % 10 == 3 => {}
-            answer => panic!("{number}: {answer:?}"),
+            result => panic!("{number}: {result:?}"),
         }
     }
     assert_eq!(topic.count().await, 90, "every other message should be stored once");
@@ -240,16 +240,16 @@ async fn a_limit_that_comes_later_refuses_one_message_and_harms_no_other() {
     // The publisher still has the old limit cached.
     let body = |number: u32| vec![7; if number == 20 { 5000 } else { 900 }];
     let sending = (0..50).map(|number| send(&*publisher, topic.to(), Message::new(body(number))));
-    for (number, answer) in join_all(sending).await.into_iter().enumerate() {
+    for (number, result) in join_all(sending).await.into_iter().enumerate() {
         if number == 20 {
-            let (later, reason) = refused(answer);
+            let (later, reason) = refused(result);
             assert!(later && reason.contains("maximum message size"), "{reason}");
         } else {
-            answer.unwrap();
+            result.unwrap();
         }
     }
-    let answer = send(&*publisher, topic.to(), Message::new(body(20))).await;
-    assert!(matches!(answer, Err(PublishError::TooLarge { .. })), "known limit: {answer:?}");
+    let result = send(&*publisher, topic.to(), Message::new(body(20))).await;
+    assert!(matches!(result, Err(PublishError::TooLarge { .. })), "known limit: {result:?}");
     assert_eq!(topic.count().await, 50);
     topic.end().await;
 }
@@ -261,14 +261,14 @@ async fn what_is_over_our_own_limit_is_not_sent_and_what_is_at_it_is_kept() {
     // 1 KiB is reserved for broker overhead, and 256 bytes per message for metadata.
     let largest = 5_242_880 - 1024 - 256;
     let body = |bytes: usize| Message::new(vec![7; bytes]);
-    let answer = send(&*publisher, topic.to(), body(largest + 1)).await;
-    let Err(PublishError::TooLarge { reason, .. }) = answer else { panic!("{answer:?}") };
+    let result = send(&*publisher, topic.to(), body(largest + 1)).await;
+    let Err(PublishError::TooLarge { reason, .. }) = result else { panic!("{result:?}") };
     assert!(reason.contains("5241857") && reason.contains("5241856"), "{reason}");
     send(&*publisher, topic.to(), body(largest)).await.unwrap();
     let mut crowded = body(1000);
     crowded.headers.append("diagnostics", "x".repeat(5_300_000));
-    let answer = send(&*publisher, topic.to(), crowded).await;
-    assert!(matches!(answer, Err(PublishError::TooLarge { .. })), "{answer:?}");
+    let result = send(&*publisher, topic.to(), crowded).await;
+    assert!(matches!(result, Err(PublishError::TooLarge { .. })), "{result:?}");
     let mut properties = body(1000);
     properties.headers.append("diagnostics", "x".repeat(5_000_000));
     send(&*publisher, topic.to(), properties).await.unwrap();
@@ -283,8 +283,8 @@ async fn a_thousand_at_once_are_kept_once_and_in_order() {
     let sending =
         (0..1000).map(|number: u32| send(&*publisher, topic.to(), Message::new(number.to_string())));
     let mut places: Vec<(u64, u64)> = Vec::new();
-    for answer in join_all(sending).await {
-        let position = answer.unwrap().position.unwrap();
+    for result in join_all(sending).await {
+        let position = result.unwrap().position.unwrap();
         let mut parts = position.split(':').map(|part| part.parse().unwrap_or_default());
         places.push((parts.next().unwrap(), parts.next().unwrap()));
     }
@@ -303,9 +303,9 @@ async fn an_unloaded_topic_keeps_one_copy_at_most_of_what_was_in_flight() {
         let name = topic.0.clone();
         let unloading = operate(move |operator| operator.unload(&name));
         let sending = (0..2000).map(|_| send(&*publisher, topic.to(), Message::new("x")));
-        let (answers, ()) = futures_util::future::join(join_all(sending), unloading).await;
-        for answer in answers {
-            match answer {
+        let (results, ()) = futures_util::future::join(join_all(sending), unloading).await;
+        for result in results {
+            match result {
                 Ok(_) => kept += 1,
                 Err(PublishError::Unknown { .. }) => open += 1,
                 Err(error) => panic!("{error:?}"),
@@ -314,7 +314,7 @@ async fn an_unloaded_topic_keeps_one_copy_at_most_of_what_was_in_flight() {
     }
     let count = topic.count().await;
     assert!((kept..=kept + open).contains(&count), "{kept} confirmed, {open} unknown, {count} stored");
-    send_again(&*publisher, &topic.to(), "y").await;
+    send_retry(&*publisher, &topic.to(), "y").await;
     topic.end().await;
 }
 

@@ -112,7 +112,7 @@ pub(crate) fn retry(subscription: &Subscription) -> String {
 }
 
 /// Deletes what was declared.
-pub(crate) async fn forget(subscription: &Subscription) {
+pub(crate) async fn clean_up(subscription: &Subscription) {
     for topic in [subscription.source.clone(), retry(subscription), dead(subscription)] {
         operate(move |operator| operator.delete_topic(&topic)).await;
     }
@@ -126,15 +126,15 @@ pub(crate) async fn send(
     tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
 }
 
-pub(crate) fn refused(answer: Result<Receipt, PublishError>) -> (bool, String) {
-    match answer {
+pub(crate) fn refused(result: Result<Receipt, PublishError>) -> (bool, String) {
+    match result {
         Err(PublishError::Refused { later, reason, .. }) => (later, reason),
-        answer => panic!("{answer:?}"),
+        result => panic!("{result:?}"),
     }
 }
 
 /// Publishes until the message is accepted, allowing only transient failures. Returns the maximum number of copies.
-pub(crate) async fn send_again(publisher: &dyn Publisher, to: &Destination, body: &'static str) -> u64 {
+pub(crate) async fn send_retry(publisher: &dyn Publisher, to: &Destination, body: &'static str) -> u64 {
     let again = async {
         let mut copies = 1;
         while let Err(error) = send(publisher, to.clone(), Message::new(body)).await {

@@ -18,9 +18,9 @@ use aftercommit_core::{Redelivery, SettleError, Settled};
 use aftercommit_pulsar::SubscriptionType;
 use xtask::services::pulsar::Start;
 
-use crate::support::{KINDS, SUBSCRIPTION, Topic, ack, ack_all, all_within, in_time, many, number, numbers};
+use crate::support::{KINDS, SUBSCRIPTION, Topic, ack, ack_all, all_within, many, number, numbers, timed};
 
-const SILENCE: Duration = Duration::from_millis(700);
+const QUIET: Duration = Duration::from_millis(700);
 
 #[tokio::test]
 async fn what_is_acked_does_not_come_again() {
@@ -28,16 +28,16 @@ async fn what_is_acked_does_not_come_again() {
         let topic = Topic::new("acked", None).await;
         topic.publish(0..20).await;
         let config = topic.config().with_subscription_type(kind);
-        let mut source = topic.source_by(config.clone(), 50).await;
+        let mut source = topic.source_with(config.clone(), 50).await;
         assert!(source.health().is_up());
-        for answer in ack_all(many(&mut source, 20).await).await {
-            assert_eq!(answer.unwrap(), Settled::Confirmed);
+        for result in ack_all(many(&mut source, 20).await).await {
+            assert_eq!(result.unwrap(), Settled::Confirmed);
         }
         // This flushes nothing, so the confirmed acknowledgements must already have been applied.
         drop(source);
         topic.until_entries(0).await;
-        let mut source = topic.source_by(config, 50).await;
-        assert!(all_within(&mut source, SILENCE).await.is_empty());
+        let mut source = topic.source_with(config, 50).await;
+        assert!(all_within(&mut source, QUIET).await.is_empty());
     }
 }
 
@@ -52,7 +52,7 @@ async fn a_subscription_created_at_latest_loses_nothing_across_restarts() {
     topic.publish(0..15).await;
     topic.operate(|operator, name| operator.unload(name)).await;
     topic.publish(15..30).await;
-    let mut source = topic.opened_by(topic.config(), 50).await;
+    let mut source = topic.source_with_retries(topic.config(), 50).await;
     assert_eq!(numbers(&many(&mut source, 30).await), (0..30).collect());
 }
 
@@ -73,7 +73,7 @@ async fn settling_touches_no_neighbour() {
     }
     let mut source = topic.source(10).await;
     assert_eq!(numbers(&many(&mut source, 2).await), BTreeSet::from([1, 3]));
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
 }
 
 #[tokio::test]
@@ -85,8 +85,8 @@ async fn a_batch_is_settled_with_its_last_member() {
     let mut deliveries = many(&mut source, 20).await;
     deliveries.sort_by_key(number);
     let last = deliveries.remove(9);
-    for answer in ack_all(deliveries.drain(..9).collect()).await {
-        assert_eq!(answer.unwrap(), Settled::Staged);
+    for result in ack_all(deliveries.drain(..9).collect()).await {
+        assert_eq!(result.unwrap(), Settled::Staged);
     }
     assert_eq!(topic.entries().await, 2);
     assert_eq!(ack(last).await.unwrap(), Settled::Confirmed);
@@ -94,7 +94,7 @@ async fn a_batch_is_settled_with_its_last_member() {
     source.close().await.unwrap();
     let mut source = topic.source(50).await;
     assert_eq!(numbers(&many(&mut source, 10).await), (10..20).collect());
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
 }
 
 #[tokio::test]
@@ -103,19 +103,19 @@ async fn no_more_than_the_prefetch_is_out_over_all_partitions() {
     topic.publish(0..300).await;
     let mut source = topic.source(7).await;
     let mut out = many(&mut source, 7).await;
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
     ack(out.remove(0)).await.unwrap();
     out.remove(0).give_back(Redelivery::After(Duration::from_secs(300))).await.unwrap();
     out.extend(many(&mut source, 1).await);
-    assert!(all_within(&mut source, SILENCE).await.is_empty(), "held messages use the prefetch");
+    assert!(all_within(&mut source, QUIET).await.is_empty(), "held messages use the prefetch");
     out.remove(0).give_back(Redelivery::Now).await.unwrap();
     out.extend(many(&mut source, 1).await);
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
     for _ in 0..2 {
         ack(out.remove(0)).await.unwrap();
     }
     out.extend(many(&mut source, 2).await);
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
 }
 
 /// Settles one message at a time, waiting for each confirmation.
@@ -125,20 +125,20 @@ async fn a_backlog_is_read_to_its_end_in_single_steps() {
         let topic = backlog("steps", 2000, batch).await;
         let mut source = topic.source(10).await;
         let mut seen = BTreeSet::new();
-        let mut most = 0;
+        let mut upper_bound = 0;
         while seen.len() < 2000 {
             let mut delivery = many(&mut source, 1).await;
             assert!(seen.insert(number(&delivery[0])), "duplicate delivery");
             ack(delivery.remove(0)).await.unwrap();
             if batch.is_none() && seen.len() % 100 == 0 {
                 let unacked = topic.operate(|operator, name| operator.backlog(name, "tester")).await.unacked;
-                most = most.max(unacked);
+                upper_bound = upper_bound.max(unacked);
             }
         }
         source.close().await.unwrap();
         topic.until_entries(0).await;
         // The number depends on the broker's latency, not on the backlog, which starts at 1900.
-        assert!(most <= 1000, "{most} messages were in memory with a prefetch of 10");
+        assert!(upper_bound <= 1000, "{upper_bound} messages were in memory with a prefetch of 10");
     }
 }
 
@@ -150,10 +150,10 @@ async fn a_backlog_is_read_to_its_end_whatever_the_prefetch() {
             let mut source = topic.source(prefetch).await;
             let (began, mut seen) = (Instant::now(), BTreeSet::new());
             while seen.len() < 5000 {
-                let some = in_time(source.recv(prefetch.into())).await.unwrap().into_vec();
+                let some = timed(source.recv(prefetch.into())).await.unwrap().into_vec();
                 seen.extend(numbers(&some));
-                for answer in ack_all(some).await {
-                    answer.unwrap();
+                for result in ack_all(some).await {
+                    result.unwrap();
                 }
             }
             println!("batches of {batch:?}, prefetch {prefetch}: {:?}", began.elapsed());
@@ -177,7 +177,7 @@ async fn what_is_given_back_comes_when_it_is_due() {
     let topic = Topic::new("held", None).await;
     topic.publish(0..2).await;
     let config = topic.config().with_longest_hold(Duration::from_secs(5)).unwrap();
-    let mut source = topic.source_by(config, 10).await;
+    let mut source = topic.source_with(config, 10).await;
     let mut out = many(&mut source, 2).await;
     let began = Instant::now();
     let first = number(&out[0]);
@@ -197,7 +197,7 @@ async fn what_a_closed_source_had_goes_to_another_at_once() {
     let mut first = topic.source(50).await;
     let out = many(&mut first, 50).await;
     let mut second = topic.source(50).await;
-    assert!(all_within(&mut second, SILENCE).await.is_empty());
+    assert!(all_within(&mut second, QUIET).await.is_empty());
     let began = Instant::now();
     first.close().await.unwrap();
     assert_eq!(numbers(&many(&mut second, 50).await), numbers(&out));
@@ -211,7 +211,7 @@ async fn a_second_member_of_an_exclusive_subscription_is_refused() {
 
     let topic = Topic::new("exclusive", None).await;
     let config = topic.config().with_subscription_type(SubscriptionType::Exclusive);
-    let _first = topic.source_by(config.clone(), 10).await;
+    let _first = topic.source_with(config.clone(), 10).await;
     let broker = aftercommit_pulsar::Pulsar::connect(config).await.unwrap();
     let error = broker.source(&topic.subscription(10)).await.err().expect("should fail");
     assert!(matches!(error, BrokerError::Topology { .. }), "{error:?}");

@@ -66,15 +66,15 @@ impl Topic {
     }
 
     pub(crate) async fn source(&self, prefetch: u16) -> Box<dyn Source> {
-        self.source_by(self.config(), prefetch).await
+        self.source_with(self.config(), prefetch).await
     }
 
-    pub(crate) async fn source_by(&self, config: Config, prefetch: u16) -> Box<dyn Source> {
+    pub(crate) async fn source_with(&self, config: Config, prefetch: u16) -> Box<dyn Source> {
         Pulsar::connect(config).await.unwrap().source(&self.subscription(prefetch)).await.unwrap()
     }
 
     /// Retries until the broker admits the consumer within the configured timeouts.
-    pub(crate) async fn opened_by(&self, config: Config, prefetch: u16) -> Box<dyn Source> {
+    pub(crate) async fn source_with_retries(&self, config: Config, prefetch: u16) -> Box<dyn Source> {
         let subscription = self.subscription(prefetch);
         let opening = async {
             loop {
@@ -86,22 +86,22 @@ impl Topic {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        in_time(opening).await
+        timed(opening).await
     }
 
     /// Publishes these numbers, each a message of its own.
     pub(crate) async fn publish(&self, numbers: std::ops::Range<usize>) {
-        self.publish_by(numbers, ProducerOptions::default()).await;
+        self.publish_with(numbers, ProducerOptions::default()).await;
     }
 
     /// Publishes these numbers in batches of the given size.
     pub(crate) async fn publish_batches(&self, numbers: std::ops::Range<usize>, size: u32) {
         let compression = Some(Compression::Lz4(CompressionLz4::default()));
         let options = ProducerOptions { batch_size: Some(size), compression, ..ProducerOptions::default() };
-        self.publish_by(numbers, options).await;
+        self.publish_with(numbers, options).await;
     }
 
-    async fn publish_by(&self, numbers: std::ops::Range<usize>, options: ProducerOptions) {
+    async fn publish_with(&self, numbers: std::ops::Range<usize>, options: ProducerOptions) {
         let client = pulsar::Pulsar::builder(self.server.url().split('?').next().unwrap(), TokioExecutor);
         let client = client.build().await.unwrap();
         let batches = options.batch_size.is_some();
@@ -149,20 +149,20 @@ client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if 
     let script = format!("{CONNECT}\n{script}\nclient.close()");
     let mut command = tokio::process::Command::from(python);
     command.args(["-B", "-c", &script, url.split('?').next().unwrap(), token, topic]).kill_on_drop(true);
-    assert!(in_time(command.status()).await.unwrap().success(), "the Python client failed");
+    assert!(timed(command.status()).await.unwrap().success(), "the Python client failed");
 }
 
 /// Fails the test unless the condition becomes true.
 pub(crate) async fn until(what: &str, is: impl AsyncFn() -> bool) {
-    let looking = async {
+    let polling = async {
         while !is().await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
+    tokio::time::timeout(PATIENCE, polling).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
-pub(crate) async fn in_time<F: Future>(future: F) -> F::Output {
+pub(crate) async fn timed<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(PATIENCE, future).await.expect("timed out")
 }
 
@@ -170,7 +170,7 @@ pub(crate) async fn in_time<F: Future>(future: F) -> F::Output {
 pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut all = Vec::new();
     while all.len() < count {
-        all.extend(in_time(source.recv(count - all.len())).await.unwrap());
+        all.extend(timed(source.recv(count - all.len())).await.unwrap());
     }
     all
 }
@@ -195,7 +195,7 @@ pub(crate) fn numbers(deliveries: &[Delivery]) -> BTreeSet<usize> {
 
 #[expect(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    in_time(delivery.into_acker().ack()).await
+    timed(delivery.into_acker().ack()).await
 }
 
 /// Settles concurrently, as the inbox consumer does for a batch.

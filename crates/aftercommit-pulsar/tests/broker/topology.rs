@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use xtask::services::pulsar::Start;
 
 use crate::shared::{
-    Topic, broker, client, config, dead, forget, operate, retry, send, subscription, unique,
+    Topic, broker, clean_up, client, config, dead, operate, retry, send, subscription, unique,
 };
 
 #[tokio::test]
@@ -31,7 +31,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
     })
     .await;
     assert_eq!(seen, ((4, 0, 0), 1, 1), "messages should be retained for a later consumer");
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -68,20 +68,20 @@ async fn several_may_declare_at_once() {
         declared.unwrap();
     }
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
 async fn another_number_of_partitions_is_an_error_only_where_one_is_configured() {
-    for there in [None, Some(2)] {
-        let topic = Topic::new("counted", there).await;
+    for existing in [None, Some(2)] {
+        let topic = Topic::new("counted", existing).await;
         let subscription = Subscription::new("tester", &topic.0).unwrap();
         let error =
             broker(config().with_partitions(3).unwrap()).await.declare(&subscription).await.unwrap_err();
         let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
         assert!(place.contains(&topic.0) && reason.contains('3'), "{error}");
         broker(config()).await.declare(&subscription).await.unwrap();
-        forget(&subscription).await;
+        clean_up(&subscription).await;
     }
 }
 
@@ -118,7 +118,7 @@ async fn missing_parts_are_refused_and_named_and_not_made() {
     for _ in 0..2 {
         assert_eq!(places().await, topics.each_ref().map(|topic| without(topic)));
     }
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn a_missing_topic_or_subscription_is_not_opened() {
     topic.end().await;
 }
 
-async fn found(broker: &dyn aftercommit_core::Broker, subscription: &Subscription) -> Finding {
+async fn only_finding(broker: &dyn aftercommit_core::Broker, subscription: &Subscription) -> Finding {
     let findings = broker.check(subscription).await.unwrap();
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     finding.clone()
@@ -156,7 +156,7 @@ async fn settings_that_lose_messages_are_found() {
     let eviction = json!({"limitSize": 1_000_000, "policy": "consumer_backlog_eviction"});
     let caught_up = json!({"inactiveTopicDeleteMode": "delete_when_subscriptions_caught_up",
                            "maxInactiveDurationSeconds": 1000, "deleteWhileInactive": true});
-    let delayed = |active: bool, most: u32| json!({"tickTime": 1000, "active": active, "maxDeliveryDelayInMillis": most});
+    let delayed = |active: bool, upper_bound: u32| json!({"tickTime": 1000, "active": active, "maxDeliveryDelayInMillis": upper_bound});
     let cases: [(&String, &str, Value, Severity, &str); 13] = [
         (source, "messageTTL", json!(3600), Severity::Warn, "expire after 1 h"),
         (source, "backlogQuota", eviction.clone(), Severity::Refuse, "consumer_backlog_eviction"),
@@ -181,14 +181,14 @@ async fn settings_that_lose_messages_are_found() {
     for (topic, policy, value, severity, what) in cases {
         let name = topic.clone();
         operate(move |operator| operator.set_on_topic(&name, policy, &value)).await;
-        let finding = found(&*broker, &subscription).await;
+        let finding = only_finding(&*broker, &subscription).await;
         assert_eq!(finding.severity, severity, "{finding}");
         assert!(finding.place.ends_with(topic.as_str()) && finding.what.contains(what), "{finding}");
         let name = topic.clone();
         operate(move |operator| operator.remove_from_topic(&name, policy)).await;
         assert_eq!(broker.check(&subscription).await.unwrap(), [], "after {policy}");
     }
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -199,9 +199,9 @@ async fn a_type_that_is_not_enabled_is_found() {
     let name = subscription.source.clone();
     let types = json!(["Failover"]);
     operate(move |operator| operator.set_on_topic(&name, "subscriptionTypesEnabled", &types)).await;
-    let finding = found(&*broker, &subscription).await;
+    let finding = only_finding(&*broker, &subscription).await;
     assert!(finding.severity == Severity::Refuse && finding.what.contains("not enabled"), "{finding}");
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]
@@ -234,12 +234,12 @@ async fn members_of_another_type_are_found() {
     let member = client.consumer().with_topic(&subscription.source).with_subscription("tester");
     let member = member.with_subscription_type(pulsar::SubType::Failover);
     let member: pulsar::Consumer<Vec<u8>, _> = member.build().await.unwrap();
-    let finding = found(&*own, &subscription).await;
+    let finding = only_finding(&*own, &subscription).await;
     assert!(finding.severity == Severity::Refuse && finding.what.contains("Failover"), "{finding}");
     let same = broker(config().with_subscription_type(SubscriptionType::Failover)).await;
     assert_eq!(same.check(&subscription).await.unwrap(), []);
     drop(member);
-    forget(&subscription).await;
+    clean_up(&subscription).await;
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const LISTENERS: usize = 24;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The default timeout for broker requests.
-const ANSWERED: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bookie must accept whatever the broker accepts, or the broker retries a message of the maximum size forever. An
 /// unresponsive consumer is detected within ten seconds instead of sixty, which would outlast a test.
@@ -92,10 +92,10 @@ impl Server {
 /// Longer timeouts. With the defaults, a busy machine would cause unknown publishes, reconnects and redeliveries.
 pub(crate) fn with_time(config: Config) -> Config {
     config
-        .with_connect_timeout(ANSWERED)
-        .and_then(|config| config.with_request_timeout(ANSWERED))
-        .and_then(|config| config.with_publish_deadline(ANSWERED))
-        .and_then(|config| config.with_close_within(ANSWERED))
+        .with_connect_timeout(REQUEST_TIMEOUT)
+        .and_then(|config| config.with_request_timeout(REQUEST_TIMEOUT))
+        .and_then(|config| config.with_publish_deadline(REQUEST_TIMEOUT))
+        .and_then(|config| config.with_close_within(REQUEST_TIMEOUT))
         .expect("the timeouts should be valid")
 }
 
@@ -114,7 +114,7 @@ fn warm(node: &Node) -> Result<(), BoxError> {
     if let Some(token) = node.token("operator") {
         config = config.with_token(&token);
     }
-    let there_and_back = async {
+    let round_trip = async {
         let broker = connect(config).await?;
         let subscription = Subscription::new("warm", "warm")?;
         broker.declare(&subscription).await?;
@@ -124,7 +124,7 @@ fn warm(node: &Node) -> Result<(), BoxError> {
         Ok::<_, BoxError>(())
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, there_and_back).await? })
+    runtime.block_on(async { tokio::time::timeout(PATIENCE, round_trip).await? })
 }
 
 /// A node's listener and its REST API, each behind a proxy.

@@ -125,7 +125,7 @@ impl PulsarStage {
 }
 
 /// Whether Pulsar's event time cannot represent it exactly.
-fn is_finer(at: &OffsetDateTime) -> bool {
+fn needs_header(at: &OffsetDateTime) -> bool {
     !at.nanosecond().is_multiple_of(1_000_000) || !at.offset().is_utc()
 }
 
@@ -201,7 +201,7 @@ impl Stage for PulsarStage {
             ("aggregateId", &sent.aggregate_id),
             ("traceId", &sent.trace_id),
             ("correlationId", &sent.correlation_id),
-            ("occurredAt", &sent.occurred_at.filter(is_finer).map(|at| at.format(&Rfc3339).unwrap())),
+            ("occurredAt", &sent.occurred_at.filter(needs_header).map(|at| at.format(&Rfc3339).unwrap())),
             (
                 "content-type",
                 &sent.native.get("content_type").and_then(HeaderValue::as_str).map(str::to_owned),
@@ -260,7 +260,7 @@ impl Stage for PulsarStage {
         self.bring_up().await?;
         let names: HashSet<_> = before.iter().map(|(name, _)| name).collect();
         let mut now = HashSet::new();
-        let looking = async {
+        let polling = async {
             let mut pacer = Pacer::start();
             loop {
                 now = self.members().await?;
@@ -271,8 +271,8 @@ impl Stage for PulsarStage {
                 pacer.pause().await;
             }
         };
-        let looked = tokio::time::timeout(self.patience(), looking).await;
-        looked.map_err(|_| format!("not all consumers resubscribed: {before:?}, {now:?}"))?
+        let polled = tokio::time::timeout(self.patience(), polling).await;
+        polled.map_err(|_| format!("not all consumers resubscribed: {before:?}, {now:?}"))?
     }
 
     async fn take_down(&self) -> Result<(), BoxError> {

@@ -6,7 +6,7 @@ use aftercommit_core::{
 use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, ack, broker, many, nothing, one, plain_config, send, text, unique};
+use crate::support::{Queue, ack, assert_no_delivery, broker, many, one, plain_config, send, text, unique};
 
 fn texts(deliveries: &[Delivery]) -> Vec<String> {
     deliveries.iter().map(text).collect()
@@ -69,7 +69,7 @@ async fn a_crash_loop_loses_nothing_and_keeps_the_order_of_the_backlog() {
         assert_eq!(text(&delivery), expected);
         ack(delivery).await.unwrap();
     }
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn restarts_keep_the_order_and_the_origin_while_messages_arrive() {
     };
     let ((), handled) = tokio::join!(publishing, consuming);
     assert_eq!(handled, numbers(300));
-    nothing(&mut queue.source().await).await;
+    assert_no_delivery(&mut queue.source().await).await;
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn two_consumers_receive_each_republished_message_once() {
     }
     handled.sort_unstable();
     assert_eq!(handled, (0..100).collect::<Vec<_>>());
-    tokio::join!(nothing(&mut first), nothing(&mut second));
+    tokio::join!(assert_no_delivery(&mut first), assert_no_delivery(&mut second));
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn reading_dead_letters_destroys_none_and_keeps_their_order() {
             assert_eq!(text(&delivery), expected);
             ack(delivery).await.unwrap();
         }
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
     }
 }
 

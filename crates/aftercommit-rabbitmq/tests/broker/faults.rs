@@ -16,7 +16,7 @@ use aftercommit_rabbitmq::Config;
 use tokio::time::{Instant, sleep};
 use url::Url;
 
-use crate::support::{PATIENCE, Queue, broker, patient};
+use crate::support::{PATIENCE, Queue, broker, long_timeouts};
 
 /// A queue on the shared server, reached through a proxy.
 struct Proxied {
@@ -36,7 +36,7 @@ impl Proxied {
         let upstream = format!("{}:{}", url.host_str().unwrap(), url.port().unwrap_or(5672));
         let proxy = Proxy::start(upstream.parse::<SocketAddr>().expect("not an IP address")).unwrap();
         url.set_port(Some(proxy.addr().port())).unwrap();
-        let broker = broker(configure(patient(Config::new(url.as_str()).unwrap()))).await;
+        let broker = broker(configure(long_timeouts(Config::new(url.as_str()).unwrap()))).await;
         Self { proxy: Arc::new(proxy), direct, broker }
     }
 
@@ -46,9 +46,9 @@ impl Proxied {
 }
 
 /// Waits for a condition, with a timeout.
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
-    while !holds() {
+    while !condition() {
         assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(5)).await;
     }

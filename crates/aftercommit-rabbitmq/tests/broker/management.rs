@@ -28,7 +28,7 @@ pub(crate) fn delete_queue(name: &str) {
 }
 
 /// Deletes resources at the end of a test, ignoring errors.
-pub(crate) fn forget(paths: Vec<String>) {
+pub(crate) fn delete_all(paths: Vec<String>) {
     // The client blocks, so it must not run on a thread of the runtime.
     let cleanup = std::thread::spawn(move || {
         for path in paths {

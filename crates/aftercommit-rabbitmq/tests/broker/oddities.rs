@@ -4,7 +4,7 @@ use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
 use futures_util::StreamExt;
 
 use crate::raw::{RawMessage, RawPublisher, entry, long, short};
-use crate::support::{Queue, ack, nothing, one, text};
+use crate::support::{Queue, ack, assert_no_delivery, one, text};
 
 fn nested(depth: usize) -> Vec<u8> {
     let mut value = entry(b"leaf", b'I', &7_u32.to_be_bytes());
@@ -14,7 +14,7 @@ fn nested(depth: usize) -> Vec<u8> {
     value
 }
 
-fn odd_ones(queue: &str) -> Vec<RawMessage> {
+fn unusual_messages(queue: &str) -> Vec<RawMessage> {
     let to = || RawMessage { routing_key: queue.into(), ..RawMessage::default() };
     vec![
         RawMessage { message_id: Some(b"\xff\xfe-1".to_vec()), ..to() },
@@ -40,7 +40,7 @@ fn odd_ones(queue: &str) -> Vec<RawMessage> {
 async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
     for queue in [Queue::new("odd").await, Queue::classic("odd").await] {
         let mut source = queue.source().await;
-        let odd = odd_ones(&queue.subscription.source);
+        let odd = unusual_messages(&queue.subscription.source);
         let count = odd.len();
         let name = queue.subscription.source.clone();
         tokio::task::spawn_blocking(move || {
@@ -75,7 +75,7 @@ async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
         for delivery in deliveries {
             ack(delivery).await.unwrap();
         }
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
     }
 }
 

@@ -9,7 +9,7 @@ use aftercommit_rabbitmq::Config;
 use futures_util::future::join_all;
 
 use crate::raw::{long, short};
-use crate::support::{PATIENCE, patient, send};
+use crate::support::{PATIENCE, long_timeouts, send};
 
 const COUNT: u64 = 40;
 const NOWHERE: &str = "nowhere";
@@ -66,7 +66,7 @@ impl Peer {
         peer
     }
 
-    fn say_farewell(&mut self) {
+    fn handle_close(&mut self) {
         while let Some((_, payload)) = self.read() {
             match payload[..4] {
                 [0, 20, 0, 40] => self.method(1, 20, 41, &[]),
@@ -92,7 +92,7 @@ impl Peer {
         all
     }
 
-    fn give_back(&mut self, published: &Published) {
+    fn basic_return(&mut self, published: &Published) {
         let arguments =
             [&312_u16.to_be_bytes()[..], &short(b"NO_ROUTE"), &short(b""), &short(NOWHERE.as_bytes())];
         self.method(1, 60, 50, &arguments.concat());
@@ -110,17 +110,17 @@ type Script = fn(&mut Peer, Vec<Published>);
 /// Each return precedes its own confirm, which is the only order that the broker guarantees.
 const SCRIPTS: [(&str, Script); 4] = [
     ("one confirm for all", |peer, all| {
-        all.iter().filter(|published| published.returned).for_each(|published| peer.give_back(published));
+        all.iter().filter(|published| published.returned).for_each(|published| peer.basic_return(published));
         peer.ack(COUNT, true);
     }),
     ("confirms backwards", |peer, all| {
-        all.iter().filter(|published| published.returned).for_each(|published| peer.give_back(published));
+        all.iter().filter(|published| published.returned).for_each(|published| peer.basic_return(published));
         all.iter().rev().for_each(|published| peer.ack(published.tag, false));
     }),
     ("the good ones between a return and its confirm", |peer, all| {
         let (returned, good): (Vec<_>, Vec<_>) = all.into_iter().partition(|published| published.returned);
         for pair in returned.iter().zip(&good) {
-            peer.give_back(pair.0);
+            peer.basic_return(pair.0);
             peer.ack(pair.1.tag, false);
             peer.ack(pair.0.tag, false);
         }
@@ -128,7 +128,7 @@ const SCRIPTS: [(&str, Script); 4] = [
     }),
     ("confirmed in halves", |peer, all| {
         for half in all.chunks(usize::try_from(COUNT / 2).unwrap()) {
-            half.iter().rev().filter(|published| published.returned).for_each(|one| peer.give_back(one));
+            half.iter().rev().filter(|published| published.returned).for_each(|one| peer.basic_return(one));
             peer.ack(half.last().unwrap().tag, true);
         }
     }),
@@ -152,9 +152,9 @@ async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_conf
             let mut peer = accept();
             let all = peer.published();
             script(&mut peer, all);
-            peer.say_farewell();
+            peer.handle_close();
         });
-        let broker = aftercommit_rabbitmq::connect(patient(Config::new(&url).unwrap())).await.unwrap();
+        let broker = aftercommit_rabbitmq::connect(long_timeouts(Config::new(&url).unwrap())).await.unwrap();
         let publisher = broker.publisher().await.unwrap();
         let publishes = (0..COUNT).map(|n| {
             let bad = n % 3 == 1;
@@ -162,8 +162,8 @@ async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_conf
             let publisher = &publisher;
             async move { (n, bad, send(&**publisher, to, Message::new("alike")).await) }
         });
-        for (n, bad, answer) in join_all(publishes).await {
-            match answer {
+        for (n, bad, result) in join_all(publishes).await {
+            match result {
                 Ok(_) => assert!(!bad, "{name}: {n} was returned but reported as sent"),
                 Err(PublishError::Unroutable { .. }) => {
                     assert!(bad, "{name}: {n} was routed but reported as unroutable")

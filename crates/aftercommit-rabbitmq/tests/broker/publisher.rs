@@ -4,7 +4,7 @@ use aftercommit_core::{Destination, Message, PublishError, Subscription};
 use futures_util::future::join_all;
 
 use crate::management;
-use crate::support::{Queue, ack, config, nothing, one, send, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, one, send, text};
 
 #[tokio::test]
 async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
@@ -21,8 +21,8 @@ async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
             let publisher = &publisher;
             async move { (n, good, send(&**publisher, to, Message::new(format!("{round}/{n}"))).await) }
         });
-        for (n, good, answer) in join_all(publishes).await {
-            match answer {
+        for (n, good, result) in join_all(publishes).await {
+            match result {
                 Ok(_) => assert!(good, "{n} should be unroutable"),
                 Err(PublishError::Unroutable { .. }) => assert!(!good, "{n} should be confirmed"),
                 Err(error) => panic!("{n}: {error}"),
@@ -36,7 +36,7 @@ async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
         bodies.insert(text(&delivery));
         ack(delivery).await.unwrap();
     }
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
 }
 
 #[tokio::test]
@@ -44,8 +44,8 @@ async fn a_publish_to_a_missing_exchange_harms_no_later_one() {
     let queue = Queue::new("missing").await;
     let publisher = queue.broker.publisher().await.unwrap();
     for _ in 0..3 {
-        let answer = send(&*publisher, Destination::new("test.no.exchange"), Message::new("x")).await;
-        match answer.unwrap_err() {
+        let result = send(&*publisher, Destination::new("test.no.exchange"), Message::new("x")).await;
+        match result.unwrap_err() {
             PublishError::Refused { later: true, reason, .. } => {
                 assert!(reason.contains("test.no.exchange"), "{reason}")
             }
@@ -68,14 +68,14 @@ async fn a_missing_exchange_among_many_harms_none_of_them() {
         let publisher = &publisher;
         async move { (n, send(&**publisher, to, Message::new("x")).await) }
     });
-    for (n, answer) in join_all(publishes).await {
-        let right = match (&answer, n % 3) {
+    for (n, result) in join_all(publishes).await {
+        let right = match (&result, n % 3) {
             (Err(PublishError::Refused { later: true, .. }), 0)
             | (Err(PublishError::Unroutable { .. }), 1) => true,
             (Ok(_), rest) => rest == 2,
             _ => false,
         };
-        assert!(right, "{n}: {answer:?}");
+        assert!(right, "{n}: {result:?}");
     }
 }
 
@@ -85,24 +85,24 @@ async fn an_exchange_deleted_later_leaves_the_open_ones_unknown_and_is_refused_n
     let exchange = crate::support::unique("deleted.exchange");
     management::put(&format!("exchanges/%2f/{exchange}"), &serde_json::json!({ "type": "fanout" }));
     let publisher = queue.broker.publisher().await.unwrap();
-    let answer = send(&*publisher, Destination::new(&exchange), Message::new("x")).await;
-    assert!(matches!(answer, Err(PublishError::Unroutable { .. })), "{answer:?}");
+    let result = send(&*publisher, Destination::new(&exchange), Message::new("x")).await;
+    assert!(matches!(result, Err(PublishError::Unroutable { .. })), "{result:?}");
     management::delete(&format!("exchanges/%2f/{exchange}"));
     let to = |n: u32| if n == 10 { Destination::new(&exchange) } else { queue.destination() };
-    let answers = join_all((0..20).map(|n| send(&*publisher, to(n), Message::new(n.to_string())))).await;
+    let results = join_all((0..20).map(|n| send(&*publisher, to(n), Message::new(n.to_string())))).await;
     let mut kept = 0;
-    for (n, answer) in (0..).zip(answers) {
-        match answer {
+    for (n, result) in (0..).zip(results) {
+        match result {
             Ok(_) if n != 10 => kept += 1,
             Err(PublishError::Unknown { .. }) => {}
             // It was alone in flight if the others had already been confirmed.
             Err(PublishError::Refused { later: true, .. }) if n == 10 => {}
-            answer => panic!("{n}: {answer:?}"),
+            result => panic!("{n}: {result:?}"),
         }
     }
     // Sent one at a time, the publish that closes the channel is refused and the others succeed.
-    let answer = send(&*publisher, Destination::new(&exchange), Message::new("x")).await;
-    assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{answer:?}");
+    let result = send(&*publisher, Destination::new(&exchange), Message::new("x")).await;
+    assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{result:?}");
     send(&*publisher, queue.destination(), Message::new("last")).await.unwrap();
     let mut source = queue.source().await;
     let mut bodies = Vec::new();
@@ -134,24 +134,24 @@ async fn h17_a_full_queue_rejects_and_exactly_the_accepted_are_there() {
         });
         let mut accepted = HashSet::new();
         let mut rejected = 0;
-        for (n, answer) in join_all(publishes).await {
-            match answer {
+        for (n, result) in join_all(publishes).await {
+            match result {
                 Ok(_) if n % 5 != 0 => drop(accepted.insert(n.to_string())),
                 Err(PublishError::Refused { later: true, .. }) if n % 5 != 0 => rejected += 1,
                 Err(PublishError::Unroutable { .. }) if n % 5 == 0 => {}
-                answer => panic!("{kind} {n}: {answer:?}"),
+                result => panic!("{kind} {n}: {result:?}"),
             }
         }
         assert!(rejected > 0, "{kind}: the queue was never full");
         let mut source = queue.source().await;
-        let mut there = HashSet::new();
-        while there.len() < accepted.len() {
+        let mut stored = HashSet::new();
+        while stored.len() < accepted.len() {
             let delivery = one(&mut source).await;
-            assert!(there.insert(text(&delivery)), "{kind}: duplicate delivery");
+            assert!(stored.insert(text(&delivery)), "{kind}: duplicate delivery");
             ack(delivery).await.unwrap();
         }
-        assert_eq!(there, accepted, "{kind}");
-        nothing(&mut source).await;
+        assert_eq!(stored, accepted, "{kind}");
+        assert_no_delivery(&mut source).await;
     }
 }
 

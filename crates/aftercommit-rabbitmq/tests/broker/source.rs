@@ -2,7 +2,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{Delay, Redelivered, Redelivery, SettleError, Settled, Subscription};
 
-use crate::support::{Queue, ack, config, many, nothing, one, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, many, one, text};
 
 #[tokio::test]
 async fn what_is_acked_does_not_come_again() {
@@ -15,7 +15,7 @@ async fn what_is_acked_does_not_come_again() {
             assert_eq!(ack(delivery).await.unwrap(), Settled::Sent);
         }
         source.close().await.unwrap();
-        nothing(&mut queue.source().await).await;
+        assert_no_delivery(&mut queue.source().await).await;
     }
 }
 
@@ -34,7 +34,7 @@ async fn settling_touches_no_neighbour() {
     let again = many(&mut source, 2).await;
     assert_eq!(again.iter().map(text).collect::<Vec<_>>(), ["2", "4"]);
     assert!(again.iter().all(|delivery| delivery.redelivered == Redelivered::Yes));
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn given_back_now_comes_again_at_once_and_spends_no_delivery_limit() {
     }
     ack(one(&mut source).await).await.unwrap();
     source.close().await.unwrap();
-    nothing(&mut queue.source().await).await;
+    assert_no_delivery(&mut queue.source().await).await;
 }
 
 #[tokio::test]
@@ -121,12 +121,12 @@ async fn the_prefetch_bounds_what_is_out_and_held() {
         let mut source = queue.source().await;
         assert_eq!(source.capabilities().prefetch, 3);
         let mut out = many(&mut source, 3).await;
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
         out.remove(0).give_back(Redelivery::After(Duration::from_secs(60))).await.unwrap();
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
         ack(out.remove(0)).await.unwrap();
         assert_eq!(text(&one(&mut source).await), "4");
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
     }
 }
 

@@ -20,17 +20,17 @@ pub(crate) fn config() -> Config {
     let management = xtask::services::rabbitmq::management_url().expect("AFTERCOMMIT_PORT_BASE");
     Config::new(&xtask::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"))
         .and_then(|config| config.with_management(&management))
-        .map(patient)
+        .map(long_timeouts)
         .expect("invalid shared server URLs")
 }
 
 /// Without the management API, so policies are invisible.
 pub(crate) fn plain_config() -> Config {
-    patient(Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap())
+    long_timeouts(Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap())
 }
 
 /// Timeouts that suit a busy machine, but short enough that one stuck connection does not time out the test.
-pub(crate) fn patient(config: Config) -> Config {
+pub(crate) fn long_timeouts(config: Config) -> Config {
     let config = config.with_connect_timeout(PATIENCE / 3).unwrap();
     config.with_publish_deadline(PATIENCE).unwrap()
 }
@@ -101,7 +101,7 @@ impl Drop for Queue {
             .chain(tiers.map(|outgoing| outgoing.destination.routing_key))
             .map(|queue| format!("queues/%2f/{queue}"));
         let exchanges = subscription.bindings.iter().map(|bound| format!("exchanges/%2f/{}", bound.from));
-        management::forget(queues.chain(exchanges).collect());
+        management::delete_all(queues.chain(exchanges).collect());
     }
 }
 
@@ -128,7 +128,7 @@ pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Deli
     deliveries
 }
 
-pub(crate) async fn nothing(source: &mut Box<dyn Source>) {
+pub(crate) async fn assert_no_delivery(source: &mut Box<dyn Source>) {
     if let Ok(batch) = timeout(QUIET, source.recv(1)).await {
         panic!("unexpected delivery: {batch:?}");
     }

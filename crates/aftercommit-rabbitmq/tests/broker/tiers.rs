@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::management::{self, Policy};
 use crate::raw::{RawMessage, RawPublisher, entry, long};
-use crate::support::{PATIENCE, Queue, ack, broker, config, nothing, one, send, text, unique};
+use crate::support::{PATIENCE, Queue, ack, assert_no_delivery, broker, config, one, send, text, unique};
 
 const SHORT: Duration = Duration::from_millis(300);
 const LONGER: Duration = Duration::from_millis(1_500);
@@ -37,7 +37,7 @@ fn marked(queue: &Queue, message: &Message, after: Duration) -> Outgoing {
     queue.broker.again(&queue.subscription, marked, after).unwrap()
 }
 
-fn whole() -> Message {
+fn full_message() -> Message {
     let mut message = Message::new(&b"\x00\xff{order"[..]).with_id("evt-1").with_type("order.created");
     message.key = Some((&b"\xfe-1"[..]).into());
     message.schema_version = Some("1".to_owned());
@@ -58,7 +58,7 @@ fn whole() -> Message {
 }
 
 /// The fields that must survive any number of passes through a tier.
-fn kept(delivery: &Delivery) -> String {
+fn preserved_fields(delivery: &Delivery) -> String {
     let mut message = Message::clone(&delivery.message);
     message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
     (message.commands, message.origin) = Default::default();
@@ -88,12 +88,12 @@ async fn what_has_waited_comes_back_whole_to_this_consumer_alone_and_not_early()
         broker.declare(&other.subscription).await.unwrap();
         let publisher = broker.publisher().await.unwrap();
         let to = Destination::new(&exchange).with_routing_key("order");
-        send(&*publisher, to, whole()).await.unwrap();
+        send(&*publisher, to, full_message()).await.unwrap();
         let (mut source, mut others) = (queue.source().await, other.source().await);
         ack(one(&mut others).await).await.unwrap();
 
         let mut delivery = one(&mut source).await;
-        let first = kept(&delivery);
+        let first = preserved_fields(&delivery);
         for delay in [SHORT, LONGER] {
             let started = Instant::now();
             publisher.publish(marked(&queue, &delivery.message, delay)).await.unwrap();
@@ -102,7 +102,7 @@ async fn what_has_waited_comes_back_whole_to_this_consumer_alone_and_not_early()
             // The broker's clock has whole milliseconds, and Erlang lets it run up to 1 % faster to catch up with the system's.
             let passed = started.elapsed() + delay / 100 + Duration::from_millis(2);
             assert!(passed >= delay, "{:?}", started.elapsed());
-            assert_eq!(kept(&delivery), first);
+            assert_eq!(preserved_fields(&delivery), first);
             assert_eq!(delivery.redelivered, Redelivered::No, "a retry copy is a first delivery");
             assert_eq!(deaths(&delivery), 1, "earlier x-death entries were republished");
             assert!(delivery.message.headers.iter().all(|(name, _)| !name.contains("death")));
@@ -110,8 +110,8 @@ async fn what_has_waited_comes_back_whole_to_this_consumer_alone_and_not_early()
             assert_eq!(origin, Some(&*exchange), "the original destination should be kept");
         }
         ack(delivery).await.unwrap();
-        nothing(&mut source).await;
-        nothing(&mut others).await;
+        assert_no_delivery(&mut source).await;
+        assert_no_delivery(&mut others).await;
     }
 }
 
@@ -119,7 +119,7 @@ async fn what_has_waited_comes_back_whole_to_this_consumer_alone_and_not_early()
 async fn with_no_delay_it_comes_back_at_once() {
     let queue = queue("at.once", &[LONG]).await;
     let publisher = queue.broker.publisher().await.unwrap();
-    publisher.publish(marked(&queue, &whole(), Duration::ZERO)).await.unwrap();
+    publisher.publish(marked(&queue, &full_message(), Duration::ZERO)).await.unwrap();
     let delivery = one(&mut queue.source().await).await;
     assert!(delivery.message.commands.is_empty(), "{:?}", delivery.message.commands);
 }
@@ -133,7 +133,7 @@ async fn those_with_a_long_delay_hold_up_no_others() {
     }
     let mut source = queue.source().await;
     assert_eq!(text(&one(&mut source).await), "short");
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
 }
 
 #[tokio::test]
@@ -168,23 +168,23 @@ async fn refuses_until_there_is_room(queue: &Queue, copy: Outgoing) {
     let full = json!({ "max-length": 1, "overflow": "reject-publish" });
     let policy = Policy::on(&copy.destination.routing_key, &full);
     // The broker accepts slightly more than the limit.
-    let refused = until(&copy, &*publisher, |answer| answer.is_err()).await.unwrap_err();
+    let refused = until(&copy, &*publisher, |result| result.is_err()).await.unwrap_err();
     assert!(matches!(refused, PublishError::Refused { later: true, .. }), "{refused:?}");
     drop(policy);
-    until(&copy, &*publisher, |answer| answer.is_ok()).await.unwrap();
+    until(&copy, &*publisher, |result| result.is_ok()).await.unwrap();
 }
 
-type Answer = Result<aftercommit_core::Receipt, PublishError>;
+type Outcome = Result<aftercommit_core::Receipt, PublishError>;
 
 /// Publishes repeatedly until the result is the expected one.
-async fn until(copy: &Outgoing, publisher: &dyn Publisher, is_right: impl Fn(&Answer) -> bool) -> Answer {
+async fn until(copy: &Outgoing, publisher: &dyn Publisher, accept: impl Fn(&Outcome) -> bool) -> Outcome {
     let started = Instant::now();
     loop {
-        let answer = publisher.publish(copy.clone()).await;
-        if is_right(&answer) {
-            return answer;
+        let result = publisher.publish(copy.clone()).await;
+        if accept(&result) {
+            return result;
         }
-        assert!(started.elapsed() < PATIENCE, "{answer:?}");
+        assert!(started.elapsed() < PATIENCE, "{result:?}");
     }
 }
 

@@ -2,7 +2,7 @@ use aftercommit_core::{Broker, BrokerError, Finding, Message, Severity, Subscrip
 use aftercommit_rabbitmq::{Config, QueueType};
 use serde_json::json;
 
-use crate::support::{Queue, ack, broker, config, nothing, one, send, text, unique};
+use crate::support::{Queue, ack, assert_no_delivery, broker, config, one, send, text, unique};
 use crate::{management, support};
 
 fn refused(findings: &[Finding]) -> Vec<&Finding> {
@@ -102,7 +102,7 @@ async fn a_missing_binding_is_refused_with_the_command_that_mends_it() {
 #[tokio::test]
 async fn without_the_management_api_the_check_says_what_it_cannot_see() {
     let config = Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap();
-    let broker = broker(support::patient(config)).await;
+    let broker = broker(support::long_timeouts(config)).await;
     let subscription = Subscription::new("tester", unique("unseen")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());
     broker.declare(&subscription).await.unwrap();
@@ -118,9 +118,9 @@ async fn without_the_management_api_the_check_says_what_it_cannot_see() {
 #[tokio::test]
 async fn a_management_api_that_is_down_is_said_and_stops_nobody() {
     let unused = xtask::ports::reserve().unwrap();
-    let nobody = format!("http://guest:guest@127.0.0.1:{}", unused.get());
+    let unreachable = format!("http://guest:guest@127.0.0.1:{}", unused.get());
     let config = Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap();
-    let broker = broker(support::patient(config).with_management(&nobody).unwrap()).await;
+    let broker = broker(support::long_timeouts(config).with_management(&unreachable).unwrap()).await;
     let subscription = Subscription::new("tester", unique("unasked")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());
     broker.declare(&subscription).await.unwrap();
@@ -284,7 +284,7 @@ async fn a_dead_letter_copy_of_a_message_is_whole_and_routed() {
     let letter = diagnostics.park(&delivery.message, queue.broker.dead_letter(&queue.subscription));
     queue.broker.publisher().await.unwrap().publish(letter).await.unwrap();
     ack(delivery).await.unwrap();
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
     let mut dead = queue.broker.dead_letters(&queue.subscription).await.unwrap();
     let letter = one(&mut dead).await;
     assert_eq!(text(&letter), "poison");

@@ -123,7 +123,7 @@ impl Stage for RabbitStage {
     fn expected(&self, sent: &Message) -> Message {
         let mut expected = sent.clone();
         let headers = std::mem::take(&mut expected.headers);
-        expected.headers = headers.into_iter().map(|(name, value)| (name, travelled(value))).collect();
+        expected.headers = headers.into_iter().map(|(name, value)| (name, as_received(value))).collect();
         for (name, field) in [
             ("schemaVersion", &sent.schema_version),
             ("aggregateId", &sent.aggregate_id),
@@ -268,12 +268,12 @@ impl Stage for RabbitStage {
     }
 }
 
-fn travelled(value: HeaderValue) -> HeaderValue {
+fn as_received(value: HeaderValue) -> HeaderValue {
     match value {
         HeaderValue::ShortText(text) => HeaderValue::text(text),
-        HeaderValue::List(values) => HeaderValue::List(values.into_iter().map(travelled).collect()),
+        HeaderValue::List(values) => HeaderValue::List(values.into_iter().map(as_received).collect()),
         HeaderValue::Table(table) => {
-            HeaderValue::Table(table.into_iter().map(|(name, value)| (name, travelled(value))).collect())
+            HeaderValue::Table(table.into_iter().map(|(name, value)| (name, as_received(value))).collect())
         }
         value => value,
     }

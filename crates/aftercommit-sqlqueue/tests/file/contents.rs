@@ -23,14 +23,14 @@ async fn nothing_of_an_envelope_is_lost() {
     world.publish(sent.clone()).await.unwrap();
     let mut source = world.source().await;
     let delivery = take(&mut source).await;
-    let came = Message::clone(&delivery.message);
+    let received = Message::clone(&delivery.message);
     let plain = |message: &Message| {
         let mut message = message.clone();
         message.origin = Default::default();
         format!("{message:?}")
     };
-    assert_eq!(plain(&came), plain(&sent));
-    assert_eq!(came.occurred_at.unwrap().offset(), sent.occurred_at.unwrap().offset());
+    assert_eq!(plain(&received), plain(&sent));
+    assert_eq!(received.occurred_at.unwrap().offset(), sent.occurred_at.unwrap().offset());
     ack(delivery).await.unwrap();
 }
 

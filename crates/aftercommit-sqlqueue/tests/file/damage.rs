@@ -41,17 +41,17 @@ async fn damaged_and_restored(damage: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = whole.clone();
     damage(&mut bytes);
     replace(&world, &bytes);
-    let is_said = |text: &str| {
+    let assert_reported = |text: &str| {
         assert!(text.contains("queue.db") && text.contains("damaged") && text.contains("restore"), "{text}");
     };
     tokio::select! {
         batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
         () = until("the source is down", || !health.is_up()) => {}
     }
-    is_said(&health.reason().unwrap());
+    assert_reported(&health.reason().unwrap());
     let error = world.publish(Message::new("new")).await.unwrap_err();
     assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
-    is_said(&error.to_string());
+    assert_reported(&error.to_string());
     replace(&world, &whole);
     for number in 0..MESSAGES {
         let delivery = take(&mut source).await;

@@ -37,10 +37,10 @@ async fn recv_loses_nothing_and_keeps_the_order() {
         world.publish(Message::new(number.to_string())).await.unwrap();
     }
     let mut source = world.source().await;
-    let (mut taken, mut cut) = (0, 0);
+    let (mut taken, mut cancelled) = (0, 0);
     for times in (1..=4).cycle() {
         let Some(batch) = polled(times, source.recv(1)).await else {
-            cut += 1;
+            cancelled += 1;
             continue;
         };
         for delivery in batch.unwrap() {
@@ -53,34 +53,34 @@ async fn recv_loses_nothing_and_keeps_the_order() {
             break;
         }
     }
-    assert!(cut > 5, "only {cut} calls were cancelled");
+    assert!(cancelled > 5, "only {cancelled} calls were cancelled");
     assert_eq!(world.total().await, 0);
 }
 
 #[tokio::test]
 async fn publishes_are_there_once_or_not_at_all_and_harm_no_other() {
     let world = World::new().await;
-    let (mut answered, mut cut) = (Vec::new(), 0);
+    let (mut confirmed, mut cancelled) = (Vec::new(), 0);
     for number in 0..200 {
         match polled(1 + number % 4, world.publish(Message::new(number.to_string()))).await {
-            Some(answer) => {
-                answer.unwrap();
-                answered.push(number.to_string());
+            Some(result) => {
+                result.unwrap();
+                confirmed.push(number.to_string());
             }
-            None => cut += 1,
+            None => cancelled += 1,
         }
     }
-    assert!(cut > 5 && answered.len() > 5, "{cut} cancelled, {} confirmed", answered.len());
+    assert!(cancelled > 5 && confirmed.len() > 5, "{cancelled} cancelled, {} confirmed", confirmed.len());
     let mut source = world.source().await;
-    let mut there = HashSet::new();
+    let mut stored = HashSet::new();
     while world.total().await > 0 {
         for delivery in source.recv(50).await.unwrap() {
             let text = String::from_utf8(body(&delivery).to_vec()).unwrap();
-            assert!(there.insert(text.clone()), "{text} was stored twice");
+            assert!(stored.insert(text.clone()), "{text} was stored twice");
             ack(delivery).await.unwrap();
         }
     }
-    assert!(answered.iter().all(|number| there.contains(number)), "a confirmed publish is missing");
+    assert!(confirmed.iter().all(|number| stored.contains(number)), "a confirmed publish is missing");
 }
 
 /// A cancelled settlement either takes effect or leads to a redelivery. Other messages are unaffected.
@@ -100,8 +100,8 @@ async fn settlements_take_effect_or_not_and_touch_no_neighbour() {
         for delivery in batch.unwrap() {
             let text = String::from_utf8(body(&delivery).to_vec()).unwrap();
             assert!(!settled.contains(&text), "{text} was redelivered after a confirmed ack");
-            if let Some(answer) = polled(times.next().unwrap(), ack(delivery)).await {
-                answer.unwrap();
+            if let Some(result) = polled(times.next().unwrap(), ack(delivery)).await {
+                result.unwrap();
                 settled.insert(text);
             }
         }

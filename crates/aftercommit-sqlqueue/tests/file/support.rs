@@ -102,20 +102,20 @@ pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
     }
 }
 
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
+pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
     let end = Instant::now() + PATIENCE;
-    while !holds() {
+    while !condition() {
         assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Waits until the queue has this depth.
-pub(crate) async fn until_depth(world: &World, holds: impl Fn(Depth) -> bool) {
+pub(crate) async fn until_depth(world: &World, condition: impl Fn(Depth) -> bool) {
     let end = Instant::now() + PATIENCE;
     loop {
         let depth = world.queue.depth("orders").await.unwrap();
-        if holds(depth) {
+        if condition(depth) {
             return;
         }
         assert!(Instant::now() < end, "timed out after {PATIENCE:?} at {depth:?}");

@@ -34,13 +34,13 @@ const TABLES: &str =
 
 /// Writes rows so large that the disk has room for the inbox's rows but not for the handler's.
 #[derive(Clone, Default)]
-struct Business {
+struct EffectHandler {
     /// How often the first message was handled.
     calls: Arc<AtomicUsize>,
 }
 
 #[async_trait]
-impl Handler<SqliteInbox> for Business {
+impl Handler<SqliteInbox> for EffectHandler {
     async fn handle(&self, db: &mut SqliteConnection, message: &Message) -> Result<Handled, Failure> {
         let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
         if id == "0" {
@@ -103,12 +103,12 @@ impl World {
     }
 
     async fn start(&self, store: SqliteInbox) -> Running {
-        self.start_with(store, Business::default()).await
+        self.start_with(store, EffectHandler::default()).await
     }
 
-    async fn start_with(&self, store: SqliteInbox, business: Business) -> Running {
+    async fn start_with(&self, store: SqliteInbox, handler: EffectHandler) -> Running {
         let broker = Arc::clone(&self.queue);
-        Consumer::new(store, business).start(broker, self.subscription.clone()).await.unwrap()
+        Consumer::new(store, handler).start(broker, self.subscription.clone()).await.unwrap()
     }
 
     async fn publish(&self) {
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Waits until everything is applied, and checks the cost.
-    async fn ends_well(&self, running: Running) {
+    async fn assert_recovers(&self, running: Running) {
         until("the queue is empty", async || self.left().await == 0).await;
         running.shut_down();
         running.ended().await.unwrap();
@@ -136,22 +136,22 @@ impl World {
     }
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let end = Instant::now() + PATIENCE;
-    while !holds().await {
+    while !condition().await {
         assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Waits until consumption has paused with these words in the reason.
-async fn says(running: &Running, words: &[&str]) {
+async fn until_reported(running: &Running, words: &[&str]) {
     let health = running.health();
     until(&format!("health reports {words:?}"), async || {
-        let complaints = health.not_ready();
-        let of_database = complaints.iter().filter(|complaint| complaint.part == "database");
+        let problems = health.not_ready();
+        let of_database = problems.iter().filter(|problem| problem.part == "database");
         of_database
-            .map(|complaint| &complaint.reason)
+            .map(|problem| &problem.reason)
             .any(|reason| words.iter().all(|word| reason.contains(word)))
     })
     .await;
@@ -161,17 +161,17 @@ async fn says(running: &Running, words: &[&str]) {
 async fn a_full_disk() {
     let world = World::new().await;
     let pages = world.number("PRAGMA page_count").await;
-    let business = Business::default();
+    let handler = EffectHandler::default();
     let store = world.store(u64::try_from(pages).unwrap() + 8);
-    let running = world.start_with(store, business.clone()).await;
+    let running = world.start_with(store, handler.clone()).await;
     world.publish().await;
-    says(&running, &["disk is full"]).await;
+    until_reported(&running, &["disk is full"]).await;
     // More often than the limit for a handler that breaks its connection every time.
-    until("the handler has been retried", async || business.calls.load(Ordering::SeqCst) >= 9).await;
-    says(&running, &["disk is full"]).await;
+    until("the handler has been retried", async || handler.calls.load(Ordering::SeqCst) >= 9).await;
+    until_reported(&running, &["disk is full"]).await;
     assert_eq!(world.number("SELECT count(*) FROM effects").await, 0);
     world.run("DELETE FROM filler").await;
-    world.ends_well(running).await;
+    world.assert_recovers(running).await;
 }
 
 #[tokio::test]
@@ -180,9 +180,9 @@ async fn a_table_that_is_not_there() {
     let running = world.start(world.store(1 << 30)).await;
     world.run("ALTER TABLE inbox_messages RENAME TO gone").await;
     world.publish().await;
-    says(&running, &["inbox.db", "tables"]).await;
+    until_reported(&running, &["inbox.db", "tables"]).await;
     world.run("ALTER TABLE gone RENAME TO inbox_messages").await;
-    world.ends_well(running).await;
+    world.assert_recovers(running).await;
 }
 
 #[tokio::test]
@@ -192,9 +192,9 @@ async fn a_file_that_is_moved_away() {
     let away = world.folder.path().join("away.db");
     fs::rename(world.inbox(), &away).unwrap();
     world.publish().await;
-    says(&running, &["inbox.db", "moved, deleted or replaced"]).await;
+    until_reported(&running, &["inbox.db", "moved, deleted or replaced"]).await;
     fs::rename(&away, world.inbox()).unwrap();
-    world.ends_well(running).await;
+    world.assert_recovers(running).await;
 }
 
 /// Longer than the busy timeout: waiting messages are retried, and finally released for a second.
@@ -207,7 +207,7 @@ async fn a_lock_that_is_held_for_long() {
     world.publish().await;
     until("a message is released", async || world.queue.depth("orders").await.unwrap().waiting > 0).await;
     holder.close().await.unwrap();
-    world.ends_well(running).await;
+    world.assert_recovers(running).await;
 }
 
 /// Damages the inbox table's pages only. The schema stays readable, so startup does not detect it.
@@ -228,11 +228,11 @@ async fn a_damaged_file_and_a_restored_one() {
     fs::write(world.inbox(), damaged).unwrap();
     let running = world.start(world.store(1 << 30)).await;
     world.publish().await;
-    says(&running, &["inbox.db", "corrupt", "restore a backup"]).await;
+    until_reported(&running, &["inbox.db", "corrupt", "restore a backup"]).await;
     running.shut_down();
     running.ended().await.unwrap();
     assert_eq!(world.left().await, u64::try_from(MESSAGES).unwrap());
     fs::write(world.inbox(), whole).unwrap();
     let running = world.start(world.store(1 << 30)).await;
-    world.ends_well(running).await;
+    world.assert_recovers(running).await;
 }

@@ -21,7 +21,7 @@ type Done = Result<(), BoxError>;
 
 fn main() -> ExitCode {
     if let Some(role) = std::env::var_os(roles::ROLE) {
-        roles::play(&role.to_string_lossy(), &std::env::args().skip(1).collect::<Vec<_>>());
+        roles::run_role(&role.to_string_lossy(), &std::env::args().skip(1).collect::<Vec<_>>());
         return ExitCode::SUCCESS;
     }
     let trials = [

@@ -24,25 +24,25 @@ use crate::world::{BUSY, config, subscription};
 pub(crate) const ROLE: &str = "AFTERCOMMIT_SQLQUEUE_ROLE";
 
 /// Runs a role; panics on failure.
-pub(crate) fn play(role: &str, arguments: &[String]) {
+pub(crate) fn run_role(role: &str, arguments: &[String]) {
     let paths: Vec<PathBuf> = arguments.iter().map(PathBuf::from).collect();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         match (role, paths.as_slice()) {
             ("worker", [file, inbox]) => {
-                worker(file.clone(), inbox.clone(), Script::record(), Business::default()).await;
+                worker(file.clone(), inbox.clone(), Script::record(), EffectHandler::default()).await;
             }
             ("counted", [file, inbox]) => {
-                let business = Business::default();
-                let calls = Arc::clone(&business.calls);
+                let handler = EffectHandler::default();
+                let calls = Arc::clone(&handler.calls);
                 tokio::select! {
-                    () = worker(file.clone(), inbox.clone(), Script::record(), business) => {}
-                    () = tells("calls", &calls) => {}
+                    () = worker(file.clone(), inbox.clone(), Script::record(), handler) => {}
+                    () = report_on_prompt("calls", &calls) => {}
                 }
             }
             ("hesitant", [file, inbox]) => {
                 let script = Script::record().at(Seam::Ack, Side::Before, 0, Fault::Delay);
-                worker(file.clone(), inbox.clone(), script, Business::default()).await;
+                worker(file.clone(), inbox.clone(), script, EffectHandler::default()).await;
             }
             ("producer", [file, _]) => producer(file.clone()).await,
             ("pruner", [_, inbox]) => pruner(inbox).await,
@@ -57,12 +57,12 @@ pub(crate) fn play(role: &str, arguments: &[String]) {
 }
 
 #[derive(Default)]
-struct Business {
+struct EffectHandler {
     calls: Arc<AtomicUsize>,
 }
 
 #[async_trait]
-impl Handler<SqliteInbox> for Business {
+impl Handler<SqliteInbox> for EffectHandler {
     async fn handle(&self, db: &mut SqliteConnection, message: &Message) -> Result<Handled, Failure> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
@@ -74,16 +74,16 @@ impl Handler<SqliteInbox> for Business {
 }
 
 /// A real consumer. Runs until it is killed; a scripted delay ends on request.
-async fn worker(file: PathBuf, inbox: PathBuf, script: Script, business: Business) {
+async fn worker(file: PathBuf, inbox: PathBuf, script: Script, handler: EffectHandler) {
     let queue = Arc::new(SqlQueue::connect(config(&file)).await.unwrap());
     let store = SqliteInbox::open(inbox, SqliteInboxOptions::default()).await.unwrap();
     let broker = Arc::new(FaultyBroker::new(queue, script.clone()));
-    let running = Consumer::new(store, business).max_batch(20).start(broker, subscription()).await.unwrap();
+    let running = Consumer::new(store, handler).max_batch(20).start(broker, subscription()).await.unwrap();
     println!("ready");
-    let hesitating = async {
+    let delaying_ack = async {
         script.delayed().await;
         println!("committed");
-        told().await;
+        wait_for_prompt().await;
         script.release();
         // The point after the call has returned.
         while !script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Ack, Side::After)) {
@@ -94,14 +94,14 @@ async fn worker(file: PathBuf, inbox: PathBuf, script: Script, business: Busines
     };
     tokio::select! {
         ended = running.ended() => panic!("the consumer stopped: {ended:?}"),
-        () = hesitating => {}
+        () = delaying_ack => {}
     }
 }
 
 /// Prints a number on request.
-async fn tells(what: &str, number: &AtomicUsize) {
+async fn report_on_prompt(what: &str, number: &AtomicUsize) {
     loop {
-        told().await;
+        wait_for_prompt().await;
         println!("{what} {}", number.load(Ordering::SeqCst));
     }
 }
@@ -127,7 +127,7 @@ async fn pruner(inbox: &Path) {
     };
     tokio::select! {
         () = pruning => {}
-        () = tells("rounds", &rounds) => {}
+        () = report_on_prompt("rounds", &rounds) => {}
     }
 }
 
@@ -166,25 +166,25 @@ async fn holder(file: PathBuf) {
     let mut source = queue.source(&subscription()).await.unwrap();
     let delivery = source.recv(1).await.unwrap().into_iter().next().unwrap();
     println!("holding");
-    told().await;
+    wait_for_prompt().await;
     while !delivery.is_lost() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     #[expect(clippy::disallowed_methods, reason = "tests an ack after the lease is lost")]
-    let answer = delivery.into_acker().ack().await;
-    assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
+    let result = delivery.into_acker().ack().await;
+    assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
     println!("lost");
 }
 
 async fn maker(file: PathBuf) {
-    told().await;
+    wait_for_prompt().await;
     let queue = SqlQueue::connect(config(&file)).await.unwrap();
     queue.declare(&subscription()).await.unwrap();
     println!("made");
 }
 
 /// Waits for a line on standard input.
-async fn told() {
+async fn wait_for_prompt() {
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lock().lines().next());
     line.await.unwrap().expect("stdin was closed").unwrap();
 }

@@ -36,7 +36,7 @@ pub(crate) fn subscription() -> Subscription {
 pub(crate) struct World {
     folder: TempDir,
     pub(crate) queue: SqlQueue,
-    looking: tokio::sync::Mutex<SqliteConnection>,
+    inbox_conn: tokio::sync::Mutex<SqliteConnection>,
 }
 
 /// Effects have no unique key, which would hide a broken inbox. Triggers preserve attempts, which are deleted on
@@ -54,10 +54,10 @@ impl World {
         queue.declare(&subscription()).await.unwrap();
         let inbox = folder.path().join("inbox.db");
         SqliteInbox::open(&inbox, SqliteInboxOptions::default()).await.unwrap().migrate().await.unwrap();
-        let looking = SqliteConnectOptions::new().filename(&inbox).busy_timeout(BUSY);
-        let mut looking = looking.connect().await.unwrap();
-        sqlx::raw_sql(TABLES).execute(&mut looking).await.unwrap();
-        Self { folder, queue, looking: tokio::sync::Mutex::new(looking) }
+        let inbox_conn = SqliteConnectOptions::new().filename(&inbox).busy_timeout(BUSY);
+        let mut inbox_conn = inbox_conn.connect().await.unwrap();
+        sqlx::raw_sql(TABLES).execute(&mut inbox_conn).await.unwrap();
+        Self { folder, queue, inbox_conn: tokio::sync::Mutex::new(inbox_conn) }
     }
 
     pub(crate) fn file(&self) -> PathBuf {
@@ -76,13 +76,13 @@ impl World {
             let message = Message::new("x").with_id(number.to_string());
             publisher.publish(Outgoing::new(to.clone(), message))
         });
-        for answer in futures_util::future::join_all(sends).await {
-            answer.unwrap();
+        for result in futures_util::future::join_all(sends).await {
+            result.unwrap();
         }
     }
 
     pub(crate) async fn number(&self, sql: &'static str) -> i64 {
-        sqlx::query_scalar(sql).fetch_one(&mut *self.looking.lock().await).await.unwrap()
+        sqlx::query_scalar(sql).fetch_one(&mut *self.inbox_conn.lock().await).await.unwrap()
     }
 
     pub(crate) async fn effects(&self) -> i64 {
@@ -98,19 +98,19 @@ impl World {
     }
 
     /// One effect for each of the ids `0`, `1`, …, with no attempt spent and no dead letter.
-    pub(crate) async fn each_once(&self, count: i64) {
+    pub(crate) async fn assert_each_once(&self, count: i64) {
         assert_eq!(self.effects().await, count, "effects");
         assert_eq!(self.number("SELECT count(DISTINCT id) FROM effects").await, count, "distinct effects");
-        self.nothing_is_spent().await;
+        self.assert_no_failures().await;
     }
 
     pub(crate) async fn ids(&self) -> Vec<String> {
         let ids = sqlx::query_scalar("SELECT id FROM effects");
-        ids.fetch_all(&mut *self.looking.lock().await).await.unwrap()
+        ids.fetch_all(&mut *self.inbox_conn.lock().await).await.unwrap()
     }
 
     /// Asserts that there are no failed attempts and no dead letters.
-    pub(crate) async fn nothing_is_spent(&self) {
+    pub(crate) async fn assert_no_failures(&self) {
         assert_eq!(self.number("SELECT count(*) FROM spent").await, 0, "attempts");
         assert_eq!(self.queue.depth("orders.billing.dead").await.unwrap().total(), 0, "dead letters");
     }
@@ -119,7 +119,7 @@ impl World {
     pub(crate) async fn freeze(&self, process: &Process) {
         let impatient = SqliteConnectOptions::new().filename(self.file()).busy_timeout(Duration::ZERO);
         until("the process is stopped outside a write", async || {
-            process.stand_still();
+            process.suspend();
             let mut conn = impatient.connect().await.unwrap();
             let free = sqlx::raw_sql("BEGIN IMMEDIATE; ROLLBACK").execute(&mut conn).await.is_ok();
             conn.close().await.unwrap();
@@ -139,8 +139,8 @@ impl World {
 /// A child process running a role. Killed on drop.
 pub(crate) struct Process {
     pub(crate) child: Child,
-    said: Lines<BufReader<ChildStdout>>,
-    ears: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
+    input: ChildStdin,
 }
 
 impl Process {
@@ -149,41 +149,41 @@ impl Process {
         let command = command.env(ROLE, role).args(arguments);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-        let said = BufReader::new(child.stdout.take().unwrap()).lines();
-        let ears = child.stdin.take().unwrap();
-        Self { child, said, ears }
+        let output = BufReader::new(child.stdout.take().unwrap()).lines();
+        let input = child.stdin.take().unwrap();
+        Self { child, output, input }
     }
 
     /// Waits until it prints this line.
-    pub(crate) async fn says(&mut self, wanted: &str) {
-        let heard = async {
-            while let Some(line) = self.said.next_line().await.unwrap() {
+    pub(crate) async fn expect_line(&mut self, wanted: &str) {
+        let reading = async {
+            while let Some(line) = self.output.next_line().await.unwrap() {
                 if line == wanted {
                     return;
                 }
             }
             panic!("exited without printing {wanted:?}");
         };
-        timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("timed out waiting for {wanted:?}"));
+        timeout(PATIENCE, reading).await.unwrap_or_else(|_| panic!("timed out waiting for {wanted:?}"));
     }
 
     /// Requests a number and waits for the line that carries it.
     pub(crate) async fn number(&mut self, what: &str) -> usize {
-        self.tell().await;
-        let heard = async {
-            while let Some(line) = self.said.next_line().await.unwrap() {
+        self.prompt().await;
+        let reading = async {
+            while let Some(line) = self.output.next_line().await.unwrap() {
                 if let Some((_, number)) = line.split_once(' ').filter(|(word, _)| *word == what) {
                     return number.parse().unwrap();
                 }
             }
             panic!("exited without printing the number of {what}");
         };
-        timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("timed out reading the {what} count"))
+        timeout(PATIENCE, reading).await.unwrap_or_else(|_| panic!("timed out reading the {what} count"))
     }
 
     /// Resumes it where it waits for input.
-    pub(crate) async fn tell(&mut self) {
-        self.ears.write_all(b"\n").await.unwrap();
+    pub(crate) async fn prompt(&mut self) {
+        self.input.write_all(b"\n").await.unwrap();
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -191,7 +191,7 @@ impl Process {
     }
 
     /// Suspends the process and waits until all its threads have stopped.
-    fn stand_still(&self) {
+    fn suspend(&self) {
         self.signal(Signal::STOP);
         let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(self.pid()), stopped).unwrap();
@@ -202,15 +202,15 @@ impl Process {
     }
 
     pub(crate) async fn line(&mut self) -> String {
-        let line = timeout(PATIENCE, self.said.next_line()).await.expect("timed out waiting for a line");
+        let line = timeout(PATIENCE, self.output.next_line()).await.expect("timed out waiting for a line");
         line.unwrap().expect("the process exited")
     }
 
     /// Kills it, and returns the complete lines that it printed.
-    pub(crate) async fn kill_and_hear(mut self) -> Vec<String> {
+    pub(crate) async fn kill_and_drain(mut self) -> Vec<String> {
         self.child.kill().await.unwrap();
         let mut lines = Vec::new();
-        while let Some(line) = self.said.next_line().await.unwrap() {
+        while let Some(line) = self.output.next_line().await.unwrap() {
             lines.push(line);
         }
         lines
@@ -221,9 +221,9 @@ impl Process {
     }
 }
 
-pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let end = Instant::now() + PATIENCE;
-    while !holds().await {
+    while !condition().await {
         assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
         sleep(Duration::from_millis(20)).await;
     }

@@ -14,9 +14,9 @@ use crate::stage::{DEAD, QUEUE, broker, ids, park_all, subscription};
 const ALL: [&str; 4] = ["keep-1", "a", "keep-2", "b"];
 
 /// How the broker stores acknowledgements.
-type Way = fn(MemoryBroker) -> Arc<dyn Broker>;
+type Wrapper = fn(MemoryBroker) -> Arc<dyn Broker>;
 
-const WAYS: [Way; 2] = [|broker| Arc::new(broker), |broker| Arc::new(Positions(Arc::new(broker)))];
+const WRAPPERS: [Wrapper; 2] = [|broker| Arc::new(broker), |broker| Arc::new(Positions(Arc::new(broker)))];
 
 async fn server() -> MemoryBroker {
     let server = broker(Time::Virtual).await;
@@ -33,9 +33,9 @@ async fn replay(broker: Arc<dyn Broker>) -> Result<(), LettersError> {
     taking.close().await
 }
 
-async fn trace(way: Way) -> Vec<Point> {
+async fn trace(wrap: Wrapper) -> Vec<Point> {
     let (server, script) = (server().await, Script::record());
-    replay(Arc::new(FaultyBroker::new(way(server.connect()), script.clone()))).await.unwrap();
+    replay(Arc::new(FaultyBroker::new(wrap(server.connect()), script.clone()))).await.unwrap();
     assert_eq!(ids(&server, QUEUE).await, ["a", "b"]);
     assert_eq!(ids(&server, DEAD).await, ["keep-1", "keep-2"]);
     script.trace()
@@ -43,24 +43,24 @@ async fn trace(way: Way) -> Vec<Point> {
 
 #[tokio::test(start_paused = true)]
 async fn ended_at_any_point_it_can_be_run_again() {
-    for way in WAYS {
-        for point in trace(way).await {
+    for wrap in WRAPPERS {
+        for point in trace(wrap).await {
             for fault in [Fault::Crash, Fault::Fail, Fault::LoseAnswer] {
                 let server = server().await;
                 let (process, script) = (server.connect(), Script::record().with(point.number, fault));
                 tokio::select! {
                     // The last responses arrive after all the work is done.
-                    _ = replay(Arc::new(FaultyBroker::new(way(process.clone()), script.clone()))) => {}
+                    _ = replay(Arc::new(FaultyBroker::new(wrap(process.clone()), script.clone()))) => {}
                     _ = script.crashed() => {}
                 }
                 process.abandon();
                 let names = |ids: Vec<String>| ids.into_iter().collect::<BTreeSet<_>>();
-                let there = [ids(&server, QUEUE).await, ids(&server, DEAD).await].concat();
+                let stored = [ids(&server, QUEUE).await, ids(&server, DEAD).await].concat();
                 assert!(
-                    script.has_struck() && names(there) == ALL.map(str::to_owned).into(),
+                    script.has_struck() && names(stored) == ALL.map(str::to_owned).into(),
                     "{point:?} {fault:?}"
                 );
-                replay(way(server.connect())).await.unwrap();
+                replay(wrap(server.connect())).await.unwrap();
                 let (queue, dead) = (ids(&server, QUEUE).await, ids(&server, DEAD).await);
                 // A fault can duplicate one of them.
                 assert!(queue.len() + dead.len() <= ALL.len() + 1, "{point:?} {fault:?}: {queue:?} {dead:?}");

@@ -33,12 +33,12 @@ impl Shop {
     }
 
     /// Runs a consumer that applies every message.
-    async fn consumer(&self, mended: &Arc<AtomicBool>) -> Running {
-        let mended = Arc::clone(mended);
+    async fn consumer(&self, fixed: &Arc<AtomicBool>) -> Running {
+        let fixed = Arc::clone(fixed);
         let handler = handler_fn(move |db: &mut sqlx::SqliteConnection, message: &Message| {
-            let (mended, id) = (mended.load(Ordering::SeqCst), message.id.clone().unwrap());
+            let (fixed, id) = (fixed.load(Ordering::SeqCst), message.id.clone().unwrap());
             Box::pin(async move {
-                if !mended {
+                if !fixed {
                     return Err(Failure::invariant("no such order"));
                 }
                 let id = String::from_utf8_lossy(&id).into_owned();
@@ -58,9 +58,9 @@ impl Shop {
         sqlx::query_scalar("SELECT count(*) FROM effects").fetch_one(self.inbox.pool()).await.unwrap()
     }
 
-    async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
+    async fn until(&self, what: &str, condition: impl AsyncFn() -> bool) {
         let waited = tokio::time::timeout(Duration::from_secs(120), async {
-            while !holds().await {
+            while !condition().await {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
@@ -71,14 +71,14 @@ impl Shop {
 /// H27: a message is applied once however often it is replayed, and a redundant replay is reported.
 #[tokio::test]
 async fn what_failed_is_applied_once_however_often_it_is_replayed() {
-    let (shop, mended) = (Shop::new().await, Arc::new(AtomicBool::new(false)));
-    let consumer = shop.consumer(&mended).await;
+    let (shop, fixed) = (Shop::new().await, Arc::new(AtomicBool::new(false)));
+    let consumer = shop.consumer(&fixed).await;
     let message = Message::new("{}").with_id("evt-1");
     let publisher = shop.broker.publisher().await.unwrap();
     publisher.publish(shop.broker.again(&subscription(), message, Duration::ZERO).unwrap()).await.unwrap();
     let depth = async |queue| shop.broker.depth(queue).unwrap().total();
     shop.until("dead-lettered", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
-    mended.store(true, Ordering::SeqCst);
+    fixed.store(true, Ordering::SeqCst);
     let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
     let letter = taking.next().await.unwrap().unwrap();
     let copy = (*letter.message).clone();

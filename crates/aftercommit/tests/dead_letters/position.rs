@@ -54,16 +54,16 @@ impl Broker for Positions {
 struct InOrder {
     inner: Box<dyn Source>,
     next: u64,
-    settled: Arc<Mutex<Account>>,
+    settled: Arc<Mutex<Offsets>>,
 }
 
 #[derive(Default)]
-struct Account {
+struct Offsets {
     position: u64,
     ahead: BTreeMap<u64, Box<dyn Acker>>,
 }
 
-impl Account {
+impl Offsets {
     /// The dead letters before the first unsettled one.
     fn covered(&mut self) -> Vec<Box<dyn Acker>> {
         let mut covered = Vec::new();
@@ -105,7 +105,7 @@ impl Source for InOrder {
 struct Counted {
     inner: Box<dyn Acker>,
     number: u64,
-    settled: Arc<Mutex<Account>>,
+    settled: Arc<Mutex<Offsets>>,
 }
 
 #[async_trait]
@@ -114,9 +114,9 @@ impl Acker for Counted {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, number, settled } = *self;
         let covered = {
-            let mut account = settled.lock().unwrap();
-            account.ahead.insert(number, inner);
-            account.covered()
+            let mut offsets = settled.lock().unwrap();
+            offsets.ahead.insert(number, inner);
+            offsets.covered()
         };
         let is_covered = !covered.is_empty();
         for acker in covered {

@@ -28,10 +28,10 @@ async fn the_consumer_that_gave_up_has_the_message_again_as_it_was_and_nobody_el
     taking.close().await.unwrap();
     let again = content(&broker, QUEUE).await;
     assert_eq!(again.len(), 3);
-    for (sent, came) in [tombstone, full, empty].iter().zip(&again) {
-        assert_eq!((&came.id, &came.body, &came.key), (&sent.id, &sent.body, &sent.key));
-        assert_eq!((&came.event_type, &came.headers), (&sent.event_type, &sent.headers));
-        assert_eq!(came.commands, Headers::new());
+    for (sent, received) in [tombstone, full, empty].iter().zip(&again) {
+        assert_eq!((&received.id, &received.body, &received.key), (&sent.id, &sent.body, &sent.key));
+        assert_eq!((&received.event_type, &received.headers), (&sent.event_type, &sent.headers));
+        assert_eq!(received.commands, Headers::new());
     }
     assert_eq!((broker.depth("audit").unwrap().total(), broker.depth(DEAD).unwrap().total()), (0, 0));
 }
@@ -62,9 +62,9 @@ async fn only_what_is_meant_is_done() {
 #[tokio::test(start_paused = true)]
 async fn a_letter_that_comes_back_is_not_sent_round_and_round() {
     let broker = broker(Time::Virtual).await;
-    let nameless = Message::new("no id");
+    let without_id = Message::new("no id");
     park_all(&broker, &["a"]).await;
-    park(&broker, &nameless, FailureClass::Poison).await;
+    park(&broker, &without_id, FailureClass::Poison).await;
     let mut taking = letters(&broker).take(&Filter::new()).await.unwrap();
     for sent in [true, true, false, false] {
         let mut letter = taking.next().await.unwrap().unwrap();

@@ -6,17 +6,17 @@ use super::client::python;
 
 /// The broker's advertised address. The first handshake of a new JVM may be slow.
 #[track_caller]
-fn place(settings: &str) -> String {
-    ask(settings, 60).unwrap()
+fn advertised_address(settings: &str) -> String {
+    fetch_brokers(settings, 60).unwrap()
 }
 
 /// Always takes its full timeout, because the client keeps retrying.
 #[track_caller]
 fn refused(settings: &str, why: &str) {
-    ask(settings, 5).expect_err(why);
+    fetch_brokers(settings, 5).expect_err(why);
 }
 
-fn ask(settings: &str, seconds: u8) -> Result<String, String> {
+fn fetch_brokers(settings: &str, seconds: u8) -> Result<String, String> {
     let program = format!(
         "
 brokers = Producer(settings).list_topics(timeout={seconds}).brokers.values()
@@ -33,13 +33,13 @@ fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
     let other = Node::start(NodeOptions::default()).unwrap();
     assert_eq!(node.proxied().len(), 3);
     for proxied in node.proxied() {
-        let there = place(&format!("bootstrap.servers=127.0.0.1:{}", proxied.port));
-        assert_eq!(there, format!("127.0.0.1:{}", proxied.advertised));
+        let address = advertised_address(&format!("bootstrap.servers=127.0.0.1:{}", proxied.port));
+        assert_eq!(address, format!("127.0.0.1:{}", proxied.advertised));
         TcpListener::bind(("127.0.0.1", proxied.advertised)).expect("the advertised port should be free");
     }
     for node in [&node, &other] {
-        let there = place(&format!("bootstrap.servers={}", node.bootstrap()));
-        assert_eq!(there, node.bootstrap());
+        let address = advertised_address(&format!("bootstrap.servers={}", node.bootstrap()));
+        assert_eq!(address, node.bootstrap());
     }
 }
 
@@ -53,7 +53,7 @@ fn logins_and_certificates_are_looked_at() {
     let at = |security| node.secured(security).unwrap();
 
     let tls = format!("bootstrap.servers={} security.protocol=ssl", at(Security::Tls));
-    assert_eq!(place(&format!("{tls} {trusting}")), at(Security::Tls));
+    assert_eq!(advertised_address(&format!("{tls} {trusting}")), at(Security::Tls));
     let certified = node.certificates().unwrap();
     let (certificate, key) = (certified.client_certificate(), certified.client_key());
     let mutual = format!(
@@ -61,11 +61,11 @@ fn logins_and_certificates_are_looked_at() {
         certificate.display(),
         key.display()
     );
-    place(&mutual);
+    advertised_address(&mutual);
     refused(&tls, "an untrusted CA should be rejected");
     let other_name = tls.replace("localhost", "127.0.0.1");
     let strict = "ssl.endpoint.identification.algorithm=https";
-    place(&format!("{tls} {trusting} {strict}"));
+    advertised_address(&format!("{tls} {trusting} {strict}"));
     refused(&format!("{other_name} {trusting} {strict}"), "a hostname mismatch should be rejected");
 
     for (security, protocol) in [(Security::Sasl, "sasl_plaintext"), (Security::SaslTls, "sasl_ssl")] {
@@ -74,8 +74,8 @@ fn logins_and_certificates_are_looked_at() {
             let who = format!("sasl.username={name} sasl.password={password}");
             format!("bootstrap.servers={} {how} {who}", at(security))
         };
-        assert_eq!(place(&login("alice", "wonderland")), at(security));
-        assert_eq!(place(&login("bob", "builder")), at(security));
+        assert_eq!(advertised_address(&login("alice", "wonderland")), at(security));
+        assert_eq!(advertised_address(&login("bob", "builder")), at(security));
         refused(&login("alice", "builder"), "a wrong password should be rejected");
     }
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {

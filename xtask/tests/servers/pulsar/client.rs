@@ -57,10 +57,10 @@ impl Client {
     /// Like [`Client::lookup`], but returns the broker's error.
     pub(crate) fn try_lookup(&mut self, topic: &str) -> Result<(String, String), String> {
         self.send(LOOKUP, &[text(1, topic), number(2, 1)].concat());
-        let answer = self.await_kind(LOOKUP_RESPONSE);
-        match bytes(&answer, 7) {
+        let response = self.await_kind(LOOKUP_RESPONSE);
+        match bytes(&response, 7) {
             Some(refusal) => Err(String::from_utf8_lossy(refusal).into_owned()),
-            None => Ok((string(&answer, 1), string(&answer, 2))),
+            None => Ok((string(&response, 1), string(&response, 2))),
         }
     }
 

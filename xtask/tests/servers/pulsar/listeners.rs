@@ -10,10 +10,10 @@ fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
     node.operator().create_topic("topic", None).unwrap();
     assert_eq!(node.proxied().len(), 3);
     for proxied in node.proxied() {
-        let (there, _) = Client::connect(proxied.port).lookup("topic");
-        assert_eq!(there, format!("pulsar://127.0.0.1:{}", proxied.advertised));
+        let (address, _) = Client::connect(proxied.port).lookup("topic");
+        assert_eq!(address, format!("pulsar://127.0.0.1:{}", proxied.advertised));
         TcpListener::bind(("127.0.0.1", proxied.advertised)).expect("the advertised port should be free");
     }
-    let (there, tls) = Client::connect(node.port()).lookup("topic");
-    assert_eq!((there, tls), (format!("pulsar://127.0.0.1:{}", node.port()), String::new()));
+    let (address, tls) = Client::connect(node.port()).lookup("topic");
+    assert_eq!((address, tls), (format!("pulsar://127.0.0.1:{}", node.port()), String::new()));
 }

@@ -117,8 +117,8 @@ fn namespaces(operator: &Operator) {
     operator.create_topic("public/other/typed", None).unwrap();
     let schema = json!({"type": "STRING", "schema": "", "properties": {}});
     operator.upload_schema("public/other/typed", &schema).unwrap();
-    let told = operator.get("admin/v2/schemas/public/other/typed/schema").unwrap();
-    assert_eq!(told["type"], "STRING");
+    let stored = operator.get("admin/v2/schemas/public/other/typed/schema").unwrap();
+    assert_eq!(stored["type"], "STRING");
     operator.delete_namespace("public/other").unwrap();
     operator.topics("public/other").unwrap_err();
 }

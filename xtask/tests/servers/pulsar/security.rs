@@ -20,11 +20,11 @@ fn tokens_and_certificates_are_looked_at() {
 }
 
 fn tokens(node: &Node) {
-    let answer = |token: Option<&str>| Client::try_connect(node.port(), token).1;
+    let response = |token: Option<&str>| Client::try_connect(node.port(), token).1;
     let good = node.token("operator").unwrap();
     let wrong = format!("{}A", node.token("another").unwrap());
-    assert_eq!(answer(Some(&good)), CONNECTED);
-    assert_eq!([answer(None), answer(Some("none")), answer(Some(&wrong))], [ERROR; 3]);
+    assert_eq!(response(Some(&good)), CONNECTED);
+    assert_eq!([response(None), response(Some("none")), response(Some(&wrong))], [ERROR; 3]);
     for token in [None, Some(wrong.as_str())] {
         let text = Operator::at(&node.admin_url(), token).topics("public/default").unwrap_err().to_string();
         assert!(text.contains("401"), "{text}");
@@ -57,15 +57,15 @@ fn tls(node: &Node) {
     let (pulsar, admin) = url.split_once("?admin=").unwrap();
     let hosts = [pulsar.trim_start_matches("pulsar+ssl://"), admin.trim_start_matches("https://")];
     for host in hosts {
-        let shakes_hands = |with: &[&str]| {
+        let handshake = |with: &[&str]| {
             let mut openssl = Command::new("openssl");
             openssl.args(["s_client", "-connect", host, "-verify_return_error"]).args(with);
             openssl.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
             openssl.status().unwrap().success()
         };
         let trusted = ["-CAfile", authority.to_str().unwrap()];
-        assert!(shakes_hands(&[&trusted[..], &["-verify_hostname", "localhost"]].concat()), "{host}");
-        assert!(!shakes_hands(&[&trusted[..], &["-verify_hostname", "elsewhere"]].concat()), "{host}");
-        assert!(!shakes_hands(&[]), "{host}: an untrusted CA was accepted");
+        assert!(handshake(&[&trusted[..], &["-verify_hostname", "localhost"]].concat()), "{host}");
+        assert!(!handshake(&[&trusted[..], &["-verify_hostname", "elsewhere"]].concat()), "{host}");
+        assert!(!handshake(&[]), "{host}: an untrusted CA was accepted");
     }
 }

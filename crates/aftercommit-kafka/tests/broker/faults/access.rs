@@ -36,8 +36,8 @@ async fn an_unreachable_host_is_named_quickly() {
 #[tokio::test]
 async fn a_host_that_never_answers_is_given_up() {
     // Accepts connections through its backlog and never responds.
-    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("kafka://{}?request_timeout=300", mute.local_addr().unwrap());
+    let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("kafka://{}?request_timeout=300", unresponsive.local_addr().unwrap());
     let error = refused(Config::new(&url).unwrap()).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }) && error.is_retryable(), "{error:?}");
 }
@@ -51,8 +51,8 @@ async fn a_name_that_nobody_knows_is_unreachable() {
 #[tokio::test]
 async fn the_second_host_is_asked_where_the_first_does_not_answer() {
     let unused = xtask::ports::reserve().unwrap();
-    let there = xtask::services::kafka::bootstrap().unwrap();
-    let config = Config::new(&format!("kafka://127.0.0.1:{},{there}", unused.get())).unwrap();
+    let running = xtask::services::kafka::bootstrap().unwrap();
+    let config = Config::new(&format!("kafka://127.0.0.1:{},{running}", unused.get())).unwrap();
     connect(with_time(config)).await.unwrap();
 }
 

@@ -7,7 +7,7 @@ use aftercommit_core::{Broker, Subscription};
 use aftercommit_kafka::{Config, Start, connect};
 use rdkafka::mocking::{MockCluster, MockCoordinator};
 use rdkafka::producer::DefaultProducerContext;
-use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Answer};
+use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 
 use crate::logged;
 use crate::support::{body, dead, publish_to, retries, take, until_not_ready, until_ready};
@@ -64,7 +64,7 @@ async fn a_leader_that_does_not_respond_makes_the_source_unready() {
 async fn a_start_position_that_cannot_be_determined_is_not_guessed() {
     let (cluster, broker, subscription) = cluster(Start::Latest).await;
     publish_to(&*broker, TOPIC, 1, &["old"]).await;
-    cluster.request_errors(Api::ListOffsets, &[Answer::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 1000]);
+    cluster.request_errors(Api::ListOffsets, &[Code::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 1000]);
     let mut source = broker.source(&subscription).await.unwrap();
     let health = source.health();
     until_not_ready(&health, "failed to determine the start position").await;
@@ -84,10 +84,10 @@ async fn partitions_assigned_while_access_is_denied_are_read_once_it_is_restored
     logged::listen();
     let (cluster, broker, subscription) = cluster(Start::Earliest).await;
     publish_to(&*broker, TOPIC, 1, &["waiting"]).await;
-    cluster.request_errors(Api::OffsetFetch, &[Answer::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000]);
+    cluster.request_errors(Api::OffsetFetch, &[Code::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000]);
     let mut source = broker.source(&subscription).await.unwrap();
     until_not_ready(&source.health(), "Group authorization failed").await;
-    logged::until_said(&["not authorised to read", TOPIC]).await;
+    logged::wait_for(&["not authorised to read", TOPIC]).await;
     cluster.clear_request_errors(Api::OffsetFetch);
     assert_eq!(body(&take(&mut source, 1).await[0]), "waiting");
     until_ready(&source.health()).await;

@@ -91,19 +91,19 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     round_trip(both.clone().with_credentials("alice", PASSWORD)).await;
     denied(&failed(both.with_credentials("alice", "hunter3")).await);
 
-    makes_nothing(&node).await;
+    assert_no_auto_creation(&node).await;
     drop(spawn_blocking(move || drop(node)).await);
 }
 
 /// The node would create any topic that a client with librdkafka's defaults requests.
-async fn makes_nothing(node: &Node) {
+async fn assert_no_auto_creation(node: &Node) {
     let config = with_time(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
     let broker = connect(config).await.unwrap();
     let subscription = Subscription::new("tester", unique("made")).unwrap();
     let publisher = broker.publisher().await.unwrap();
     for _ in 0..2 {
-        let answer = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
-        assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{answer:?}");
+        let result = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
+        assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{result:?}");
         // The source topic, the dead-letter topic and four retry topics.
         assert_eq!(broker.check(&subscription).await.unwrap().len(), 6);
         assert!(broker.source(&subscription).await.is_err());

@@ -7,9 +7,9 @@ use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use tokio::task::spawn_blocking;
 
-use crate::logged::{listen, until_said};
+use crate::logged::{listen, wait_for};
 use crate::support::{
-    PATIENCE, ack, body, broker, config, count, dead, forget, operate, send, subscription, take, unique,
+    PATIENCE, ack, body, broker, clean_up, config, count, dead, operate, send, subscription, take, unique,
 };
 
 struct Letters {
@@ -64,7 +64,7 @@ impl Letters {
 
     async fn end(self, source: Box<dyn Source>) {
         source.close().await.unwrap();
-        forget(&self.subscription).await;
+        clean_up(&self.subscription).await;
     }
 }
 
@@ -137,9 +137,9 @@ async fn a_reading_that_settles_nothing_deletes_nothing_and_warns_of_settled_rec
     let mut source = letters.open().await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Drained, "both are below the committed offset");
     source.close().await.unwrap();
-    until_said(&[&letters.topic, "still stored", "kafka-delete-records.sh", "\"offset\":2"]).await;
+    wait_for(&[&letters.topic, "still stored", "kafka-delete-records.sh", "\"offset\":2"]).await;
     assert_eq!(count(&letters.topic).await, 2);
-    forget(&letters.subscription).await;
+    clean_up(&letters.subscription).await;
 }
 
 #[tokio::test]
@@ -152,7 +152,7 @@ async fn a_refused_deletion_is_a_warning_and_the_settlement_stands() {
     let topic = letters.topic.clone();
     operate(move |operator| operator.configure_topic(&topic, &[("cleanup.policy", "compact")])).await;
     source.close().await.unwrap();
-    until_said(&[&letters.topic, "Deleting them failed", "\"offset\":1"]).await;
+    wait_for(&[&letters.topic, "Deleting them failed", "\"offset\":1"]).await;
     let mut source = letters.open().await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Drained);
     letters.end(source).await;

@@ -8,11 +8,11 @@ use aftercommit_pulsar::{Config, connect};
 use crate::server::with_time;
 
 /// Less than the default connect and request timeouts together.
-const SOONER_THAN_BY_DEFAULT: Duration = Duration::from_secs(14);
+const BELOW_DEFAULT_TIMEOUT: Duration = Duration::from_secs(14);
 /// An upper bound for a failure that waits for no timeout, even on a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(60);
+const FAIL_FAST: Duration = Duration::from_secs(60);
 
-/// With these settings, every timeout is longer than [`AT_ONCE`].
+/// With these settings, every timeout is longer than [`FAIL_FAST`].
 fn slow(url: &str) -> Config {
     const SLOW: Duration = Duration::from_secs(300);
     let config = Config::new(url).unwrap().with_connect_timeout(SLOW).unwrap();
@@ -32,7 +32,7 @@ async fn refused(config: Config, within: Duration) -> BrokerError {
 async fn an_unreachable_host_is_named_quickly() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
-    match refused(slow(&format!("pulsar://127.0.0.1:{port}?token=hunter2")), AT_ONCE).await {
+    match refused(slow(&format!("pulsar://127.0.0.1:{port}?token=hunter2")), FAIL_FAST).await {
         BrokerError::Unreachable { address, reason, .. } => {
             assert_eq!(address, format!("127.0.0.1:{port}"));
             assert!(reason.contains("refused"), "{reason}");
@@ -44,50 +44,50 @@ async fn an_unreachable_host_is_named_quickly() {
 #[tokio::test]
 async fn a_host_that_never_answers_is_given_up() {
     // The listen backlog accepts the connection, and nothing responds.
-    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = mute.local_addr().unwrap();
+    let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = unresponsive.local_addr().unwrap();
     let url = format!("pulsar://{address}?connect_timeout=300&request_timeout=300&admin=http://{address}");
-    let error = refused(Config::new(&url).unwrap(), SOONER_THAN_BY_DEFAULT).await;
+    let error = refused(Config::new(&url).unwrap(), BELOW_DEFAULT_TIMEOUT).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }) && error.is_retryable(), "{error:?}");
 }
 
 #[tokio::test]
 async fn a_name_that_nobody_knows_is_unreachable() {
     let url = "pulsar://no-such-host.invalid?connect_timeout=300&request_timeout=300";
-    let error = refused(Config::new(url).unwrap(), SOONER_THAN_BY_DEFAULT).await;
+    let error = refused(Config::new(url).unwrap(), BELOW_DEFAULT_TIMEOUT).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }), "{error:?}");
 }
 
 #[tokio::test]
 async fn the_second_host_is_asked_where_the_first_does_not_answer() {
-    let there = xtask::services::pulsar::url().unwrap();
-    let there = there.strip_prefix("pulsar://").unwrap();
+    let running = xtask::services::pulsar::url().unwrap();
+    let running = running.strip_prefix("pulsar://").unwrap();
     let unused = xtask::ports::reserve().unwrap();
-    let both = format!("pulsar://127.0.0.1:{},{there}", unused.get());
+    let both = format!("pulsar://127.0.0.1:{},{running}", unused.get());
     connect(with_time(Config::new(&both).unwrap())).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_rest_api_that_is_elsewhere_is_found_at_once() {
-    let there = xtask::services::pulsar::url().unwrap();
+    let running = xtask::services::pulsar::url().unwrap();
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let admin = format!("http://127.0.0.1:{port}");
-    let error = refused(slow(&there).with_admin(&admin).unwrap(), AT_ONCE).await;
+    let error = refused(slow(&running).with_admin(&admin).unwrap(), FAIL_FAST).await;
     let BrokerError::Unreachable { address, .. } = &error else { panic!("{error:?}") };
     assert_eq!(address, &admin, "the error should name the REST API, not the broker");
 }
 
 /// A REST API that knows every topic but none of their owners, like a broker that has just started or is moving a
 /// topic.
-fn without_owners() -> String {
+fn mock_admin_without_owners() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let answer = |mut stream: TcpStream| {
+    let respond = |mut stream: TcpStream| {
         let mut lines = BufReader::new(stream.try_clone()?).lines();
-        let asked = lines.next().transpose()?.unwrap_or_default();
+        let request_line = lines.next().transpose()?.unwrap_or_default();
         while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
-        let (status, body) = if asked.contains("/subscription") {
+        let (status, body) = if request_line.contains("/subscription") {
             ("412 Precondition Failed", r#"{"reason":"Can't find owner for topic"}"#)
         } else {
             ("200 OK", r#"{"partitions":2}"#)
@@ -95,14 +95,14 @@ fn without_owners() -> String {
         let length = body.len();
         write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")
     };
-    std::thread::spawn(move || listener.incoming().map_while(Result::ok).try_for_each(answer));
+    std::thread::spawn(move || listener.incoming().map_while(Result::ok).try_for_each(respond));
     format!("http://{address}")
 }
 
 #[tokio::test]
 async fn a_topic_that_no_broker_has_at_the_moment_is_unreachable_and_not_wrong() {
     let config = with_time(Config::new(&xtask::services::pulsar::url().unwrap()).unwrap());
-    let broker = connect(config.with_admin(&without_owners()).unwrap()).await.unwrap();
+    let broker = connect(config.with_admin(&mock_admin_without_owners()).unwrap()).await.unwrap();
     let subscription = Subscription::new("c", "t").unwrap();
     for error in [broker.source(&subscription).await.err(), broker.declare(&subscription).await.err()] {
         let error = error.expect("no broker should own the topic");
@@ -119,7 +119,7 @@ async fn settings_that_contradict_each_other_are_found_before_connecting() {
         config().with_token("hunter2").with_token_file("/no/such/file"),
         config().with_token("hunter2 with spaces"),
     ] {
-        let error = refused(config, AT_ONCE).await;
+        let error = refused(config, FAIL_FAST).await;
         assert!(matches!(error, BrokerError::Config(_)), "{error:?}");
     }
 }

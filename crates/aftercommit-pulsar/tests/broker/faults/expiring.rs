@@ -13,13 +13,13 @@ use tokio::time::sleep;
 use xtask::services::pulsar::NodeOptions;
 
 use crate::server::{started, with_time};
-use crate::shared::{PATIENCE, send, send_again, unique};
+use crate::shared::{PATIENCE, send, send_retry, unique};
 use crate::support::{ack, many, number, until, until_down, until_up};
 
 /// Long enough to open a source and a publisher, even on a busy machine.
-const VALID: Duration = Duration::from_secs(30);
+const TOKEN_LIFETIME: Duration = Duration::from_secs(30);
 /// How often the broker checks for expired tokens.
-const OFTEN: &str = "authenticationRefreshCheckSeconds=1";
+const FAST_AUTH_REFRESH: &str = "authenticationRefreshCheckSeconds=1";
 
 /// A token file, deleted on drop.
 struct TokenFile(PathBuf);
@@ -58,14 +58,14 @@ async fn declared(url: &str, token: &str) -> Subscription {
 }
 
 /// A source and a publisher for such a topic, authenticated by the token file.
-struct Ends {
+struct Endpoints {
     broker: std::sync::Arc<dyn Broker>,
     source: Box<dyn Source>,
     publisher: Box<dyn aftercommit_core::Publisher>,
     subscription: Subscription,
 }
 
-impl Ends {
+impl Endpoints {
     async fn open(url: &str, file: &TokenFile, subscription: Subscription) -> Self {
         let config = with_time(Config::new(url).unwrap()).with_token_file(file.path());
         let broker = connect(config).await.unwrap();
@@ -89,16 +89,16 @@ impl Ends {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_pauses_until_it_is_renewed() {
-    let options = NodeOptions { tokens: true, extra_config: OFTEN, ..NodeOptions::default() };
+    let options = NodeOptions { tokens: true, extra_config: FAST_AUTH_REFRESH, ..NodeOptions::default() };
     let node =
         spawn_blocking(move || started(options)).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
     let url = node.url();
     let forever = node.token("operator").unwrap();
     let (first, second) = (declared(&url, &forever).await, declared(&url, &forever).await);
-    let end = SystemTime::now() + VALID;
+    let end = SystemTime::now() + TOKEN_LIFETIME;
     let expiring = node.token_until("operator", end).unwrap();
     let (renewed, expired) = (TokenFile::new(&expiring), TokenFile::new(&expiring));
-    let opening = join(Ends::open(&url, &renewed, first), Ends::open(&url, &expired, second));
+    let opening = join(Endpoints::open(&url, &renewed, first), Endpoints::open(&url, &expired, second));
     let (mut one, mut other) = opening.await;
     join(one.send(1), other.send(1)).await;
     let (kept, lost) = (one.take().await, other.take().await);
@@ -113,7 +113,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
     assert_eq!(number(&again), 1);
     assert_eq!(ack(again).await.unwrap(), Settled::Confirmed);
     until_up(&one.source.health()).await;
-    send_again(&*one.publisher, &one.to(), "2").await;
+    send_retry(&*one.publisher, &one.to(), "2").await;
     assert_eq!(number(&one.take().await), 2);
 
     // The REST API's response to the first attempt to resubscribe.
@@ -130,7 +130,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
                 Err(PublishError::Refused { later, .. }) => return later,
                 // The connections are not all closed in the same second.
                 Ok(_) | Err(PublishError::Unknown { .. }) => sleep(Duration::from_millis(50)).await,
-                answer => panic!("{answer:?}"),
+                result => panic!("{result:?}"),
             }
         }
     };
@@ -142,7 +142,7 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
     let again = other.take().await;
     assert_eq!(number(&again), 1);
     assert_eq!(ack(again).await.unwrap(), Settled::Confirmed);
-    send_again(&*other.publisher, &other.to(), "3").await;
+    send_retry(&*other.publisher, &other.to(), "3").await;
     assert_eq!(number(&other.take().await), 3);
     drop((one, other));
     drop(spawn_blocking(move || drop(node)).await);

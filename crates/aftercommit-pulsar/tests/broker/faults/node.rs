@@ -10,12 +10,12 @@ use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions, Start};
 
 use crate::server::{started, with_time};
-use crate::shared::{send, send_again, unique};
+use crate::shared::{send, send_retry, unique};
 
 const DEADLINE: Duration = Duration::from_secs(3);
 const STARTED_WITHIN: Duration = Duration::from_secs(300);
 
-struct Private {
+struct PrivateBroker {
     node: Arc<Node>,
     /// Has the short publish deadline.
     publisher: Box<dyn Publisher>,
@@ -24,7 +24,7 @@ struct Private {
     first: u64,
 }
 
-impl Private {
+impl PrivateBroker {
     async fn new(extra_config: &'static str) -> Self {
         let start = move || started(NodeOptions { extra_config, ..NodeOptions::default() });
         let node = spawn_blocking(start).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
@@ -32,12 +32,12 @@ impl Private {
         let publisher = connect(config).await.unwrap().publisher().await.unwrap();
         let mut new = Self { node: Arc::new(node), publisher, topic: unique("private"), first: 0 };
         let topic = new.topic.clone();
-        new.does(move |node| {
+        new.on_node(move |node| {
             node.operator().create_topic(&topic, None)?;
             node.operator().create_subscription(&topic, "keeper", Start::Earliest)
         })
         .await;
-        send_again(&*new.publisher, &new.to(), "first").await;
+        send_retry(&*new.publisher, &new.to(), "first").await;
         new.first = new.count().await;
         new
     }
@@ -46,7 +46,7 @@ impl Private {
         Destination::new(&self.topic)
     }
 
-    async fn does<T: Send + 'static>(
+    async fn on_node<T: Send + 'static>(
         &self,
         act: impl FnOnce(&Node) -> xtask::Result<T> + Send + 'static,
     ) -> T {
@@ -56,15 +56,15 @@ impl Private {
 
     async fn count(&self) -> u64 {
         let topic = self.topic.clone();
-        self.does(move |node| node.operator().backlog(&topic, "keeper")).await.entries
+        self.on_node(move |node| node.operator().backlog(&topic, "keeper")).await.entries
     }
 
     /// How many were confirmed, and how many may have been stored.
     async fn send_many(&self, many: u32) -> (u64, u64) {
         let (mut kept, mut open) = (0, 0);
         let sending = (0..many).map(|_| send(&*self.publisher, self.to(), Message::new(vec![7; 1000])));
-        for answer in join_all(sending).await {
-            match answer {
+        for result in join_all(sending).await {
+            match result {
                 Ok(_) => kept += 1,
                 Err(PublishError::Unknown { .. }) => open += 1,
                 Err(error) => panic!("{error:?}"),
@@ -82,7 +82,7 @@ impl Private {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_confirmed_survives_a_kill_and_the_rest_is_unknown() {
-    let private = Private::new("").await;
+    let private = PrivateBroker::new("").await;
     let (mut kept, mut open) = (private.first, 0);
     // Continue until a publish fails, however late the kill happens.
     let sending = async {
@@ -92,38 +92,38 @@ async fn what_was_confirmed_survives_a_kill_and_the_rest_is_unknown() {
             open += hurt;
         }
     };
-    join(sending, private.does(Node::kill)).await;
-    private.does(Node::start_again).await;
+    join(sending, private.on_node(Node::kill)).await;
+    private.on_node(Node::start_again).await;
     let count = private.count().await;
     assert!((kept..=kept + open).contains(&count), "{kept} confirmed, {open} unknown, {count} stored");
-    send_again(&*private.publisher, &private.to(), "after").await;
+    send_retry(&*private.publisher, &private.to(), "after").await;
     private.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_leaves_it_open_by_the_deadline_and_sends_nothing_twice() {
-    let private = Private::new("").await;
-    private.does(Node::freeze).await;
+    let private = PrivateBroker::new("").await;
+    private.on_node(Node::freeze).await;
     let since = Instant::now();
     let (kept, open) = private.send_many(50).await;
     assert_eq!((kept, open), (0, 50));
     // After this, the client library would ping the connection and close it.
     assert!(since.elapsed() < Duration::from_secs(30), "took {:?}", since.elapsed());
-    private.does(Node::thaw).await;
-    let after = send_again(&*private.publisher, &private.to(), "after").await;
-    let (count, most) = (private.count().await, private.first + 50 + after);
-    assert!((private.first + 1..=most).contains(&count), "{count} stored, expected at most {most}");
+    private.on_node(Node::thaw).await;
+    let after = send_retry(&*private.publisher, &private.to(), "after").await;
+    let (count, limit) = (private.count().await, private.first + 50 + after);
+    assert!((private.first + 1..=limit).contains(&count), "{count} stored, expected at most {limit}");
     private.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
-    let private = Private::new("").await;
+    let private = PrivateBroker::new("").await;
     let config = with_time(Config::new(&private.node.url()).unwrap());
     let config = config.with_publish_deadline(STARTED_WITHIN).unwrap();
     let patient = connect(config).await.unwrap().publisher().await.unwrap();
     send(&*patient, private.to(), Message::new("second")).await.unwrap();
-    private.does(Node::stop).await;
+    private.on_node(Node::stop).await;
     // The first message may or may not have been written to the connection.
     let first = send(&*private.publisher, private.to(), Message::new("open")).await;
     assert!(matches!(first, Err(PublishError::Unknown { .. })), "{first:?}");
@@ -134,12 +134,12 @@ async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
         let publish = || patient.publish(Outgoing::new(private.to(), Message::new("waited for")));
         match publish().await {
             Err(PublishError::Unknown { .. }) => publish().await,
-            answer => answer,
+            result => result,
         }
     };
-    let (sent, ()) = join(waiting, private.does(Node::start_again)).await;
+    let (sent, ()) = join(waiting, private.on_node(Node::start_again)).await;
     sent.unwrap();
-    let after = send_again(&*private.publisher, &private.to(), "after").await;
+    let after = send_retry(&*private.publisher, &private.to(), "after").await;
     let others = private.count().await - private.first - 2;
     assert!((1..=after).contains(&others), "{others} others: a failed publish was sent later");
     private.end().await;
@@ -147,24 +147,24 @@ async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_made_by_using_its_name() {
-    let private = Private::new("allowAutoTopicCreation=true\n").await;
+    let private = PrivateBroker::new("allowAutoTopicCreation=true\n").await;
     let broker = connect(with_time(Config::new(&private.node.url()).unwrap())).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     let subscription = Subscription::new("tester", unique("made")).unwrap();
     for _ in 0..2 {
-        let answer = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
-        assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{answer:?}");
+        let result = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
+        assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{result:?}");
         assert_eq!(broker.check(&subscription).await.unwrap().len(), 3, "expected one finding per topic");
         assert!(broker.source(&subscription).await.is_err());
     }
     // A topic that is deleted while a producer is open is not recreated either.
     let topic = private.topic.clone();
-    private.does(move |node| node.operator().delete_topic(&topic)).await;
+    private.on_node(move |node| node.operator().delete_topic(&topic)).await;
     for _ in 0..3 {
-        let answer = send(&*private.publisher, private.to(), Message::new("x")).await;
-        assert!(answer.as_ref().is_err_and(PublishError::is_retryable), "{answer:?}");
+        let result = send(&*private.publisher, private.to(), Message::new("x")).await;
+        assert!(result.as_ref().is_err_and(PublishError::is_retryable), "{result:?}");
     }
-    let topics = private.does(|node| node.operator().topics("public/default")).await;
+    let topics = private.on_node(|node| node.operator().topics("public/default")).await;
     assert!(topics.iter().all(|topic| !topic.ends_with(&private.topic)), "{topics:?}");
     private.end().await;
 }

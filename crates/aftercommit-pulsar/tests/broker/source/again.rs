@@ -11,13 +11,13 @@ use futures_util::future::join_all;
 
 use super::delayed::now;
 use crate::support::{
-    KINDS, Topic, ack, ack_all, all_within, in_time, many, number, numbers, until, until_down, until_up,
+    KINDS, Topic, ack, ack_all, all_within, many, number, numbers, timed, until, until_down, until_up,
 };
 
 const DELAY: Duration = Duration::from_secs(3);
-const LEAST: i64 = 3000;
-const FAR: Duration = Duration::from_secs(600);
-const SILENCE: Duration = Duration::from_millis(700);
+const MIN_DELAY_MS: i64 = 3000;
+const LONG_DELAY: Duration = Duration::from_secs(600);
+const QUIET: Duration = Duration::from_millis(700);
 
 /// One of several consumers of a topic.
 struct Consumer {
@@ -41,17 +41,17 @@ impl Consumer {
 
     async fn publish(&self, message: Message) {
         let to = Destination::new(&self.subscription.source);
-        in_time(self.publisher.publish(Outgoing::new(to, message))).await.unwrap();
+        timed(self.publisher.publish(Outgoing::new(to, message))).await.unwrap();
     }
 
-    async fn send_again(&self, message: Message, after: Duration) {
+    async fn publish_retry(&self, message: Message, after: Duration) {
         let outgoing = self.broker.again(&self.subscription, message, after).expect("no retry tier");
-        in_time(self.publisher.publish(outgoing)).await.unwrap();
+        timed(self.publisher.publish(outgoing)).await.unwrap();
     }
 
     /// Retries a message as the inbox consumer does.
     async fn defer(&self, delivery: Delivery, after: Duration) {
-        self.send_again((*delivery.message).clone(), after).await;
+        self.publish_retry((*delivery.message).clone(), after).await;
         ack(delivery).await.unwrap();
     }
 }
@@ -68,10 +68,10 @@ fn properties(message: &Message) -> BTreeMap<&str, &HeaderValue> {
 /// Also covers H26: on every subscription type, and never early.
 #[tokio::test]
 async fn a_message_comes_again_at_its_time_to_its_consumer_alone() {
-    join_all(KINDS.map(comes_again)).await;
+    join_all(KINDS.map(check_retry)).await;
 }
 
-async fn comes_again(kind: SubscriptionType) {
+async fn check_retry(kind: SubscriptionType) {
     let topic = Topic::new("again", None).await;
     let consumer = Consumer::new(&topic, "tester", topic.config().with_subscription_type(kind)).await;
     let other = Consumer::new(&topic, "other", topic.config()).await;
@@ -84,7 +84,7 @@ async fn comes_again(kind: SubscriptionType) {
     assert_eq!(message.origin.destination, topic.name);
 
     // Other messages proceed while one waits for longer than a busy machine needs for this test.
-    consumer.send_again(Message::new("99"), FAR).await;
+    consumer.publish_retry(Message::new("99"), LONG_DELAY).await;
     for other in [10, 12] {
         consumer.publish(Message::new(other.to_string())).await;
         let next = take(&mut source).await;
@@ -97,7 +97,7 @@ async fn comes_again(kind: SubscriptionType) {
         let began = now();
         consumer.defer(failing, delay).await;
         failing = take(&mut source).await;
-        assert!(delay.is_zero() || now() - began >= LEAST, "{kind:?}: after {} ms", now() - began);
+        assert!(delay.is_zero() || now() - began >= MIN_DELAY_MS, "{kind:?}: after {} ms", now() - began);
         let again = &failing.message;
         assert_eq!((&again.body, &again.key, &again.id), (&message.body, &message.key, &message.id));
         assert_eq!((properties(again), &again.event_type), (properties(&message), &message.event_type));
@@ -105,25 +105,25 @@ async fn comes_again(kind: SubscriptionType) {
     }
     ack(failing).await.unwrap();
     assert_eq!(numbers(&many(&mut others, 3).await), [1, 10, 12].into());
-    assert!(all_within(&mut others, SILENCE).await.is_empty());
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut others, QUIET).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
     source.close().await.unwrap();
     topic.until_entries(0).await;
 }
 
 #[tokio::test]
 async fn what_waits_when_a_member_dies_comes_to_another_or_to_the_next_one() {
-    futures_util::future::join(dies(true), dies(false)).await;
+    futures_util::future::join(check_member_crash(true), check_member_crash(false)).await;
 }
 
-async fn dies(is_another_there: bool) {
+async fn check_member_crash(has_other_member: bool) {
     let topic = Topic::new("waiting", None).await;
     let way = topic.server.way().unwrap();
     let dying = Consumer::new(&topic, "tester", way.config()).await;
     let source = dying.source().await;
-    let another = if is_another_there { Some(topic.source(50).await) } else { None };
+    let another = if has_other_member { Some(topic.source(50).await) } else { None };
     let began = now();
-    join_all((0..20).map(|number| dying.send_again(Message::new(number.to_string()), DELAY))).await;
+    join_all((0..20).map(|number| dying.publish_retry(Message::new(number.to_string()), DELAY))).await;
     way.proxies()[0].refuse();
     way.proxies()[0].cut();
     drop((dying, source));
@@ -131,14 +131,14 @@ async fn dies(is_another_there: bool) {
         Some(source) => source,
         None => topic.source(50).await,
     };
-    let came = many(&mut source, 20).await;
-    assert!(now() - began >= LEAST, "redelivered after only {} ms", now() - began);
-    assert_eq!(numbers(&came), (0..20).collect());
-    for answer in ack_all(came).await {
-        answer.unwrap();
+    let received = many(&mut source, 20).await;
+    assert!(now() - began >= MIN_DELAY_MS, "redelivered after only {} ms", now() - began);
+    assert_eq!(numbers(&received), (0..20).collect());
+    for result in ack_all(received).await {
+        result.unwrap();
     }
     source.close().await.unwrap();
-    assert!(all_within(&mut topic.source(50).await, SILENCE).await.is_empty(), "unexpected redelivery");
+    assert!(all_within(&mut topic.source(50).await, QUIET).await.is_empty(), "unexpected redelivery");
 }
 
 #[tokio::test]
@@ -146,11 +146,11 @@ async fn the_prefetch_is_one_for_both_topics_and_closing_tells_both_what_is_sett
     let topic = Topic::new("both", None).await;
     let consumer = Consumer::new(&topic, "tester", topic.config()).await;
     topic.publish(0..10).await;
-    let again = |number: usize| consumer.send_again(Message::new(number.to_string()), Duration::ZERO);
+    let again = |number: usize| consumer.publish_retry(Message::new(number.to_string()), Duration::ZERO);
     join_all((10..20).map(again)).await;
     let mut source = topic.source(7).await;
     let mut out = many(&mut source, 7).await;
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
     let mut seen = numbers(&out);
     while seen.len() < 20 {
         ack(out.remove(0)).await.unwrap();
@@ -160,10 +160,10 @@ async fn the_prefetch_is_one_for_both_topics_and_closing_tells_both_what_is_sett
     let acks = tokio::spawn(ack_all(out));
     tokio::task::yield_now().await;
     source.close().await.unwrap();
-    for answer in acks.await.unwrap() {
-        answer.unwrap();
+    for result in acks.await.unwrap() {
+        result.unwrap();
     }
-    assert!(all_within(&mut topic.source(7).await, SILENCE).await.is_empty());
+    assert!(all_within(&mut topic.source(7).await, QUIET).await.is_empty());
 }
 
 #[tokio::test]

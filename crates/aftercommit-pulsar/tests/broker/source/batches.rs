@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
-use crate::support::{Topic, ack_all, in_time, many, until};
+use crate::support::{Topic, ack_all, many, timed, until};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
 const NULLS: &str = r#"
@@ -67,7 +67,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
     let again = async |deliveries: &[Delivery]| {
         for delivery in deliveries {
             let copy = broker.again(&subscription, diagnostics.mark(&delivery.message), Duration::ZERO);
-            in_time(publisher.publish(copy.unwrap())).await.unwrap();
+            timed(publisher.publish(copy.unwrap())).await.unwrap();
         }
     };
     again(&first).await;
@@ -75,7 +75,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
     assert_eq!(seen(&retried), seen(&first));
     for delivery in &retried {
         let letter = diagnostics.park(&delivery.message, broker.dead_letter(&subscription));
-        in_time(publisher.publish(letter)).await.unwrap();
+        timed(publisher.publish(letter)).await.unwrap();
     }
     let mut letters = broker.dead_letters(&subscription).await.unwrap();
     again(&many(&mut letters, 6).await).await;
@@ -86,7 +86,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
 async fn a_null_value_waits_while_the_rest_api_is_unavailable() {
     let topic = Topic::new("nulls-wait", None).await;
     let way = topic.server.way().unwrap();
-    let mut source = topic.source_by(way.config(), 20).await;
+    let mut source = topic.source_with(way.config(), 20).await;
     way.proxies()[1].refuse();
     topic.python(NULLS).await;
     let health = source.health();

@@ -50,7 +50,7 @@ async fn a_corrupted_message_is_not_delivered_and_health_is_down() {
     });
     let direct = topic.server.url();
     let url = format!("pulsar://127.0.0.1:{}?{}", ports.advertised, direct.split_once('?').unwrap().1);
-    let mut source = topic.source_by(with_time(Config::new(&url).unwrap()), 10).await;
+    let mut source = topic.source_with(with_time(Config::new(&url).unwrap()), 10).await;
     topic.publish(SENT..SENT + 1).await;
     until_down(&source.health()).await;
     corrupts.store(false, Ordering::SeqCst);

@@ -4,10 +4,10 @@ use aftercommit_core::{Backlog, Broker as _, Message, Outgoing, Redelivery};
 use aftercommit_pulsar::Pulsar;
 use serde_json::json;
 
-use crate::support::{Topic, ack_all, in_time, many, numbers};
+use crate::support::{Topic, ack_all, many, numbers, timed};
 
 /// A topic with this many dead letters, which are retained after they are acknowledged.
-async fn with_letters(what: &str, count: usize) -> (Topic, Pulsar) {
+async fn with_dead_letters(what: &str, count: usize) -> (Topic, Pulsar) {
     let topic = Topic::new(what, None).await;
     let (broker, subscription) = (Pulsar::connect(topic.config()).await.unwrap(), topic.subscription(50));
     broker.declare(&subscription).await.unwrap();
@@ -17,14 +17,14 @@ async fn with_letters(what: &str, count: usize) -> (Topic, Pulsar) {
     let publisher = broker.publisher().await.unwrap();
     for number in 0..count {
         let letter = Outgoing::new(to.clone(), Message::new(number.to_string()));
-        in_time(publisher.publish(letter)).await.unwrap();
+        timed(publisher.publish(letter)).await.unwrap();
     }
     (topic, broker)
 }
 
 #[tokio::test]
 async fn letters_that_the_broker_has_not_delivered_remain() {
-    let (topic, broker) = with_letters("remaining", 3).await;
+    let (topic, broker) = with_dead_letters("remaining", 3).await;
     let mut holder = broker.dead_letters(&topic.subscription(50)).await.unwrap();
     let _held = many(&mut holder, 3).await;
     // A throttled broker looks idle to this reader.
@@ -42,7 +42,7 @@ async fn letters_that_the_broker_has_not_delivered_remain() {
 
 #[tokio::test]
 async fn discarded_letters_stay_discarded_and_read_ones_stay() {
-    let (topic, broker) = with_letters("discarded", 6).await;
+    let (topic, broker) = with_dead_letters("discarded", 6).await;
     let subscription = topic.subscription(50);
     let mut letters = broker.dead_letters(&subscription).await.unwrap();
     let mut kept = many(&mut letters, 6).await;

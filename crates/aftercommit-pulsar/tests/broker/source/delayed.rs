@@ -15,12 +15,12 @@ pub(super) fn now() -> i64 {
 /// The broker delays it on the first two types, sometimes by a second too little, and not at all on the others.
 #[tokio::test]
 async fn a_message_comes_at_its_time_to_every_kind_of_subscription() {
-    join_all(KINDS.map(comes_at_its_time)).await;
+    join_all(KINDS.map(check_delayed_delivery)).await;
 }
 
-async fn comes_at_its_time(kind: SubscriptionType) {
+async fn check_delayed_delivery(kind: SubscriptionType) {
     let topic = Topic::new("delayed", None).await;
-    let mut source = topic.source_by(topic.config().with_subscription_type(kind), 10).await;
+    let mut source = topic.source_with(topic.config().with_subscription_type(kind), 10).await;
     let publisher = Pulsar::connect(topic.config()).await.unwrap().publisher().await.unwrap();
     let at = now() + 3000;
     let mut later = Message::new("1");

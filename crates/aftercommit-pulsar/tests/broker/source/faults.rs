@@ -9,17 +9,17 @@ use aftercommit_pulsar::Config;
 use crate::server::{Server, Way};
 use crate::support::{Topic, ack, all_within, many, number, numbers, until_down, until_up};
 
-const SILENCE: Duration = Duration::from_millis(700);
+const QUIET: Duration = Duration::from_millis(700);
 
 /// A source on the shared node, behind a proxy that can fail.
-async fn breakable(what: &str) -> (Topic, Way) {
+async fn proxied_topic(what: &str) -> (Topic, Way) {
     let topic = Topic::new(what, None).await;
     let way = topic.server.way().unwrap();
     (topic, way)
 }
 
 /// Makes a source detect an unresponsive broker quickly. On a busy machine this can cause false positives.
-fn watchful(way: &Way) -> Config {
+fn short_timeouts(way: &Way) -> Config {
     const SOON: Duration = Duration::from_secs(5);
     let config = way.config().with_probe(Duration::from_millis(200)).unwrap();
     config.with_connect_timeout(SOON).unwrap().with_request_timeout(SOON).unwrap()
@@ -27,9 +27,9 @@ fn watchful(way: &Way) -> Config {
 
 #[tokio::test]
 async fn a_cut_loses_what_is_out_and_it_comes_again() {
-    let (topic, way) = breakable("cut").await;
+    let (topic, way) = proxied_topic("cut").await;
     topic.publish(0..10).await;
-    let mut source = topic.source_by(way.config(), 20).await;
+    let mut source = topic.source_with(way.config(), 20).await;
     let mut out = many(&mut source, 10).await;
     let confirmed = number(&out[0]);
     assert_eq!(ack(out.remove(0)).await.unwrap(), Settled::Confirmed);
@@ -44,9 +44,9 @@ async fn a_cut_loses_what_is_out_and_it_comes_again() {
 
 #[tokio::test]
 async fn of_a_batch_with_an_open_member_all_come_again() {
-    let (topic, way) = breakable("entry").await;
+    let (topic, way) = proxied_topic("entry").await;
     topic.publish_batches(0..100, 100).await;
-    let mut source = topic.source_by(way.config(), 200).await;
+    let mut source = topic.source_with(way.config(), 200).await;
     let mut out = many(&mut source, 100).await;
     assert_eq!(ack(out.remove(0)).await.unwrap(), Settled::Staged);
     way.proxies()[0].cut();
@@ -57,14 +57,14 @@ async fn of_a_batch_with_an_open_member_all_come_again() {
         ack(delivery).await.unwrap();
     }
     topic.until_entries(0).await;
-    assert!(all_within(&mut source, SILENCE).await.is_empty());
+    assert!(all_within(&mut source, QUIET).await.is_empty());
 }
 
 #[tokio::test]
 async fn an_ack_is_confirmed_by_the_broker_alone() {
-    let (topic, way) = breakable("answer").await;
+    let (topic, way) = proxied_topic("answer").await;
     topic.publish(0..2).await;
-    let mut source = topic.source_by(way.config(), 10).await;
+    let mut source = topic.source_with(way.config(), 10).await;
     let mut out = many(&mut source, 2).await;
     way.proxies()[0].blackhole();
     let mut waiting = tokio::spawn(ack(out.remove(0)));
@@ -76,8 +76,8 @@ async fn an_ack_is_confirmed_by_the_broker_alone() {
 
 #[tokio::test]
 async fn a_connection_that_falls_silent_is_noticed() {
-    let (topic, way) = breakable("silent").await;
-    let mut source = topic.opened_by(watchful(&way), 10).await;
+    let (topic, way) = proxied_topic("silent").await;
+    let mut source = topic.source_with_retries(short_timeouts(&way), 10).await;
     let health = source.health();
     way.proxies()[0].blackhole();
     until_down(&health).await;
@@ -92,9 +92,9 @@ async fn a_connection_that_falls_silent_is_noticed() {
 /// The broker holds the deliveries until it detects the dead connection too, and no longer.
 #[tokio::test]
 async fn what_a_silent_connection_had_comes_again_once_the_broker_misses_it() {
-    let (topic, way) = breakable("missed").await;
+    let (topic, way) = proxied_topic("missed").await;
     topic.publish(0..3).await;
-    let mut source = topic.opened_by(watchful(&way), 10).await;
+    let mut source = topic.source_with_retries(short_timeouts(&way), 10).await;
     let out = many(&mut source, 3).await;
     let health = source.health();
     way.proxies()[0].blackhole();
@@ -150,7 +150,7 @@ async fn closing_is_bounded_where_nobody_answers() {
     let config = config.with_request_timeout(Duration::from_secs(300)).unwrap();
     for gone in [false, true] {
         topic.publish(0..5).await;
-        let mut source = topic.source_by(config.clone(), 5).await;
+        let mut source = topic.source_with(config.clone(), 5).await;
         let mut out = many(&mut source, 5).await;
         let freeze =
             move |node: &xtask::services::pulsar::Node| if gone { node.kill() } else { node.freeze() };

@@ -10,9 +10,9 @@ use futures_util::future::join_all;
 use crate::server::Way;
 use crate::support::{KINDS, Topic, ack_all, all_within, many, number, numbers};
 
-const SILENCE: Duration = Duration::from_millis(700);
+const QUIET: Duration = Duration::from_millis(700);
 
-fn said(deliveries: &[Delivery]) -> Vec<Redelivered> {
+fn redelivery_flags(deliveries: &[Delivery]) -> Vec<Redelivered> {
     deliveries.iter().map(|delivery| delivery.redelivered).collect()
 }
 
@@ -25,41 +25,41 @@ fn kill(way: &Way, source: Box<dyn Source>) {
 
 /// On types that admit one consumer, waits until the broker has noticed that the crashed one is gone.
 async fn opened(topic: &Topic, kind: SubscriptionType) -> Box<dyn Source> {
-    topic.opened_by(topic.config().with_subscription_type(kind), 50).await
+    topic.source_with_retries(topic.config().with_subscription_type(kind), 50).await
 }
 
 #[tokio::test]
 async fn a_message_that_nobody_had_is_told_from_one_that_a_dead_member_may_have_had() {
-    join_all(KINDS.map(told_apart)).await;
+    join_all(KINDS.map(check_redelivery_flags)).await;
 }
 
-async fn told_apart(kind: SubscriptionType) {
+async fn check_redelivery_flags(kind: SubscriptionType) {
     let topic = Topic::new("first", Some(2)).await;
     let way = topic.server.way().unwrap();
     topic.publish(0..10).await;
     let through = way.config().with_subscription_type(kind);
-    let mut source = topic.source_by(through, 50).await;
+    let mut source = topic.source_with(through, 50).await;
     let mut out = many(&mut source, 10).await;
     topic.publish(10..20).await;
     out.extend(many(&mut source, 10).await);
-    assert_eq!(said(&out), [No; 20], "{kind:?}");
+    assert_eq!(redelivery_flags(&out), [No; 20], "{kind:?}");
     kill(&way, source);
 
     let mut source = opened(&topic, kind).await;
     let again = many(&mut source, 20).await;
-    assert_eq!(said(&again), [Unknown; 20], "{kind:?}");
+    assert_eq!(redelivery_flags(&again), [Unknown; 20], "{kind:?}");
     topic.publish(20..30).await;
     let new = many(&mut source, 10).await;
-    assert_eq!(said(&new), [No; 10], "{kind:?}");
-    for answer in ack_all(again.into_iter().chain(new).collect()).await {
-        answer.unwrap();
+    assert_eq!(redelivery_flags(&new), [No; 10], "{kind:?}");
+    for result in ack_all(again.into_iter().chain(new).collect()).await {
+        result.unwrap();
     }
     source.close().await.unwrap();
 
     // All was settled.
     topic.publish(30..40).await;
     let mut source = opened(&topic, kind).await;
-    assert_eq!(said(&many(&mut source, 10).await), [No; 10], "{kind:?}");
+    assert_eq!(redelivery_flags(&many(&mut source, 10).await), [No; 10], "{kind:?}");
 }
 
 #[tokio::test]
@@ -67,11 +67,11 @@ async fn of_a_batch_all_are_new_or_none_is() {
     let topic = Topic::new("first-batch", None).await;
     let way = topic.server.way().unwrap();
     topic.publish_batches(0..20, 10).await;
-    let mut source = topic.source_by(way.config(), 50).await;
-    assert_eq!(said(&many(&mut source, 20).await), [No; 20]);
+    let mut source = topic.source_with(way.config(), 50).await;
+    assert_eq!(redelivery_flags(&many(&mut source, 20).await), [No; 20]);
     kill(&way, source);
     let mut source = topic.source(50).await;
-    assert_eq!(said(&many(&mut source, 20).await), [Unknown; 20]);
+    assert_eq!(redelivery_flags(&many(&mut source, 20).await), [Unknown; 20]);
 }
 
 /// Late messages are the only sign that the other consumer crashed.
@@ -79,21 +79,21 @@ async fn of_a_batch_all_are_new_or_none_is() {
 async fn what_another_member_had_that_died_is_suspected_where_newer_ones_came() {
     let topic = Topic::new("first-late", None).await;
     let way = topic.server.way().unwrap();
-    let mut dies = topic.source_by(way.config(), 1000).await;
-    let mut stays = topic.source(1000).await;
+    let mut crashing = topic.source_with(way.config(), 1000).await;
+    let mut survivor = topic.source(1000).await;
     let (mut lost, mut kept) = (Vec::new(), Vec::new());
     // The broker distributes them arbitrarily.
     for round in 0.. {
         topic.publish(round * 20..(round + 1) * 20).await;
-        lost.extend(all_within(&mut dies, SILENCE).await);
-        kept.extend(all_within(&mut stays, SILENCE).await);
+        lost.extend(all_within(&mut crashing, QUIET).await);
+        kept.extend(all_within(&mut survivor, QUIET).await);
         if numbers(&lost).first() < numbers(&kept).last() && !lost.is_empty() {
             break;
         }
     }
     let newest = numbers(&kept).last().copied().unwrap();
-    kill(&way, dies);
-    for again in many(&mut stays, lost.len()).await {
+    kill(&way, crashing);
+    for again in many(&mut survivor, lost.len()).await {
         assert!(number(&again) > newest || again.redelivered == Unknown, "{}", number(&again));
     }
 }
@@ -106,13 +106,13 @@ async fn what_was_out_is_known_also_where_the_topic_is_moved() {
     let mut source = topic.source(50).await;
     let mut out = many(&mut source, 10).await;
     out.remove(0).give_back(Redelivery::Now).await.unwrap();
-    assert_eq!(said(&many(&mut source, 1).await), [Yes]);
+    assert_eq!(redelivery_flags(&many(&mut source, 1).await), [Yes]);
     for _ in 0..2 {
         topic.operate(|operator, name| operator.unload(name)).await;
-        assert_eq!(said(&many(&mut source, 10).await), [Unknown; 10]);
+        assert_eq!(redelivery_flags(&many(&mut source, 10).await), [Unknown; 10]);
     }
     topic.publish(10..15).await;
-    assert_eq!(said(&many(&mut source, 5).await), [No; 5]);
+    assert_eq!(redelivery_flags(&many(&mut source, 5).await), [No; 5]);
 }
 
 /// Delayed messages arrive after newer ones, which is no reason to suspect them.
@@ -134,7 +134,7 @@ async fn what_waited_for_its_time_is_new_also_where_nobody_was_there_meanwhile()
     again(4).await;
     again(0).await;
     let out = many(&mut source, 10).await;
-    assert_eq!(said(&out), [No; 10]);
+    assert_eq!(redelivery_flags(&out), [No; 10]);
     source.close().await.unwrap();
     drop(out);
     let mut source = topic.source(50).await;

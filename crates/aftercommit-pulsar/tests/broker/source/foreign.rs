@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::support::{SUBSCRIPTION, Topic, ack_all, all_within, in_time, many, numbers, until, until_up};
+use crate::support::{SUBSCRIPTION, Topic, ack_all, all_within, many, numbers, timed, until, until_up};
 
 const STEPS: &str = "../../integration-tests/foreign/pulsar_steps.py";
 
@@ -35,7 +35,7 @@ async fn publish(topic: &Topic, numbers: std::ops::Range<usize>, compression: &s
     let mut input = child.stdin.take().unwrap();
     input.write_all(Value::from(vec![step]).to_string().as_bytes()).await.unwrap();
     drop(input);
-    assert!(in_time(child.wait()).await.unwrap().success(), "the foreign client failed");
+    assert!(timed(child.wait()).await.unwrap().success(), "the foreign client failed");
 }
 
 /// The library's Snappy framing differs from that of other clients.
@@ -50,8 +50,8 @@ async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing(
     let health = source.health();
     let read = many(&mut source, 6).await;
     assert_eq!(numbers(&read), (0..6).collect());
-    let answers = ack_all(read).await;
-    assert!(answers.iter().any(|answer| matches!(answer, Ok(Settled::Confirmed))), "{answers:?}");
+    let results = ack_all(read).await;
+    assert!(results.iter().any(|result| matches!(result, Ok(Settled::Confirmed))), "{results:?}");
     // The unreadable batch, and two single messages.
     topic.until_entries(3).await;
     assert!(all_within(&mut source, Duration::from_millis(700)).await.is_empty());
@@ -85,6 +85,6 @@ async fn health_is_down_until_a_chunked_message_is_gone() {
 }
 
 async fn until_unreadable(health: &Signal, cause: &str) {
-    let names_it = |reason: String| reason.contains(cause) && reason.contains("topics skip -s tester");
-    until("health to report the cause", async || health.reason().is_some_and(names_it)).await;
+    let has_cause = |reason: String| reason.contains(cause) && reason.contains("topics skip -s tester");
+    until("health to report the cause", async || health.reason().is_some_and(has_cause)).await;
 }

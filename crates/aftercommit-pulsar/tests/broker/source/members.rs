@@ -6,10 +6,10 @@ use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_pulsar::SubscriptionType;
 
 use crate::server::Way;
-use crate::support::{Topic, ack, ack_all, all_within, in_time, many, number};
+use crate::support::{Topic, ack, ack_all, all_within, many, number, timed};
 
 /// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.
-const SILENCE: Duration = Duration::from_millis(2500);
+const QUIET: Duration = Duration::from_millis(2500);
 
 struct Member {
     source: Box<dyn Source>,
@@ -20,7 +20,7 @@ impl Member {
     async fn new(topic: &Topic) -> Self {
         let way = topic.server.way().unwrap();
         let config = way.config().with_subscription_type(SubscriptionType::Failover);
-        Self { source: topic.source_by(config, 200).await, way }
+        Self { source: topic.source_with(config, 200).await, way }
     }
 
     /// Blocks its traffic in both directions.
@@ -35,35 +35,35 @@ impl Member {
 #[tokio::test]
 async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_was() {
     let topic = Topic::new("failover", None).await;
-    let (mut dies, mut stays) = (Member::new(&topic).await, Member::new(&topic).await);
+    let (mut crashing, mut survivor) = (Member::new(&topic).await, Member::new(&topic).await);
     topic.publish(0..100).await;
     let (mut held, mut idle) = (Vec::new(), Vec::new());
     let reading = async {
         while held.len() + idle.len() < 100 {
             tokio::select! {
-                some = dies.source.recv(100) => held.extend(some.unwrap()),
-                some = stays.source.recv(100) => idle.extend(some.unwrap()),
+                some = crashing.source.recv(100) => held.extend(some.unwrap()),
+                some = survivor.source.recv(100) => idle.extend(some.unwrap()),
             }
         }
     };
-    in_time(reading).await;
+    timed(reading).await;
     // The broker chooses the active consumer.
     if held.is_empty() {
-        std::mem::swap(&mut dies, &mut stays);
+        std::mem::swap(&mut crashing, &mut survivor);
         std::mem::swap(&mut held, &mut idle);
     }
     assert_eq!(held.iter().map(number).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
-    idle.extend(all_within(&mut stays.source, SILENCE).await);
+    idle.extend(all_within(&mut survivor.source, QUIET).await);
     assert!(idle.is_empty(), "both consumers received from the same partition");
-    for answer in ack_all(held.drain(..40).collect()).await {
-        assert_eq!(answer.unwrap(), Settled::Confirmed);
+    for result in ack_all(held.drain(..40).collect()).await {
+        assert_eq!(result.unwrap(), Settled::Confirmed);
     }
 
-    dies.kill();
+    crashing.kill();
     // Settled messages are not redelivered; the others are, in order.
     topic.publish(100..120).await;
     for expected in 40..120 {
-        let delivery = many(&mut stays.source, 1).await.remove(0);
+        let delivery = many(&mut survivor.source, 1).await.remove(0);
         assert_eq!(number(&delivery), expected);
         assert_eq!(ack(delivery).await.unwrap(), Settled::Confirmed);
     }
@@ -72,5 +72,5 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     for delivery in held {
         ack(delivery).await.unwrap_err();
     }
-    assert!(all_within(&mut stays.source, SILENCE).await.is_empty(), "unexpected redelivery");
+    assert!(all_within(&mut survivor.source, QUIET).await.is_empty(), "unexpected redelivery");
 }

@@ -14,7 +14,7 @@ async fn an_unloaded_topic_is_read_on_in_a_new_generation() {
     for kind in KINDS {
         let topic = Topic::new("unloaded", None).await;
         topic.publish(0..10).await;
-        let mut source = topic.source_by(topic.config().with_subscription_type(kind), 20).await;
+        let mut source = topic.source_with(topic.config().with_subscription_type(kind), 20).await;
         let mut out = many(&mut source, 10).await;
         assert_eq!(ack(out.remove(0)).await.unwrap(), Settled::Confirmed);
         topic.operate(|operator, name| operator.unload(name)).await;
@@ -64,8 +64,8 @@ async fn a_topic_that_is_deleted_stays_deleted_and_is_read_on_once_it_is_made_ag
     let health = source.health();
     until_down(&health).await;
     assert!(ack(out.remove(0)).await.is_err());
-    let is_told = async || health.reason().is_some_and(|reason| reason.contains("does not exist"));
-    until("health to report the missing topic", is_told).await;
+    let is_reported = async || health.reason().is_some_and(|reason| reason.contains("does not exist"));
+    until("health to report the missing topic", is_reported).await;
     // Allow for several attempts.
     tokio::time::timeout(Duration::from_secs(4), source.recv(1)).await.expect_err("expected no delivery");
     assert!(!exists(&topic).await);
@@ -101,7 +101,7 @@ async fn a_subscription_that_is_deleted_is_not_made_again() {
 async fn partitions_that_are_added_are_read() {
     let topic = Topic::new("added", Some(1)).await;
     let config = topic.config().with_partitions_refresh(Duration::from_millis(200)).unwrap();
-    let mut source = topic.source_by(config, 100).await;
+    let mut source = topic.source_with(config, 100).await;
     let health = source.health();
     topic.operate(|operator, name| operator.add_partitions(name, 4)).await;
     topic.publish(0..40).await;
@@ -114,7 +114,7 @@ async fn partitions_that_are_added_are_read() {
 async fn a_topic_made_again_with_other_partitions_is_read_on() {
     let topic = Topic::new("remade", Some(3)).await;
     let config = topic.config().with_partitions_refresh(Duration::from_millis(200)).unwrap();
-    let mut source = topic.source_by(config, 100).await;
+    let mut source = topic.source_with(config, 100).await;
     topic.operate(|operator, name| operator.delete_topic(name)).await;
     let health = source.health();
     until_down(&health).await;

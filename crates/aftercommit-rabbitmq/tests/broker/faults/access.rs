@@ -6,11 +6,11 @@ use aftercommit_rabbitmq::{Config, connect};
 use tokio::time::timeout;
 use url::Url;
 
-use crate::support::{PATIENCE, config, patient};
+use crate::support::{PATIENCE, config, long_timeouts};
 
 async fn refused(config: Config) -> BrokerError {
-    let answer = timeout(PATIENCE, connect(config)).await.expect("connect timed out");
-    let error = answer.err().expect("connecting should fail");
+    let result = timeout(PATIENCE, connect(config)).await.expect("connect timed out");
+    let error = result.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
     error
@@ -27,7 +27,7 @@ async fn a_wrong_password_is_denied() {
 async fn a_missing_virtual_host_is_denied_and_named() {
     let mut url = Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
     url.set_path("test-no-such-vhost");
-    match refused(patient(Config::new(url.as_str()).unwrap())).await {
+    match refused(long_timeouts(Config::new(url.as_str()).unwrap())).await {
         BrokerError::Denied { reason, .. } => assert!(reason.contains("test-no-such-vhost"), "{reason}"),
         error => panic!("{error:?}"),
     }
@@ -48,8 +48,8 @@ async fn an_unreachable_host_is_named_quickly() {
 #[tokio::test]
 async fn a_host_that_never_answers_is_given_up() {
     // The listen backlog accepts the connection, and nothing responds.
-    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("amqp://u:hunter2@{}", mute.local_addr().unwrap());
+    let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("amqp://u:hunter2@{}", unresponsive.local_addr().unwrap());
     let config = Config::new(&url).unwrap().with_connect_timeout(Duration::from_millis(300)).unwrap();
     match refused(config).await {
         BrokerError::Unreachable { reason, .. } => assert!(reason.contains("300ms"), "{reason}"),

@@ -11,7 +11,7 @@ use aftercommit_rabbitmq::Config;
 use tokio::io::AsyncReadExt;
 
 use super::{Proxied, until_down, until_up};
-use crate::support::{PATIENCE, ack, many, nothing, one, send, text};
+use crate::support::{PATIENCE, ack, assert_no_delivery, many, one, send, text};
 
 /// Consumes until each of these has been acked at least once, whatever happens to the connection.
 async fn consume(source: &mut Box<dyn aftercommit_core::Source>, numbers: Range<usize>) {
@@ -29,25 +29,25 @@ async fn consume(source: &mut Box<dyn aftercommit_core::Source>, numbers: Range<
 
 #[tokio::test]
 async fn consuming_goes_on_after_a_cut_at_any_byte() {
-    let place = Proxied::new("cut").await;
+    let setup = Proxied::new("cut").await;
     let mut published = 0;
     // The handshake takes about 700 bytes each way: before, in and after it, in a frame and between two.
     for direction in [Direction::ToClient, Direction::ToServer] {
         for bytes in [0, 1, 7, 300, 520, 600, 700, 800, 900, 1000, 1500, 3000, 3001, 3002, 3003] {
             let numbers = published..published + 40;
             published = numbers.end;
-            place.direct.publish(numbers.clone()).await;
-            let mut source = place.source().await;
+            setup.direct.publish(numbers.clone()).await;
+            let mut source = setup.source().await;
             // The first generation, or the next one while it is being built.
-            let cut = place.proxy.cut_after_bytes(direction, bytes);
-            place.proxy.cut();
+            let cut = setup.proxy.cut_after_bytes(direction, bytes);
+            setup.proxy.cut();
             consume(&mut source, numbers).await;
             cut.disarm();
             source.close().await.unwrap();
         }
     }
     // A message acknowledged just before the cut is redelivered, in this round or the next.
-    let (mut source, mut again) = (place.direct.source().await, 0);
+    let (mut source, mut again) = (setup.direct.source().await, 0);
     while let Ok(batch) = timeout(Duration::from_secs(2), source.recv(10)).await {
         for delivery in batch.unwrap() {
             ack(delivery).await.unwrap();
@@ -56,27 +56,27 @@ async fn consuming_goes_on_after_a_cut_at_any_byte() {
     }
     assert!(again < published / 2, "{again} of {published} acks were lost");
     source.close().await.unwrap();
-    nothing(&mut place.direct.source().await).await;
+    assert_no_delivery(&mut setup.direct.source().await).await;
 }
 
 #[tokio::test]
 async fn publishing_goes_on_after_a_cut_at_any_byte() {
-    let place = Proxied::new("cutpub").await;
+    let setup = Proxied::new("cutpub").await;
     let mut confirmed = HashSet::new();
-    let publisher = place.broker.publisher().await.unwrap();
+    let publisher = setup.broker.publisher().await.unwrap();
     let mut number = 0;
     for direction in [Direction::ToClient, Direction::ToServer] {
         for bytes in [0, 1, 7, 20, 50, 100, 101, 102, 200, 500, 2000] {
-            let cut = place.proxy.cut_after_bytes(direction, bytes);
+            let cut = setup.proxy.cut_after_bytes(direction, bytes);
             let batch = number..number + 30;
             number += 30;
-            let (publisher, to) = (&*publisher, || place.direct.destination());
+            let (publisher, to) = (&*publisher, || setup.direct.destination());
             let publishes = batch.map(|n| {
                 let sending = send(publisher, to(), Message::new(n.to_string()));
                 async move { (n, sending.await) }
             });
-            for (n, answer) in join_all(publishes).await {
-                match answer {
+            for (n, result) in join_all(publishes).await {
+                match result {
                     Ok(_) => drop(confirmed.insert(n.to_string())),
                     Err(PublishError::Unknown { .. }) => {}
                     Err(error) => panic!("{n}: {error:?}"),
@@ -89,94 +89,94 @@ async fn publishing_goes_on_after_a_cut_at_any_byte() {
             confirmed.insert(last);
         }
     }
-    let mut source = place.direct.source().await;
-    let mut there = HashSet::new();
+    let mut source = setup.direct.source().await;
+    let mut stored = HashSet::new();
     loop {
         // An unknown number of unconfirmed messages may be in the queue too.
-        let patience = if confirmed.is_subset(&there) { Duration::from_secs(1) } else { PATIENCE };
+        let patience = if confirmed.is_subset(&stored) { Duration::from_secs(1) } else { PATIENCE };
         let Ok(batch) = timeout(patience, source.recv(100)).await else { break };
         for delivery in batch.unwrap() {
-            assert!(there.insert(text(&delivery)), "one publish was stored twice");
+            assert!(stored.insert(text(&delivery)), "one publish was stored twice");
             ack(delivery).await.unwrap();
         }
     }
-    let lost: Vec<_> = confirmed.difference(&there).collect();
+    let lost: Vec<_> = confirmed.difference(&stored).collect();
     assert!(lost.is_empty(), "confirmed but missing: {lost:?}");
 }
 
 #[tokio::test]
 async fn a_confirm_that_is_lost_is_unknown_and_the_message_is_there_once() {
-    let place = Proxied::new("lostconfirm").await;
-    let publisher = place.broker.publisher().await.unwrap();
+    let setup = Proxied::new("lostconfirm").await;
+    let publisher = setup.broker.publisher().await.unwrap();
     // basic.ack
-    let lost = place.proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"\0\x3c\0\x50"));
-    let answer = send(&*publisher, place.direct.destination(), Message::new("once")).await;
-    assert!(matches!(answer, Err(PublishError::Unknown { .. })), "{answer:?}");
+    let lost = setup.proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"\0\x3c\0\x50"));
+    let result = send(&*publisher, setup.direct.destination(), Message::new("once")).await;
+    assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
     timeout(PATIENCE, lost.fired()).await.expect("the proxy should drop the confirm");
-    let mut source = place.direct.source().await;
+    let mut source = setup.direct.source().await;
     assert_eq!(text(&one(&mut source).await), "once");
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
 }
 
 #[tokio::test]
 async fn stale_ackers_are_lost_and_send_nothing() {
     // No heartbeat is sent while bytes are counted.
-    let place = Proxied::with("stale", |config| config.with_heartbeat(PATIENCE).unwrap()).await;
-    place.direct.publish(0..4).await;
-    let mut source = place.source().await;
+    let setup = Proxied::with("stale", |config| config.with_heartbeat(PATIENCE).unwrap()).await;
+    setup.direct.publish(0..4).await;
+    let mut source = setup.source().await;
     let stale = many(&mut source, 4).await;
-    place.proxy.cut();
+    setup.proxy.cut();
     // The same tags again, on the next channel.
     let fresh = many(&mut source, 4).await;
-    let sent = place.proxy.counts().to_server;
+    let sent = setup.proxy.counts().to_server;
     for (n, delivery) in stale.into_iter().enumerate() {
         assert!(delivery.is_lost());
-        let answer = if n % 2 == 0 { ack(delivery).await } else { delivery.give_back(Redelivery::Now).await };
-        assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
+        let result = if n % 2 == 0 { ack(delivery).await } else { delivery.give_back(Redelivery::Now).await };
+        assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
     }
-    nothing(&mut source).await;
-    assert_eq!(place.proxy.counts().to_server, sent, "something was sent for a stale acker");
+    assert_no_delivery(&mut source).await;
+    assert_eq!(setup.proxy.counts().to_server, sent, "something was sent for a stale acker");
     for delivery in fresh {
         ack(delivery).await.unwrap();
     }
     source.close().await.unwrap();
-    nothing(&mut place.direct.source().await).await;
+    assert_no_delivery(&mut setup.direct.source().await).await;
 }
 
 #[tokio::test]
 async fn what_is_held_is_dropped_with_its_generation() {
-    let place = Proxied::new("held").await;
-    place.direct.publish([1]).await;
-    let mut source = place.source().await;
+    let setup = Proxied::new("held").await;
+    setup.direct.publish([1]).await;
+    let mut source = setup.source().await;
     // Longer than the client needs to notice the cut; until then it would redeliver a held message that is due.
     let delay = Duration::from_secs(5);
     one(&mut source).await.give_back(Redelivery::After(delay)).await.unwrap();
     let due = Instant::now() + delay;
-    place.proxy.cut();
+    setup.proxy.cut();
     // Once, from the broker; not a second time from the client.
     let again = one(&mut source).await;
     assert_eq!(again.redelivered, aftercommit_core::Redelivered::Yes);
     while Instant::now() < due {
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
     }
-    nothing(&mut source).await;
+    assert_no_delivery(&mut source).await;
     ack(again).await.unwrap();
 }
 
 #[tokio::test]
 async fn readiness_tells_the_truth_in_an_outage() {
-    let place = Proxied::new("ready").await;
-    let mut source = place.source().await;
+    let setup = Proxied::new("ready").await;
+    let mut source = setup.source().await;
     let health = source.health();
     assert!(health.is_up());
-    place.proxy.refuse();
-    place.proxy.cut();
+    setup.proxy.refuse();
+    setup.proxy.cut();
     until_down(&health).await;
-    place.direct.publish([1]).await;
-    nothing(&mut source).await;
+    setup.direct.publish([1]).await;
+    assert_no_delivery(&mut source).await;
     let reason = health.reason().unwrap();
     assert!(reason.contains("127.0.0.1") && !reason.contains("guest"), "{reason}");
-    place.proxy.accept().unwrap();
+    setup.proxy.accept().unwrap();
     until_up(&health).await;
     ack(one(&mut source).await).await.unwrap();
     source.close().await.unwrap();
@@ -186,32 +186,32 @@ async fn readiness_tells_the_truth_in_an_outage() {
 #[tokio::test]
 async fn a_silent_peer_is_noticed_by_its_heartbeat() {
     let heartbeat = Duration::from_secs(3);
-    let place = Proxied::with("silent", |config| config.with_heartbeat(heartbeat).unwrap()).await;
-    let mut source = place.source().await;
+    let setup = Proxied::with("silent", |config| config.with_heartbeat(heartbeat).unwrap()).await;
+    let mut source = setup.source().await;
     let health = source.health();
-    place.proxy.blackhole();
+    setup.proxy.blackhole();
     let since = Instant::now();
     until_down(&health).await;
     // With the default heartbeat this takes twenty seconds.
     assert!(since.elapsed() < heartbeat * 6, "took {:?}", since.elapsed());
-    place.proxy.end_blackhole();
+    setup.proxy.end_blackhole();
     // A connection opened in the meantime has lost bytes and would run into its timeout.
-    place.proxy.cut();
+    setup.proxy.cut();
     until_up(&health).await;
-    place.direct.publish([1]).await;
+    setup.direct.publish([1]).await;
     ack(one(&mut source).await).await.unwrap();
 }
 
 /// Each attempt costs lapin a thread and a socket, which would pile up during an outage unless they are aborted.
 #[tokio::test]
 async fn connections_that_never_answer_are_closed() {
-    let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("amqp://{}", mute.local_addr().unwrap());
+    let unresponsive = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("amqp://{}", unresponsive.local_addr().unwrap());
     // By then even a busy machine has sent the first bytes.
     let config = Config::new(&url).unwrap().with_connect_timeout(Duration::from_secs(5)).unwrap();
     let attempt = async || {
         let until_closed = async {
-            let (mut stream, _) = mute.accept().await.unwrap();
+            let (mut stream, _) = unresponsive.accept().await.unwrap();
             let mut header = Vec::new();
             drop(stream.read_to_end(&mut header).await);
             header
@@ -227,26 +227,26 @@ async fn connections_that_never_answer_are_closed() {
 #[tokio::test]
 async fn a_publish_without_an_answer_ends_by_its_deadline() {
     let deadline = Duration::from_secs(3);
-    let place = Proxied::with("deadline", |config| config.with_publish_deadline(deadline).unwrap()).await;
-    let publisher = place.broker.publisher().await.unwrap();
-    until_sent(&*publisher, &place).await;
-    place.proxy.blackhole();
+    let setup = Proxied::with("deadline", |config| config.with_publish_deadline(deadline).unwrap()).await;
+    let publisher = setup.broker.publisher().await.unwrap();
+    until_sent(&*publisher, &setup).await;
+    setup.proxy.blackhole();
     let publishes =
-        join_all((0..5).map(|_| send(&*publisher, place.direct.destination(), Message::new("x"))));
-    for answer in timeout(PATIENCE, publishes).await.expect("publishes timed out") {
-        match answer {
+        join_all((0..5).map(|_| send(&*publisher, setup.direct.destination(), Message::new("x"))));
+    for result in timeout(PATIENCE, publishes).await.expect("publishes timed out") {
+        match result {
             Err(PublishError::Unknown { reason, .. }) => assert!(reason.contains("within 3s"), "{reason}"),
-            answer => panic!("{answer:?}"),
+            result => panic!("{result:?}"),
         }
     }
-    place.proxy.end_blackhole();
+    setup.proxy.end_blackhole();
     // The earlier confirms never arrive, so the publisher abandons that connection.
-    until_sent(&*publisher, &place).await;
+    until_sent(&*publisher, &setup).await;
 }
 
-async fn until_sent(publisher: &dyn aftercommit_core::Publisher, place: &Proxied) {
+async fn until_sent(publisher: &dyn aftercommit_core::Publisher, setup: &Proxied) {
     let deadline = Instant::now() + PATIENCE;
-    while send(publisher, place.direct.destination(), Message::new("x")).await.is_err() {
+    while send(publisher, setup.direct.destination(), Message::new("x")).await.is_err() {
         assert!(Instant::now() < deadline, "the publisher did not recover");
     }
 }

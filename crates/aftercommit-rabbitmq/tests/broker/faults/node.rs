@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use xtask::services::rabbitmq::{Node, NodeOptions};
 
 use super::{until_down, until_up};
-use crate::support::{PATIENCE, ack, many, one, patient, send, text};
+use crate::support::{PATIENCE, ack, long_timeouts, many, one, send, text};
 
 async fn node(extra_config: &'static str) -> Arc<Node> {
     let started = spawn_blocking(move || Node::start(NodeOptions { extra_config })).await.unwrap();
@@ -25,14 +25,14 @@ async fn on<T: Send + 'static>(node: &Arc<Node>, act: impl FnOnce(&Node) -> T + 
     spawn_blocking(move || act(&node)).await.unwrap()
 }
 
-struct Place {
+struct Setup {
     broker: Arc<dyn Broker>,
     subscription: Subscription,
 }
 
-impl Place {
+impl Setup {
     async fn new(config: Config, source: &str) -> Self {
-        let broker = aftercommit_rabbitmq::connect(patient(config)).await.unwrap();
+        let broker = aftercommit_rabbitmq::connect(long_timeouts(config)).await.unwrap();
         let subscription = Subscription::new("tester", source).unwrap();
         broker.declare(&subscription).await.unwrap();
         Self { broker, subscription }
@@ -60,14 +60,14 @@ impl Place {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_exchange_is_refused_however_often_it_is_asked_for() {
     let node = node("channel_max = 8").await;
-    let place = Place::new(Config::new(&node.amqp_url()).unwrap(), "often").await;
-    let publisher = place.broker.publisher().await.unwrap();
+    let setup = Setup::new(Config::new(&node.amqp_url()).unwrap(), "often").await;
+    let publisher = setup.broker.publisher().await.unwrap();
     for number in 0..30 {
         let missing = aftercommit_core::Destination::new("not.there");
-        let answer = send(&*publisher, missing, Message::new("x")).await;
-        assert!(matches!(answer, Err(PublishError::Refused { later: true, .. })), "{number}: {answer:?}");
+        let result = send(&*publisher, missing, Message::new("x")).await;
+        assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{number}: {result:?}");
     }
-    place.publish(&*publisher, "x").await.unwrap();
+    setup.publish(&*publisher, "x").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,12 +75,12 @@ async fn a_node_restart_loses_nothing_and_consumption_goes_on() {
     let node = node("").await;
     for (kind, hard) in [(QueueType::Quorum, true), (QueueType::Classic, false)] {
         let config = Config::new(&node.amqp_url()).unwrap().with_queue_type(kind);
-        let place = Place::new(config, &format!("restart.{}", kind as u8)).await;
-        let publisher = place.broker.publisher().await.unwrap();
+        let setup = Setup::new(config, &format!("restart.{}", kind as u8)).await;
+        let publisher = setup.broker.publisher().await.unwrap();
         for body in ["1", "2", "3"] {
-            place.publish(&*publisher, body).await.unwrap();
+            setup.publish(&*publisher, body).await.unwrap();
         }
-        let mut source = place.source().await;
+        let mut source = setup.source().await;
         let health = source.health();
         let mut stale = many(&mut source, 3).await;
         ack(stale.remove(0)).await.unwrap();
@@ -89,9 +89,9 @@ async fn a_node_restart_loses_nothing_and_consumption_goes_on() {
         assert!(stale.iter().all(aftercommit_core::Delivery::is_lost));
         on(&node, Node::start_again).await.unwrap();
         until_up(&health).await;
-        let answer = ack(stale.remove(0)).await;
-        assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
-        place.publish_until_ok(&*publisher, "4").await;
+        let result = ack(stale.remove(0)).await;
+        assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
+        setup.publish_until_ok(&*publisher, "4").await;
         // The first acknowledgement may have been lost with the node.
         let mut bodies = Vec::new();
         while bodies.last().is_none_or(|body| body != "4") {
@@ -114,10 +114,10 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
     on(&node, move |node| node.ctl(&["eval", tick])).await.unwrap();
     for kind in [QueueType::Quorum, QueueType::Classic] {
         let config = Config::new(&node.amqp_url()).unwrap().with_queue_type(kind);
-        let place = Place::new(config, &format!("timeout.{}", kind as u8)).await;
-        let publisher = place.broker.publisher().await.unwrap();
-        place.publish(&*publisher, "slow").await.unwrap();
-        let mut source = place.source().await;
+        let setup = Setup::new(config, &format!("timeout.{}", kind as u8)).await;
+        let publisher = setup.broker.publisher().await.unwrap();
+        setup.publish(&*publisher, "slow").await.unwrap();
+        let mut source = setup.source().await;
         let health = source.health();
         let slow = one(&mut source).await;
         let deadline = Instant::now() + PATIENCE;
@@ -125,7 +125,7 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
         // Wait for the broker to close the channel, and then for the slow message's redelivery.
         while !slow.is_lost() || !again {
             assert!(Instant::now() < deadline, "lost: {}, again: {again}", slow.is_lost());
-            place.publish_until_ok(&*publisher, "quick").await;
+            setup.publish_until_ok(&*publisher, "quick").await;
             let delivery = one(&mut source).await;
             if text(&delivery) == "slow" {
                 again = true;
@@ -137,8 +137,8 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
             }
         }
         assert!(quick > 0, "no other message was delivered");
-        let answer = ack(slow).await;
-        assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
+        let result = ack(slow).await;
+        assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
         until_up(&health).await;
         source.close().await.unwrap();
     }
@@ -148,22 +148,22 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
 async fn a_memory_alarm_ends_publishes_by_their_deadline_and_leaves_consumers_alone() {
     let node = node("").await;
     let config = Config::new(&node.amqp_url()).unwrap();
-    let place = Place::new(config.clone(), "alarm").await;
-    let before = place.broker.publisher().await.unwrap();
+    let setup = Setup::new(config.clone(), "alarm").await;
+    let before = setup.broker.publisher().await.unwrap();
     for body in ["1", "2"] {
-        place.publish(&*before, body).await.unwrap();
+        setup.publish(&*before, body).await.unwrap();
     }
     // Long enough for the blocked notification to arrive; until then, each publish is sent.
-    let hurried = patient(config).with_publish_deadline(Duration::from_secs(5)).unwrap();
-    let publisher = aftercommit_rabbitmq::connect(hurried).await.unwrap().publisher().await.unwrap();
-    let mut source = place.source().await;
+    let short_deadline = long_timeouts(config).with_publish_deadline(Duration::from_secs(5)).unwrap();
+    let publisher = aftercommit_rabbitmq::connect(short_deadline).await.unwrap().publisher().await.unwrap();
+    let mut source = setup.source().await;
     let waiting = many(&mut source, 2).await;
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0"])).await.unwrap();
     let mut named = false;
     for _ in 0..3 {
         // The alarm does not end before the test ends it.
-        let answer = timeout(PATIENCE, place.publish(&*publisher, "3")).await.expect("timed out");
-        match answer.unwrap_err() {
+        let result = timeout(PATIENCE, setup.publish(&*publisher, "3")).await.expect("timed out");
+        match result.unwrap_err() {
             PublishError::Unknown { reason, .. } => named |= reason.contains("blocks publishers"),
             error => panic!("{error:?}"),
         }
@@ -174,7 +174,7 @@ async fn a_memory_alarm_ends_publishes_by_their_deadline_and_leaves_consumers_al
         ack(delivery).await.unwrap();
     }
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0.4"])).await.unwrap();
-    place.publish_until_ok(&*publisher, "4").await;
+    setup.publish_until_ok(&*publisher, "4").await;
     // An unsent publish is dropped once its caller has timed out, so at most one copy dates from the start of the
     // alarm.
     let mut bodies = Vec::new();

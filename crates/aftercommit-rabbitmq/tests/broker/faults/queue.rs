@@ -3,7 +3,7 @@ use aftercommit_rabbitmq::QueueType;
 
 use super::{until_down, until_up};
 use crate::management;
-use crate::support::{Queue, ack, config, nothing, one, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, one, text};
 
 #[tokio::test]
 async fn a_deleted_queue_is_waited_for_and_consumed_again() {
@@ -15,7 +15,7 @@ async fn a_deleted_queue_is_waited_for_and_consumed_again() {
         let stale = one(&mut source).await;
         management::delete_queue(&queue.subscription.source);
         until_down(&health).await;
-        nothing(&mut source).await;
+        assert_no_delivery(&mut source).await;
         let reason = health.reason().unwrap();
         assert!(reason.contains(&queue.subscription.source), "{reason}");
         queue.broker.declare(&queue.subscription).await.unwrap();
@@ -23,8 +23,8 @@ async fn a_deleted_queue_is_waited_for_and_consumed_again() {
         queue.publish(["new"]).await;
         let fresh = one(&mut source).await;
         assert_eq!(text(&fresh), "new");
-        let answer = ack(stale).await;
-        assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
+        let result = ack(stale).await;
+        assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
         ack(fresh).await.unwrap();
     }
 }

@@ -77,7 +77,7 @@ fn start(folder: &Folder, port: u16) -> Node {
 }
 
 async fn round_trip(config: Config) {
-    let broker = connect(crate::support::patient(config)).await.unwrap();
+    let broker = connect(crate::support::long_timeouts(config)).await.unwrap();
     let subscription = Subscription::new("tester", crate::support::unique("tls")).unwrap();
     broker.declare(&subscription).await.unwrap();
     let to = Destination::new("").with_routing_key(&subscription.source);
