@@ -10,9 +10,7 @@ use process::Project;
 
 #[test]
 fn inventory_and_batch_reserve_each_order_once() {
-    for example in ["inventory", "batch"] {
-        scenarios::reservations(&Project::on_queue_file(), example);
-    }
+    scenarios::reservations(&Project::on_queue_file());
 }
 
 #[test]

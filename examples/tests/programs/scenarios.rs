@@ -60,28 +60,30 @@ impl Project {
     }
 }
 
-/// `inventory` or `batch`: 200 orders with duplicates, stock for 190, and two messages that cannot be handled.
-pub(crate) fn reservations(project: &Project, example: &str) {
-    let (process, line) = project.start(example, &["--stock", "190"]);
-    let source = line.trim_start_matches("consuming from ").split(';').next().unwrap();
-    // On Kafka, the second example finds what was published for the first.
-    if example == "inventory" || !project.broker.starts_with("kafka") {
-        project.publish("orders.events", "order.created", "1", None, r#"{"orderId": "no-id"}"#);
-        project.publish("orders.events", "order.created", "1", Some("broken"), "{");
-        project.publish_with_duplicates(200);
+/// The queue or topic in a consumer's first line.
+fn source(line: &str) -> &str {
+    line.trim_start_matches("consuming from ").split(';').next().unwrap()
+}
+
+/// `inventory` and `batch`: 200 orders with duplicates, stock for 190, and two messages that cannot be handled.
+pub(crate) fn reservations(project: &Project) {
+    let consumers = ["inventory", "batch"].map(|name| (name, project.start(name, &["--stock", "190"])));
+    project.publish("orders.events", "order.created", "1", None, r#"{"orderId": "no-id"}"#);
+    project.publish("orders.events", "order.created", "1", Some("broken"), "{");
+    project.publish_with_duplicates(200);
+    for (name, (process, line)) in consumers {
+        let number = |sql| project.number(&format!("{name}.db"), sql);
+        until("200 reservations", || number("SELECT count(DISTINCT order_id) FROM reservations") == 200);
+        project.expect_dead_letters(&format!("{name}-service"), source(&line), [FailureClass::Poison; 2]);
+        process.stop("INT");
+        assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'reserved'"), 190);
+        assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'rejected'"), 10);
+        assert_eq!(number("SELECT available FROM stock"), 0);
     }
-    let number = |sql| project.number(&format!("{example}.db"), sql);
-    until("200 reservations", || number("SELECT count(DISTINCT order_id) FROM reservations") == 200);
-    project.expect_dead_letters(&format!("{example}-service"), source, [FailureClass::Poison; 2]);
-    process.stop("INT");
-    assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'reserved'"), 190);
-    assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'rejected'"), 10);
-    assert_eq!(number("SELECT available FROM stock"), 0);
 }
 
 pub(crate) fn router(project: &Project) {
     let (process, line) = project.start("router", &[]);
-    let source = line.trim_start_matches("consuming from ").split(';').next().unwrap();
     let publish = |kind, version, id, body| project.publish("orders.changes", kind, version, Some(id), body);
     let number = |sql| project.number("router.db", sql);
     project.run("publish_orders", &["--to", "orders.changes", "--orders", "20"]).unwrap();
@@ -91,7 +93,8 @@ pub(crate) fn router(project: &Project) {
     publish("order.cancelled", "1", "c", r#"{"orderId": "unknown"}"#);
     publish("order.created", "3", "d", r#"{"order": "order-22"}"#);
     until("the cancellation", || number("SELECT count(*) FROM orders WHERE status = 'cancelled'") == 1);
-    project.expect_dead_letters("router-service", source, [FailureClass::Invariant, FailureClass::Poison]);
+    let classes = [FailureClass::Invariant, FailureClass::Poison];
+    project.expect_dead_letters("router-service", source(&line), classes);
     process.stop("TERM");
     assert_eq!(number("SELECT count(*) FROM orders WHERE status = 'open'"), 20);
 }

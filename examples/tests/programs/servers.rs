@@ -16,9 +16,8 @@ const TIMEOUTS: &str = "request_timeout=60000&publish_deadline=60000&close_withi
 /// `all_acknowledged` is called after `inventory` has stopped.
 fn every_example(project: &Project, all_acknowledged: impl FnOnce() -> bool) {
     scenarios::publishing_first(project);
-    scenarios::reservations(project, "inventory");
+    scenarios::reservations(project);
     assert!(all_acknowledged());
-    scenarios::reservations(project, "batch");
     scenarios::router(project);
     scenarios::shop(project);
 }
