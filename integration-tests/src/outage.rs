@@ -38,9 +38,9 @@ pub struct Plan {
 pub async fn run(plan: Plan) {
     let name = format!("outage-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
     let (url, subscription) = (plan.product.url(&name), consumer::subscription(&name));
-    let broker = products::connect(&url).await.unwrap_or_else(|error| {
-        panic!("{error}\nStart the broker with `cargo xtask services up`")
-    });
+    let broker = products::connect(&url)
+        .await
+        .unwrap_or_else(|error| panic!("{error}\nStart the broker with `cargo xtask services up`"));
     broker.declare(&subscription).await.expect("a new source");
     let publisher = broker.publisher().await.expect("a publisher");
     let load = Load::new(publisher, plan.product.destination(&subscription));

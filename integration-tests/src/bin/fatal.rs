@@ -2,12 +2,7 @@
 //!
 //! `fatal BROKER-URL SOURCE POSTGRES-URL SCHEMA`. It prints `parked CLASS` for each dead letter and never exits
 //! normally.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test programs fail by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test programs fail by panicking")]
 
 use std::io::Write as _;
 

@@ -2,12 +2,7 @@
 //!
 //! `mortal POSTGRES-URL SCHEMA BROKER-URL [killed|frozen STEP]`. A frozen relay resumes on SIGCONT, finishes its batch
 //! and exits successfully. Without a step it runs until it is killed.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test programs fail by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test programs fail by panicking")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,7 @@
 //! A consumer from RabbitMQ into PostgreSQL that kills itself at a seam, for a test to restart.
 //!
 //! `victim AMQP-URL QUEUE POSTGRES-URL SCHEMA SEAM`, with a seam of [`seam`] or `none`. It never exits normally.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test programs fail by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test programs fail by panicking")]
 
 use std::sync::Arc;
 

@@ -156,9 +156,9 @@ impl World {
     async fn new(product: Product) -> Result<Self, BoxError> {
         Counted::install();
         let name = format!("mortal-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
-        let broker = products::connect(&product.url(&name)).await.map_err(|error| {
-            format!("{error}\nStart the broker with `cargo xtask services up`")
-        })?;
+        let broker = products::connect(&product.url(&name))
+            .await
+            .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
         let subscription = Subscription::new(&name, &name)?;
         broker.declare(&subscription).await?;
         let database = Database::create(&xtask::services::postgres::url()?, "mortal").await;

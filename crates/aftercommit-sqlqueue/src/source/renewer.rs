@@ -77,7 +77,10 @@ impl LeaseRenewer {
             .await?;
         if jumped {
             let reset = file.write(ResetClock { queue: status.queue }).await?;
-            tracing::warn!(mended = reset, "the system clock jumped back; restarted the affected leases and delays");
+            tracing::warn!(
+                mended = reset,
+                "the system clock jumped back; restarted the affected leases and delays"
+            );
         }
         Ok(true)
     }

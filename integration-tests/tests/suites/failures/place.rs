@@ -30,9 +30,9 @@ impl Setup {
     ) -> Result<Self, BoxError> {
         let name = format!("{test}-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
         let url = product.url(&name);
-        let broker = products::connect(&url).await.map_err(|error| {
-            format!("{error}\nStart the broker with `cargo xtask services up`")
-        })?;
+        let broker = products::connect(&url)
+            .await
+            .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
         let subscription = with(&name);
         broker.declare(&subscription).await?;
         let publisher = broker.publisher().await?;
