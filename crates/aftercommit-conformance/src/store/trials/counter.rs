@@ -15,7 +15,7 @@ cases! { "counter":
     starts_are_counted,
     starts_are_forgotten_without_the_failures,
     a_handled_message_is_not_started,
-    what_is_forgotten_begins_restarted,
+    what_is_forgotten_begins_anew,
     h12_any_error_text_can_be_stored,
 }
 
@@ -131,7 +131,7 @@ async fn a_handled_message_is_not_started<S: InboxStore>(stage: Stage<S>) -> Tes
     Ok(())
 }
 
-async fn what_is_forgotten_begins_restarted<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn what_is_forgotten_begins_anew<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     for text in ["1", "2"] {
