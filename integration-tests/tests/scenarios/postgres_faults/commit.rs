@@ -14,8 +14,16 @@ use super::stage::{Stage, ids, writes_a_row};
 
 /// The end of the query that commits.
 const COMMIT: &[u8] = b"; COMMIT\0";
-/// The server's command tag, as the last result of a query.
-const COMMITTED: &[u8] = b"C\0\0\0\x0bCOMMIT\0Z";
+
+/// The server's command tag, as the last result of a query. After a batch, a ParameterStatus (`S`) for the reset
+/// `default_transaction_read_only` precedes ReadyForQuery (`Z`).
+fn committed() -> Pattern {
+    const TAG: &[u8] = b"C\0\0\0\x0bCOMMIT\0";
+    Pattern::predicate(TAG.len(), |seen| {
+        let is_last = |window: &[u8]| matches!(window.strip_prefix(TAG), Some(b"S" | b"Z"));
+        seen.windows(TAG.len() + 1).position(is_last).map(|start| start..start + TAG.len() + 1)
+    })
+}
 
 struct Proxied {
     stage: Stage,
@@ -53,7 +61,7 @@ async fn holds(proxied: Proxied, fault: Trigger) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_whose_answer_is_cut_off_has_one_effect() {
     let proxied = behind_a_proxy("answer", PATIENCE).await;
-    let fault = proxied.proxy.cut_before(Direction::ToClient, Pattern::bytes(COMMITTED));
+    let fault = proxied.proxy.cut_before(Direction::ToClient, committed());
     holds(proxied, fault).await;
 }
 
