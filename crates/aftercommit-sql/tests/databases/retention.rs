@@ -54,9 +54,13 @@ async fn a_prune_deletes_only_the_old_records_of_its_consumer_in_small_batches<S
 
     prune.dry_run = false;
     let (stop, mut first) = (CancellationToken::new(), 0);
+    // The first batches can be empty: while another transaction is open, PostgreSQL keeps the row versions that `pass` replaced,
+    // and they fill the first pages.
     let interrupt = |total: Pruned| {
         first = total.records;
-        stop.cancel();
+        if first > 0 {
+            stop.cancel();
+        }
     };
     prune.run(&db.store, &stop, interrupt).await.unwrap();
     assert!((1..=2000).contains(&first), "{first}");
