@@ -72,12 +72,14 @@ pub(crate) async fn accounted_for(product: Product) -> Done {
     }
     running.shut_down();
     running.ended().await?;
+    let dead = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
+    let lost = counted.of(setup.name(), metric::SETTLED, "lost");
+    assert_eq!(outcome("parked"), dead.len() as u64, "dead letters, after {lost} lost settlements");
 
     let done = ids(|kind| matches!(kind, Kind::Recovers | Kind::Rejected | Kind::Fine));
     setup.database.has_one_effect_each(&done, Duration::ZERO).await;
     let rejected = setup.database.number("SELECT count(*) FROM effects WHERE note = 'rejected'").await;
     assert_eq!(rejected, ids(|kind| kind == Kind::Rejected).len() as i64);
-    let dead = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
     let letters = setup.letters(dead.len()).await?;
     assert_eq!(letters.keys().cloned().collect::<BTreeSet<_>>(), dead.into_iter().collect());
     for (id, letter) in &letters {

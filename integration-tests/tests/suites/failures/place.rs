@@ -11,6 +11,8 @@ use aftercommit_integration_tests::products::{self, Product};
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::timeout;
 
+use super::DEADLINE;
+
 pub(crate) struct Setup {
     pub(crate) product: Product,
     pub(crate) url: String,
@@ -29,7 +31,11 @@ impl Setup {
         with: impl FnOnce(&str) -> Subscription,
     ) -> Result<Self, BoxError> {
         let name = format!("{test}-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
-        let url = product.url(&name);
+        let url = match product {
+            // These tests count dead letters exactly. If a busy machine let a lease expire, its message could have two.
+            Product::SqlQueue => format!("{}?visibility={}", product.url(&name), DEADLINE.as_secs()),
+            Product::RabbitMq | Product::Classic | Product::Kafka | Product::Pulsar => product.url(&name),
+        };
         let broker = products::connect(&url)
             .await
             .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;

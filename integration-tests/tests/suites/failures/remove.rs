@@ -58,7 +58,8 @@ impl Setup {
     }
 
     async fn file(&self) -> Result<SqliteConnection, BoxError> {
-        let file = SqliteConnectOptions::new().filename(self.url.trim_start_matches("sqlqueue:"));
+        let config = aftercommit_sqlqueue::Config::new(&self.url)?;
+        let file = SqliteConnectOptions::new().filename(config.path());
         Ok(SqliteConnection::connect_with(&file.busy_timeout(PATIENCE)).await?)
     }
 }
