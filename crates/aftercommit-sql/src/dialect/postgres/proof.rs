@@ -14,7 +14,7 @@
 use aftercommit_inbox::Fault;
 use futures_util::TryStreamExt as _;
 use sqlx::postgres::PgConnection;
-use sqlx::{Row, SqlSafeStr};
+use sqlx::{AssertSqlSafe, Row, SqlSafeStr};
 
 use super::fault;
 use super::prepared::{Literal, Prepared, inline};
@@ -38,9 +38,9 @@ const MARKER: &str = "current_setting('aftercommit.begun')::bigint";
 const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' THEN 2 \
     WHEN 'local' THEN CASE current_setting('synchronous_standby_names') WHEN '' THEN 1 ELSE 2 END ELSE 1 END";
 
-/// Precedes the quick proof, so that the transaction survives an inconclusive one.
-pub(super) const BEFORE_QUICK: &str = "SAVEPOINT aftercommit_proof";
-pub(super) const UNDO_QUICK: &str = "ROLLBACK TO aftercommit_proof; RELEASE aftercommit_proof";
+/// Precedes each proof, so that the transaction survives an inconclusive one and keeps its settings after a failed one.
+pub(super) const SAVEPOINT: &str = "SAVEPOINT aftercommit_proof";
+pub(super) const UNDO: &str = "ROLLBACK TO aftercommit_proof; RELEASE aftercommit_proof";
 
 /// The savepoint and the quick proof.
 pub(super) const QUICK_STATEMENTS: usize = 2;
@@ -60,9 +60,10 @@ pub(super) fn quick(allow_unsafe_commit: bool) -> Prepared {
     Prepared::new("aftercommit_prove", check(&format!("{MARKER} = {WRITES}"), allow_unsafe_commit))
 }
 
-/// The first statement of the full proof.
+/// The first query of the full proof.
 pub(super) fn without_claims(allow_unsafe_commit: bool) -> String {
-    check(&format!("{MARKER} >= 0"), allow_unsafe_commit)
+    let check = check(&format!("{MARKER} >= 0"), allow_unsafe_commit);
+    format!("{SAVEPOINT}; {check}; RELEASE aftercommit_proof")
 }
 
 /// A false condition divides by zero (22012), and an unsafe commit makes `chr(1 / 2)` fail (54000). The server sets up each
@@ -144,12 +145,16 @@ impl Violation {
     }
 }
 
-/// After [`Violation::NotDurable`]: whether the setting is still unsafe without the handler's changes. If so, an
-/// operator lowered it and the message is not at fault.
-pub(super) async fn is_unsafe_by_default(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
-    let sql = "ROLLBACK AND CHAIN; SELECT current_setting('synchronous_commit') = 'off' OR \
-        current_setting('synchronous_commit') = 'local' AND current_setting('synchronous_standby_names') <> ''";
-    sqlx::raw_sql(sql).fetch_one(conn).await?.try_get(0)
+/// After [`Violation::NotDurable`]: whether commits are unsafe with the handler's changes and durable without them.
+/// Otherwise an operator lowered the setting, and the message is not at fault.
+///
+/// Both are read in one query, because the server can reload its configuration between two.
+pub(super) async fn is_lowered_by_handler(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
+    let is_durable = format!("SELECT {DURABLE} = 1");
+    let sql = format!("{UNDO}; {is_durable}; ROLLBACK AND CHAIN; {is_durable}");
+    let rows = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(conn).await?;
+    let durable = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<bool>, _>>()?;
+    Ok(durable == [false, true])
 }
 
 /// Classifies any other error of the proof. The proof takes no locks, so a cancellation means that a handler left a

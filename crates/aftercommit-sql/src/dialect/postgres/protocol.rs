@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, Row, SqlStr};
 use super::fault;
 use super::options::PgInboxOptions;
 use super::prepared::Prepared;
-use super::proof::{self, BEFORE_QUICK, BEGUN, COMMITTED, WRITES};
+use super::proof::{self, BEGUN, COMMITTED, SAVEPOINT, WRITES};
 use super::statements::{Setting, set_local, timeouts};
 use crate::names::{Tables, shared_sql};
 
@@ -101,7 +101,7 @@ impl Protocol {
         let short_lock_timeout = ("lock_timeout", options.lock_timeout.min(BATCH_LOCK_TIMEOUT).as_millis());
         let (before, after) = if is_dedicated { (READ_ONLY_AFTERWARDS, READ_WRITE_AGAIN) } else { ("", "") };
         let commit_batch = format!("CLOSE aftercommit_guard; {after}; COMMIT");
-        let quick = format!("{BEFORE_QUICK}; {}", quick.call(setup.is_some(), tables, &[]));
+        let quick = format!("{SAVEPOINT}; {}", quick.call(setup.is_some(), tables, &[]));
         Ok(Self {
             is_dedicated,
             setup,

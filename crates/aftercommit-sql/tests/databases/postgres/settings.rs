@@ -1,11 +1,15 @@
 //! Settings under which commits are not durable, and read-only servers.
 
+use std::time::Duration;
+
+use aftercommit_conformance::poll::Pacer;
 use aftercommit_conformance::store::StoreStage;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_sql::PgInboxOptions;
+use futures_util::future::poll_immediate;
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{billing, goes_on, id, shared, store, store_at};
+use super::{billing, goes_on, id, shared, store, store_at, within};
 use crate::stage::postgres::{Stage, claimed};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,6 +57,58 @@ async fn a_handler_that_lowers_durability_is_found() {
         assert_eq!(proof, if proved { Ok(()) } else { Err(Fault::Aborted) });
         session.rollback().await.unwrap();
     }
+}
+
+/// Waits until `sql` returns true on a new connection.
+async fn until(node: &Node, sql: &str) {
+    within(Duration::from_secs(120), sql, async {
+        let mut pacer = Pacer::start();
+        while node.sql(sql).unwrap().trim() != "t" {
+            pacer.pause().await;
+        }
+    })
+    .await;
+}
+
+/// The server signals its existing connections before it accepts one with the new value.
+async fn reload_synchronous_commit(node: &Node, value: &str) {
+    node.sql(&format!("ALTER SYSTEM SET synchronous_commit = {value}")).unwrap();
+    node.sql("SELECT pg_reload_conf()").unwrap();
+    until(node, &format!("SELECT current_setting('synchronous_commit') = '{value}'")).await;
+}
+
+/// The setting is safe again when the store looks for the cause of the failed proof.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_is_not_blamed_for_a_server_setting_that_was_just_restored() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let stage = Stage::new(&node.url()).await.unwrap();
+    let store = store(&stage, stage.options()).await;
+    let (consumer, id) = (billing(), id("1"));
+    let (ids, mut faults) = ([&id], Vec::new());
+    for is_quick_proof in [true, false] {
+        let mut session = store.open().await.unwrap();
+        assert_eq!(session.begin_and_claim(&consumer, &ids).await.unwrap(), [true]);
+        let handler = sqlx::query_scalar("SELECT pg_backend_pid()");
+        let pid: i32 = handler.fetch_one(session.connection()).await.unwrap();
+        reload_synchronous_commit(&node, "off").await;
+
+        let mut proof = if is_quick_proof {
+            session.prove_and_commit(&consumer, &ids)
+        } else {
+            session.prove(&consumer, &ids)
+        };
+        // One poll sends the proof. The store reads the response only when it is polled again.
+        let early = poll_immediate(&mut proof).await;
+        let answered = "state LIKE 'idle%' AND query <> 'SELECT pg_backend_pid()'";
+        until(&node, &format!("SELECT {answered} FROM pg_stat_activity WHERE pid = {pid}")).await;
+        reload_synchronous_commit(&node, "on").await;
+        let result = match early {
+            Some(result) => result,
+            None => proof.await,
+        };
+        faults.push(result.unwrap_err().fault());
+    }
+    assert_eq!(faults, [Fault::Unsafe; 2]);
 }
 
 #[tokio::test]

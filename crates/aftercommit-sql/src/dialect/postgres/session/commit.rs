@@ -49,7 +49,7 @@ impl PgSession {
             self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
         } else if response.as_ref().is_err_and(proof::is_inconclusive) {
             let response =
-                with_timeout(self.start_call(), proof::run(self.conn(), proof::UNDO_QUICK, &mut 0)).await;
+                with_timeout(self.start_call(), proof::run(self.conn(), proof::UNDO, &mut 0)).await;
             self.finish_call(PROOF, response, proof::fault, Phase::Open)?;
             return Ok(false);
         } else {
@@ -112,15 +112,11 @@ impl PgSession {
             return self.finish_call(call, response, classify, then);
         };
         if violation == Violation::NotDurable {
-            let response = with_timeout(self.start_call(), proof::is_unsafe_by_default(self.conn())).await;
-            if self.finish_call(
-                "checking synchronous_commit",
-                response,
-                fault::of_statement,
-                Phase::Failed,
-            )? {
+            let response = with_timeout(self.start_call(), proof::is_lowered_by_handler(self.conn())).await;
+            let call = "checking synchronous_commit";
+            if !self.finish_call(call, response, fault::of_statement, Phase::Failed)? {
                 let what = "commits are not durable: synchronous_commit was lowered for this server, database or role; \
-             set it to on again and reload";
+                    set it to on again and reload";
                 return Err(StoreError::new(Fault::Unsafe, what));
             }
         }
