@@ -48,23 +48,26 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
     let client = client::open(&spec.config, guard.clone(), client::NEVER).await.unwrap();
     let consumer = subscribe(&spec, &client).await.unwrap();
     guard.arm();
-    until_full(&name, 4).await;
+    until_written(&name, 4).await;
+    // During this round trip the library's tasks read what was written. The fourth message blocks the consumer's task.
+    client.lookup_topic(spec.topic.to_string()).await.unwrap();
     let buffer = DeliveryBuffer::new(2, Duration::from_secs(1));
     let session = Session::from_consumer(&spec, consumer, &buffer, Watermark::default()).await.unwrap();
     assert!(session.arrived >= 4, "{} messages came", session.arrived);
     operate(move |operator| operator.delete_topic(&name)).await;
 }
 
-/// Waits until the broker has delivered `count` messages, the last of which blocks the library's task.
-async fn until_full(topic: &str, count: u64) {
+/// Waits until the broker has written `count` messages to the socket. It counts them as unacknowledged before that.
+async fn until_written(topic: &str, count: u64) {
     let began = Instant::now();
     loop {
         let name = topic.to_owned();
-        let unacked = operate(move |operator| operator.backlog(&name, SUBSCRIPTION)).await.unacked;
-        if unacked >= count {
+        let stats = operate(move |operator| operator.stats(&name)).await;
+        let written = stats["subscriptions"][SUBSCRIPTION]["msgOutCounter"].as_u64().unwrap();
+        if written >= count {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "the broker handed out {unacked} messages");
+        assert!(began.elapsed() < PATIENCE, "the broker wrote {written} messages");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
