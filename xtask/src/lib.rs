@@ -2,8 +2,8 @@
 //!
 //! The program (`cargo xtask`) installs tools, starts servers, and runs tests and checks. The library starts private
 //! nodes that a test can restart, kill and configure: [`services::postgres::Node`], [`services::rabbitmq::Node`],
-//! [`services::kafka::Node`] and [`services::pulsar::Node`]. The servers that all tests share are at
-//! [`services::postgres::url`], [`services::rabbitmq::url`], [`services::kafka::url`] and [`services::pulsar::url`].
+//! [`services::kafka::Node`], [`services::pulsar::Node`] and [`services::rocketmq::Node`]. Each of those modules also
+//! has the URL of the server that all tests share, such as [`services::postgres::url`].
 //!
 //! ```no_run
 //! use xtask::services::rabbitmq::{Node, NodeOptions};

@@ -1,6 +1,7 @@
 //! Servers that are distributed as jars. Maven downloads them once, and they are kept between runs.
 
 use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::error::{Doing, Error, Result};
-use crate::process::{detached, spawn, tail};
+use crate::process::{detached, run, spawn, tail};
 use crate::programs::{build, lock, on_path, programs};
 use crate::wait::{self, Say};
 
@@ -56,6 +57,49 @@ impl Jars {
     pub(crate) fn java(&self, options: &[String], command: Command) -> Result<Command> {
         let home = self.installed()?;
         Ok(with_classes(options, command, &home, &home.join("libs/*")))
+    }
+
+    /// Like [`java`](Self::java), and adds the main class of `program`, which is a class name and its source.
+    pub(crate) fn program(
+        &self,
+        program: (&str, &str),
+        options: &[String],
+        command: Command,
+    ) -> Result<Command> {
+        let home = self.installed()?;
+        // The class data archive applies only if the jars come first.
+        let classes = format!("{}:{}", home.join("libs/*").display(), self.compile(program)?.display());
+        let mut java = with_classes(options, command, &home, Path::new(&classes));
+        java.arg(program.0);
+        Ok(java)
+    }
+
+    /// Compiles a program against the jars, and returns the path of its own jar. Each version is cached.
+    pub(crate) fn compile(&self, (class, source): (&str, &str)) -> Result<PathBuf> {
+        let mut hasher = DefaultHasher::new();
+        (self.pom, source).hash(&mut hasher);
+        let folder = programs()?.join(format!("{}-{class}-{:016x}", self.name, hasher.finish()));
+        let libs = self.home()?.join("libs/*");
+        let _lock = (!folder.exists()).then(lock).transpose()?;
+        if !folder.exists() {
+            build(&folder, |unfinished| {
+                let file = unfinished.join(format!("{class}.java"));
+                fs::write(&file, source).doing(|| format!("writing {}", file.display()))?;
+                let mut javac = Command::new("javac");
+                javac
+                    .current_dir(unfinished)
+                    .arg("-cp")
+                    .arg(libs)
+                    .args(["-proc:none", "-d", "classes"])
+                    .arg(file);
+                run(javac)?;
+                // A class data archive cannot be created with a folder on the class path.
+                let mut jar = Command::new("jar");
+                jar.current_dir(unfinished).args(["cf", "program.jar", "-C", "classes", "."]);
+                run(jar).map(drop)
+            })?;
+        }
+        Ok(folder.join("program.jar"))
     }
 
     /// Creates a class data archive, which halves the start time of all our JVMs, unless it exists. `run` must start a
@@ -123,7 +167,7 @@ pub(crate) fn short_lived(heap: &str) -> Vec<String> {
     ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", heap].map(str::to_owned).to_vec()
 }
 
-pub(crate) fn with_classes(options: &[String], mut java: Command, home: &Path, classes: &Path) -> Command {
+fn with_classes(options: &[String], mut java: Command, home: &Path, classes: &Path) -> Command {
     // Perf data would be left in /tmp after a kill.
     java.args(["-XX:-UsePerfData", "-Djava.net.preferIPv4Stack=true"]).args(options);
     let archive = home.join(ARCHIVE);

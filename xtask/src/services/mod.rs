@@ -11,6 +11,7 @@ mod proxied;
 pub mod pulsar;
 pub mod rabbitmq;
 mod rest;
+pub mod rocketmq;
 mod server;
 mod shared;
 

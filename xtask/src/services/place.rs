@@ -15,6 +15,10 @@ use crate::error::{Doing, Error, Result};
 /// | base + 73 | RabbitMQ, management |
 /// | base + 74 | RabbitMQ, Erlang distribution |
 /// | base + 75 | RabbitMQ, epmd |
+/// | base + 76 | RocketMQ, name server |
+/// | base + 77, 79, 80 | RocketMQ, broker |
+/// | base + 81 | RocketMQ, gRPC |
+/// | base + 82 | RocketMQ, operator |
 /// | base + 92 | Kafka |
 /// | base + 93 | Kafka, controller |
 /// | base + 94 | Pulsar |

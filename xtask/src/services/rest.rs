@@ -1,4 +1,4 @@
-//! A blocking JSON-over-HTTP client for the administration APIs of RabbitMQ and Pulsar.
+//! A blocking JSON-over-HTTP client for the administration APIs of the brokers.
 
 use std::fmt;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Instant;
 
-use super::{Place, Server, kafka, postgres, pulsar, rabbitmq};
+use super::{Place, Server, kafka, postgres, pulsar, rabbitmq, rocketmq};
 use crate::error::{Error, Result};
 use crate::wait::Say;
 
@@ -30,7 +30,8 @@ pub trait Service: Sync {
 }
 
 /// All shared servers.
-pub const ALL: &[&dyn Service] = &[&postgres::Shared, &rabbitmq::Shared, &kafka::Shared, &pulsar::Shared];
+pub const ALL: &[&dyn Service] =
+    &[&postgres::Shared, &rabbitmq::Shared, &kafka::Shared, &pulsar::Shared, &rocketmq::Shared];
 
 /// The services with these names, or all if there are none. Fails on an unknown name.
 pub fn named(names: &[String]) -> Result<Vec<&'static dyn Service>> {

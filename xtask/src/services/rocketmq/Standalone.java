@@ -1,0 +1,191 @@
+import com.alibaba.fastjson.JSON;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.lang.reflect.Field;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Executors;
+import org.apache.commons.cli.DefaultParser;
+import org.apache.commons.cli.Options;
+import org.apache.rocketmq.acl.common.AclClientRPCHook;
+import org.apache.rocketmq.acl.common.SessionCredentials;
+import org.apache.rocketmq.broker.BrokerController;
+import org.apache.rocketmq.common.KeyBuilder;
+import org.apache.rocketmq.common.TopicConfig;
+import org.apache.rocketmq.namesrv.NamesrvController;
+import org.apache.rocketmq.namesrv.NamesrvStartup;
+import org.apache.rocketmq.proxy.ProxyStartup;
+import org.apache.rocketmq.proxy.config.ConfigurationManager;
+import org.apache.rocketmq.proxy.config.ProxyConfig;
+import org.apache.rocketmq.proxy.grpc.GrpcServerBuilder;
+import org.apache.rocketmq.proxy.grpc.v2.GrpcMessagingApplication;
+import org.apache.rocketmq.proxy.processor.DefaultMessagingProcessor;
+import org.apache.rocketmq.srvutil.ServerUtil;
+import org.apache.rocketmq.store.DefaultMessageStore;
+import org.apache.rocketmq.store.ha.DefaultHAService;
+import org.apache.rocketmq.tools.command.MQAdminStartup;
+import org.apache.rocketmq.tools.command.SubCommand;
+
+/**
+ * Runs a name server, a broker and a gRPC proxy in one JVM, configured by the files in the working directory.
+ *
+ * <p>RocketMQ's own main classes bind the gRPC and replication ports on all interfaces, and its tools cannot report
+ * unacknowledged messages. The argument is the port of the operator's HTTP API, which opens last.
+ */
+public final class Standalone extends ProxyStartup {
+    private static BrokerController broker;
+
+    public static void main(String[] args) {
+        try {
+            start(Integer.parseInt(args[0]));
+        } catch (Throwable error) {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        }
+    }
+
+    private static void start(int operatorPort) throws Exception {
+        initConfiguration(parseCommandLineArgument(new String[] {"-pc", "proxy.json"}));
+        ProxyConfig config = ConfigurationManager.getProxyConfig();
+        NamesrvStartup.parseCommandlineAndConfigFile(new String[] {"-c", "namesrv.conf"});
+        NamesrvController nameServer = NamesrvStartup.createNamesrvController();
+        nameServer.initialize();
+        nameServer.start();
+
+        broker = createBrokerController();
+        field(broker.getMessageStore(), "haService").set(broker.getMessageStore(), new LoopbackReplication());
+        broker.start();
+
+        DefaultMessagingProcessor processor = config.getProxyMode().equals("local")
+            ? DefaultMessagingProcessor.createForLocalMode(broker)
+            : DefaultMessagingProcessor.createForClusterMode();
+        processor.start();
+        GrpcMessagingApplication application = GrpcMessagingApplication.create(processor);
+        application.start();
+        GrpcServerBuilder grpc = GrpcServerBuilder.newBuilder(createServerExecutor(), config.getGrpcServerPort());
+        Object netty = field(grpc, "serverBuilder").get(grpc);
+        field(netty, "listenAddresses").set(netty, new ArrayList<>(List.of(loopback(config.getGrpcServerPort()))));
+        grpc.addService(application).configInterceptor().build().start();
+
+        // A graceful shutdown persists the consumer offsets.
+        Runtime.getRuntime().addShutdownHook(new Thread(broker::shutdown));
+        serveOperator(operatorPort);
+    }
+
+    /** A request is a JSON array of words, and its path names the operation. */
+    private static void serveOperator(int port) throws Exception {
+        HttpServer http = HttpServer.create(loopback(port), 0);
+        http.setExecutor(Executors.newCachedThreadPool());
+        http.createContext("/", exchange -> {
+            int status = 200;
+            Object result;
+            try {
+                String body = new String(exchange.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
+                List<String> words = JSON.parseArray(body, String.class);
+                result = switch (exchange.getRequestURI().getPath()) {
+                    case "/depth" -> depth(words.get(0), words.get(1));
+                    case "/mqadmin" -> Tool.run(words);
+                    default -> Map.of(
+                        "topics", broker.getTopicConfigManager().getTopicConfigTable().keySet(),
+                        "groups", broker.getSubscriptionGroupManager().getSubscriptionGroupTable().keySet());
+                };
+            } catch (Throwable error) {
+                status = 500;
+                result = Map.of("reason", error + " " + error.getCause());
+            }
+            byte[] response = JSON.toJSONBytes(result);
+            exchange.sendResponseHeaders(status, response.length);
+            exchange.getResponseBody().write(response);
+            exchange.close();
+        });
+        http.start();
+    }
+
+    /** The broker updates its counters one after another, so this repeats until two readings agree. */
+    private static Map<String, Long> depth(String topic, String group) throws Exception {
+        if (!broker.getTopicConfigManager().containsTopic(topic)) {
+            throw new IllegalArgumentException("there is no topic " + topic);
+        }
+        Map<String, Long> before = null;
+        for (int attempt = 0; ; attempt++) {
+            long stored = broker.getMessageStore().getMaxPhyOffset();
+            while (broker.getMessageStore().getMaxPhyOffset() - broker.getMessageStore().dispatchBehindBytes() < stored) {
+                Thread.sleep(1);
+            }
+            Map<String, Long> now = count(topic, group);
+            if (now.equals(before) || attempt == 20) {
+                return now;
+            }
+            before = now;
+            Thread.sleep(5);
+        }
+    }
+
+    /** Includes the topic into which the broker copies a message when its invisible time ends. */
+    private static Map<String, Long> count(String source, String group) throws Exception {
+        long ready = 0;
+        long unsettled = 0;
+        for (String topic : List.of(source, KeyBuilder.buildPopRetryTopicV1(source, group))) {
+            TopicConfig config = broker.getTopicConfigManager().selectTopicConfig(topic);
+            for (int queue = 0; config != null && queue < config.getReadQueueNums(); queue++) {
+                long committed = Math.max(0, broker.getConsumerOffsetManager().queryOffset(group, topic, queue));
+                long popped = broker.getPopMessageProcessor().getPopBufferMergeService().getLatestOffset(topic, group, queue);
+                long inFlight = broker.getPopInflightMessageCounter().getGroupPopInFlightMessageNum(topic, group, queue);
+                ready += broker.getMessageStore().getMaxOffsetInQueue(topic, queue) - Math.max(committed, popped);
+                // An orderly group's offset advances only with the acknowledgement, so its lag includes these.
+                var settings = broker.getSubscriptionGroupManager().getSubscriptionGroupTable().get(group);
+                unsettled += settings != null && settings.isConsumeMessageOrderly() ? 0 : inFlight;
+            }
+        }
+        return Map.of("ready", ready, "unsettled", unsettled);
+    }
+
+    private static final class LoopbackReplication extends DefaultHAService {
+        @Override
+        public void init(DefaultMessageStore store) throws IOException {
+            super.init(store);
+            try {
+                int port = store.getMessageStoreConfig().getHaListenPort();
+                field(acceptSocketService, "socketAddressListen").set(acceptSocketService, loopback(port));
+            } catch (IllegalAccessException error) {
+                throw new IOException(error);
+            }
+        }
+    }
+
+    /** Runs mqadmin's commands without starting a JVM for each. */
+    private static final class Tool extends MQAdminStartup {
+        static {
+            initCommand();
+        }
+
+        static synchronized String run(List<String> words) throws Exception {
+            SubCommand command = SUB_COMMANDS.stream().filter(it -> it.commandName().equals(words.get(0))).findFirst().get();
+            Options options = command.buildCommandlineOptions(ServerUtil.buildCommandlineOptions(new Options()));
+            String[] arguments = words.subList(1, words.size()).toArray(new String[0]);
+            String login = ConfigurationManager.getAuthConfig().getInnerClientAuthenticationCredentials();
+            var hook = login == null ? null : new AclClientRPCHook(JSON.parseObject(login, SessionCredentials.class));
+            command.execute(new DefaultParser().parse(options, arguments), options, hook);
+            return "done";
+        }
+    }
+
+    private static InetSocketAddress loopback(int port) {
+        return new InetSocketAddress("127.0.0.1", port);
+    }
+
+    private static Field field(Object object, String name) {
+        for (Class<?> type = object.getClass(); ; type = type.getSuperclass()) {
+            try {
+                Field field = type.getDeclaredField(name);
+                field.setAccessible(true);
+                return field;
+            } catch (NoSuchFieldException inherited) {
+                continue;
+            }
+        }
+    }
+}
