@@ -1,0 +1,63 @@
+//! Settling one delivery.
+
+use std::sync::Arc;
+
+use aftercommit_core::{Acker, Delivery, Message, Redelivered, Redelivery, SettleError, Settled};
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use crate::error::PRODUCT;
+use crate::source::{Buffer, LONGEST_HOLD, LeaseHandle};
+
+/// A received message whose lease is being renewed.
+#[derive(Debug)]
+pub(crate) struct Leased {
+    pub(crate) message: Arc<Message>,
+    pub(crate) is_redelivery: bool,
+    pub(crate) lease: LeaseHandle,
+}
+
+impl Leased {
+    pub(crate) fn into_delivery(self, buffer: Arc<Buffer>) -> Delivery {
+        let redelivered = if self.is_redelivery { Redelivered::Yes } else { Redelivered::No };
+        Delivery::new(
+            Arc::clone(&self.message),
+            redelivered,
+            Box::new(RocketMqAcker { leased: self, buffer }),
+        )
+    }
+}
+
+/// If it is dropped unused, the message is redelivered when its invisible time ends or the source closes.
+struct RocketMqAcker {
+    leased: Leased,
+    buffer: Arc<Buffer>,
+}
+
+#[async_trait]
+impl Acker for RocketMqAcker {
+    async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
+        self.leased.lease.ack().await
+    }
+
+    /// Holds the message in the client. A release at the broker would take seconds and count as a delivery.
+    async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
+        let due = match when {
+            Redelivery::Now => Instant::now(),
+            Redelivery::After(delay) if delay <= LONGEST_HOLD => Instant::now() + delay,
+            Redelivery::After(delay) => {
+                let request = format!("hold a message for {delay:?}; the maximum is {LONGEST_HOLD:?}");
+                return Err(SettleError::Unsupported { product: PRODUCT, request });
+            }
+        };
+        if self.is_lost() {
+            return Err(LeaseHandle::lost());
+        }
+        self.buffer.hold(Leased { is_redelivery: true, ..self.leased }, due);
+        Ok(Settled::Staged)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.leased.lease.is_lost()
+    }
+}

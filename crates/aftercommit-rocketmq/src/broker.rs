@@ -1,0 +1,92 @@
+//! The [`Broker`] implementation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+};
+use async_trait::async_trait;
+
+use crate::client::Client;
+use crate::config::Config;
+use crate::error::PRODUCT;
+use crate::message::delayed;
+use crate::publisher::RocketMqPublisher;
+use crate::source::RocketMqSource;
+use crate::topology;
+
+/// A RocketMQ [`Broker`]. Each source and publisher opens its own connections.
+#[derive(Clone, Debug)]
+pub struct RocketMq {
+    config: Arc<Config>,
+}
+
+/// Connects to a proxy once to verify the hosts, certificates and access keys.
+///
+/// # Errors
+/// - [`BrokerError::Denied`] if the access keys are wrong or missing.
+/// - [`BrokerError::Unreachable`] if no proxy responds, or its certificate is not trusted.
+/// - [`BrokerError::Config`] if the CA certificates cannot be read.
+///
+/// # Cancel safety
+/// Dropping the future has no effect on the cluster.
+pub async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
+    Ok(Arc::new(RocketMq::connect(config).await?))
+}
+
+impl RocketMq {
+    /// Like [`connect`], but returns the concrete type.
+    ///
+    /// # Errors
+    /// See [`connect`].
+    ///
+    /// # Cancel safety
+    /// See [`connect`].
+    pub async fn connect(config: Config) -> Result<Self, BrokerError> {
+        let broker = Self { config: Arc::new(config) };
+        broker.client().await?;
+        Ok(broker)
+    }
+
+    async fn client(&self) -> Result<Arc<Client>, BrokerError> {
+        let client = Client::new(Arc::clone(&self.config))?;
+        client.authenticate().await.map_err(|error| error.into_broker_error("connect"))?;
+        Ok(Arc::new(client))
+    }
+}
+
+#[async_trait]
+impl Broker for RocketMq {
+    fn product(&self) -> &'static str {
+        PRODUCT
+    }
+
+    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        topology::declare(&*self.client().await?, subscription).await
+    }
+
+    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        topology::check(&*self.client().await?, subscription).await
+    }
+
+    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+        Ok(Box::new(RocketMqSource::messages(self.client().await?, subscription).await?))
+    }
+
+    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
+        Ok(Box::new(RocketMqPublisher::new(self.client().await?)))
+    }
+
+    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
+        Some(Outgoing::new(topology::retry(subscription), delayed(message, after)))
+    }
+
+    fn dead_letter(&self, subscription: &Subscription) -> Destination {
+        topology::dead_letter(subscription)
+    }
+
+    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+        Ok(Box::new(RocketMqSource::dead_letters(self.client().await?, subscription).await?))
+    }
+}

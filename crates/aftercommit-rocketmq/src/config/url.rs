@@ -1,0 +1,63 @@
+//! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a secret key.
+
+use aftercommit_core::ConfigError;
+use aftercommit_core::settings::{self, millis, number};
+
+use super::{Config, IdFrom, invalid};
+
+const WHAT: &str = "the RocketMQ URL";
+const FORM: &str = "it must look like rocketmq://access_key:secret_key@host:8081,host2:8081?key=value";
+
+/// Parsed by hand, because a list of hosts is not a valid URL.
+pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
+    let malformed = |reason: &str| invalid(WHAT, format!("{reason}; {FORM}"));
+    let (tls, rest) = match text.split_once("://") {
+        Some(("rocketmq", rest)) => (false, rest),
+        Some(("rocketmqs", rest)) => (true, rest),
+        _ => return Err(invalid(WHAT, "it must start with rocketmq:// or rocketmqs://")),
+    };
+    let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
+    // Checked first, because part of a secret key could otherwise be reported as an unknown query key.
+    if rest.contains('#') || query.contains('@') {
+        return Err(malformed("write # as %23, and ? and @ in a key or value as %3F and %40"));
+    }
+    let authority = authority.strip_suffix('/').unwrap_or(authority);
+    let (login, hosts) =
+        authority.rsplit_once('@').map_or((None, authority), |(login, hosts)| (Some(login), hosts));
+    let hosts = if hosts.is_empty() { "localhost" } else { hosts };
+    let mut config = Config::at(settings::hosts(hosts, 8081).map_err(malformed)?, tls);
+    let decoded = |text| settings::decoded(text).map_err(|reason| invalid(WHAT, reason));
+    if let Some(login) = login {
+        let (access_key, secret_key) = login.split_once(':').unwrap_or((login, ""));
+        config = config.with_access_keys(decoded(access_key)?, decoded(secret_key)?)?;
+    }
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        config = set(config, name, &decoded(value)?)?;
+    }
+    Ok(config)
+}
+
+fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
+    let flag = |what| value.parse().map_err(|_| invalid(what, "it must be true or false"));
+    match name {
+        "nameserver" => config.with_nameserver(value),
+        "cluster" => config.with_cluster(value),
+        "group" => config.with_group(value),
+        "tags" => config.with_tags(value),
+        "cacertfile" => config.with_authority(value),
+        "id" => match value {
+            "property" => Ok(config.with_id(IdFrom::Property)),
+            "key" => Ok(config.with_id(IdFrom::Key)),
+            _ => Err(invalid("id", "it must be property or key")),
+        },
+        "fifo" => Ok(config.with_fifo(flag("fifo")?)),
+        "accept_delivery_limit" => Ok(config.with_accept_delivery_limit(flag("accept_delivery_limit")?)),
+        "queues" => config.with_queues(number("queues", value)?),
+        "invisible_time" => config.with_invisible_time(millis("invisible_time", value)?),
+        "connect_timeout" => config.with_connect_timeout(millis("connect_timeout", value)?),
+        "request_timeout" => config.with_request_timeout(millis("request_timeout", value)?),
+        "publish_deadline" => config.with_publish_deadline(millis("publish_deadline", value)?),
+        other => Err(invalid(WHAT, format!("unknown query key {other:?}"))),
+    }
+}

@@ -1,0 +1,94 @@
+//! Converts a received message.
+
+use aftercommit_core::envelope::{self, header};
+use aftercommit_core::{HeaderValue, Headers, Message, Origin};
+use bytes::Bytes;
+use md5::{Digest as _, Md5};
+
+use super::{CONTENT_TYPE, compression, native, own, properties};
+use crate::client::proto;
+use crate::config::IdFrom;
+
+/// A received message and what the source needs to settle it.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    pub(crate) message: Message,
+    pub(crate) receipt: proto::AckMessageEntry,
+    /// The broker's count, from 1.
+    pub(crate) deliveries: i32,
+    pub(crate) is_redelivery: bool,
+    /// The body does not match its checksum.
+    pub(crate) is_corrupt: bool,
+    /// Why the body is still compressed.
+    pub(crate) unreadable: Option<String>,
+}
+
+/// `topic` is the name that the subscription uses.
+pub(crate) fn incoming(topic: &str, broker: &str, id: IdFrom, wire: proto::Message) -> Incoming {
+    let system = wire.system_properties.unwrap_or_default();
+    let is_corrupt = system.body_digest.as_ref().is_some_and(|digest| {
+        digest.r#type == proto::DIGEST_TYPE_MD5
+            && !digest.checksum.eq_ignore_ascii_case(&hex::encode(Md5::digest(&wire.body)))
+    });
+    let mut message = Message::default();
+    (message.headers, message.commands) = properties::read(wire.user_properties);
+    message.native = native_of(&system);
+
+    let (mut body, mut unreadable) = (wire.body, None);
+    if system.body_encoding == proto::ENCODING_GZIP {
+        match compression::decompress(&body) {
+            Ok(plain) => body = plain,
+            Err(error) => unreadable = Some(format!("failed to decompress the body: {error}")),
+        }
+        message.native.append(native::DECOMPRESSED, HeaderValue::Bool(unreadable.is_none()));
+    }
+    message.body = match message.headers.remove(own::BODY).as_ref().and_then(HeaderValue::as_str) {
+        Some("absent") => None,
+        Some("empty") => Some(Bytes::new()),
+        _ => Some(body),
+    };
+    let key = message.headers.remove(own::KEY).and_then(|key| key.as_bytes());
+    message.key = key.or_else(|| system.message_group.map(Bytes::from));
+    let is_redelivery = message.headers.remove(own::REDELIVERED).is_some() || system.delivery_attempt > 1;
+
+    envelope::read(&mut message);
+    message.id = match id {
+        IdFrom::Property => envelope::bytes(&message.headers, header::MESSAGE_ID),
+        IdFrom::Key => envelope::bytes(&message.native, native::KEYS),
+    };
+    message.event_type = envelope::text(&message.headers, header::EVENT_TYPE);
+    message.correlation_id = envelope::text(&message.headers, header::CORRELATION_ID);
+    if let Some(text) = envelope::text(&message.headers, CONTENT_TYPE) {
+        message.native.append(native::CONTENT_TYPE, HeaderValue::ShortText(text));
+    }
+    message.origin = Origin {
+        destination: topic.to_owned(),
+        routing_key: system.tag.filter(|tag| !tag.is_empty()),
+        position: Some(format!("{broker}/{}/{}", system.queue_id, system.queue_offset)),
+    };
+    let receipt = proto::AckMessageEntry {
+        message_id: system.message_id,
+        receipt_handle: system.receipt_handle,
+        status: None,
+    };
+    Incoming { message, receipt, deliveries: system.delivery_attempt, is_redelivery, is_corrupt, unreadable }
+}
+
+fn native_of(system: &proto::SystemProperties) -> Headers {
+    let mut kept = Headers::new();
+    for (name, text) in [
+        (native::MESSAGE_ID, &*system.message_id),
+        (native::KEYS, system.keys.join(" ").trim()),
+        (native::BORN_HOST, &system.born_host),
+        (native::TRACE_CONTEXT, system.trace_context.as_deref().unwrap_or_default()),
+    ] {
+        if !text.is_empty() {
+            kept.append(name, text);
+        }
+    }
+    if let Some(at) = &system.born_timestamp {
+        let millis = at.seconds.saturating_mul(1000).saturating_add(i64::from(at.nanos / 1_000_000));
+        kept.append(native::BORN_TIMESTAMP, millis);
+    }
+    kept
+}

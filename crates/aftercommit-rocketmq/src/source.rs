@@ -1,0 +1,207 @@
+//! The source: receives from every broker of its topics, and keeps the messages invisible until they are settled.
+
+mod acks;
+mod buffer;
+mod feed;
+mod health;
+mod lease;
+mod supervisor;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{
+    Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Signal, Source, SourceError,
+    Subscription,
+};
+use async_trait::async_trait;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+pub(crate) use buffer::Buffer;
+pub(crate) use lease::LeaseHandle;
+
+use crate::client::Client;
+use crate::error::PRODUCT;
+use crate::publisher::RocketMqPublisher;
+use crate::topology::{self, Admin, Names};
+use health::Health;
+use supervisor::Supervisor;
+
+/// The default limit on unsettled deliveries.
+const PREFETCH: u16 = 200;
+/// The longest delay for which a message is held in the client.
+pub(crate) const LONGEST_HOLD: Duration = Duration::from_hours(24);
+/// The number of concurrent releases during a close.
+const RELEASES: usize = 32;
+
+/// What the tasks of one source share.
+#[derive(Debug)]
+struct Shared {
+    client: Arc<Client>,
+    subscription: Subscription,
+    reads_dead_letters: bool,
+    /// Publishes the copies that the source itself makes.
+    publisher: RocketMqPublisher,
+    buffer: Arc<Buffer>,
+    health: Health,
+    /// Cancelled when no further poll may start.
+    closing: CancellationToken,
+    /// Cancelled when the source is dropped. Ends every task at once, as a crash would.
+    dropped: CancellationToken,
+    /// The tasks that may still add messages to the buffer.
+    receiving: TaskTracker,
+    leases: TaskTracker,
+    /// Cancelled once the leases have ended, because changing an invisible time needs a registered member.
+    released: CancellationToken,
+    supervisors: TaskTracker,
+}
+
+impl Shared {
+    fn spawn(&self, on: &TaskTracker, task: impl Future<Output = ()> + Send + 'static) {
+        on.spawn(self.dropped.clone().run_until_cancelled_owned(task));
+    }
+}
+
+pub(crate) struct RocketMqSource {
+    shared: Arc<Shared>,
+    order: Order,
+    _dropped: DropGuard,
+}
+
+impl RocketMqSource {
+    /// Opens the source topic and the retry topic.
+    pub(crate) async fn messages(
+        client: Arc<Client>,
+        subscription: &Subscription,
+    ) -> Result<Self, BrokerError> {
+        let names = Names::new(&client.config, subscription)?;
+        let mut source = Self::new(Arc::clone(&client), subscription, false);
+        let shared = &source.shared;
+        let main = Supervisor::open(Arc::clone(shared), names.source.clone(), &client.config.tags).await?;
+        let retry = Supervisor::open(Arc::clone(shared), names.retry.clone(), "*").await?;
+        match Admin::new(&client.config) {
+            Some(admin) => {
+                for subscribed in names.all() {
+                    let set = topology::set_positions(&admin, subscribed).await;
+                    set.map_err(|error| error.into_broker_error("set the consumer group's position"))?;
+                }
+            }
+            None => shared.spawn(&shared.receiving, start_dead_letter_group(client, subscription.clone())),
+        }
+        source.order = if main.is_ordered { Order::PerKey } else { Order::None };
+        main.start();
+        retry.start();
+        Ok(source)
+    }
+
+    pub(crate) async fn dead_letters(
+        client: Arc<Client>,
+        subscription: &Subscription,
+    ) -> Result<Self, BrokerError> {
+        let Names { dead, .. } = Names::new(&client.config, subscription)?;
+        let source = Self::new(client, subscription, true);
+        Supervisor::open(Arc::clone(&source.shared), dead, "*").await?.start();
+        Ok(source)
+    }
+
+    fn new(client: Arc<Client>, subscription: &Subscription, reads_dead_letters: bool) -> Self {
+        let dropped = CancellationToken::new();
+        let shared = Shared {
+            publisher: RocketMqPublisher::new(Arc::clone(&client)),
+            client,
+            subscription: subscription.clone(),
+            reads_dead_letters,
+            buffer: Arc::new(Buffer::new(subscription.prefetch.unwrap_or(PREFETCH).into())),
+            health: Health::new(),
+            closing: CancellationToken::new(),
+            dropped: dropped.clone(),
+            receiving: TaskTracker::new(),
+            leases: TaskTracker::new(),
+            released: CancellationToken::new(),
+            supervisors: TaskTracker::new(),
+        };
+        Self { shared: Arc::new(shared), order: Order::None, _dropped: dropped.drop_guard() }
+    }
+}
+
+/// Polls the dead letters once, which stores their group's position.
+///
+/// A group that first reads days later could start at the newest dead letter, and never see the older ones.
+async fn start_dead_letter_group(client: Arc<Client>, mut subscription: Subscription) {
+    subscription.prefetch = Some(1);
+    let polling = async {
+        let mut source = Box::new(RocketMqSource::dead_letters(client, &subscription).await?);
+        source.backlog().await?;
+        Ok::<_, aftercommit_core::BoxError>(source.close().await?)
+    };
+    if let Err(error) = polling.await {
+        tracing::warn!(%error, "failed to store the position of the dead-letter group; a later reader may skip old dead letters");
+    }
+}
+
+#[async_trait]
+impl Source for RocketMqSource {
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::new(PRODUCT, self.shared.buffer.prefetch);
+        capabilities.settled = Settled::Confirmed;
+        capabilities.order = self.order;
+        capabilities.hint = Hint::Always;
+        capabilities.delay = Delay::Held { longest: LONGEST_HOLD };
+        capabilities
+    }
+
+    fn health(&self) -> Signal {
+        self.shared.health.signal()
+    }
+
+    async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
+        let buffer = &self.shared.buffer;
+        let deliveries =
+            buffer.take(max.max(1)).await.into_iter().map(|leased| leased.into_delivery(Arc::clone(buffer)));
+        Batch::new(deliveries.collect()).ok_or(SourceError::Closed)
+    }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        // The retry topic hides delayed messages, so only the answer for dead letters is exact.
+        if !self.shared.reads_dead_letters {
+            return Ok(Backlog::Unknown);
+        }
+        tokio::select! {
+            backlog = self.shared.buffer.backlog() => Ok(backlog),
+            what = self.shared.health.until_down() => Err(SourceError::Backend { what, source: None }),
+        }
+    }
+
+    async fn close(self: Box<Self>) -> Result<(), SourceError> {
+        let shared = &self.shared;
+        shared.health.close();
+        // A poll cannot be cancelled at the broker. It would take the next message and hide it for the invisible time.
+        shared.closing.cancel();
+        finish(&shared.receiving).await;
+        // Dead letters are released by copying, one at a time to keep their order.
+        let at_once = if shared.reads_dead_letters { 1 } else { RELEASES };
+        let releases = stream::iter(shared.buffer.leases()).map(lease::release).buffer_unordered(at_once);
+        releases.try_collect::<()>().await.map_err(|error| SourceError::Backend {
+            what: "failed to release unsettled messages; they are redelivered when their invisible time ends"
+                .to_owned(),
+            source: Some(Box::new(error)),
+        })?;
+        finish(&shared.leases).await;
+        shared.released.cancel();
+        finish(&shared.supervisors).await;
+        Ok(())
+    }
+}
+
+async fn finish(tasks: &TaskTracker) {
+    tasks.close();
+    tasks.wait().await;
+}
+
+impl Drop for RocketMqSource {
+    fn drop(&mut self) {
+        self.shared.health.close();
+    }
+}

@@ -1,0 +1,164 @@
+//! The received messages of a source, and the prefetch that bounds them.
+
+use std::collections::{BTreeMap, HashSet};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use aftercommit_core::{Backlog, Waiting};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use super::lease::Commands;
+use crate::acker::Leased;
+
+/// Feeds poll only while a caller waits here, because every poll delays a close by up to 5 s.
+#[derive(Debug)]
+pub(crate) struct Buffer {
+    pub(super) prefetch: usize,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    waiting: Waiting<Leased, Instant>,
+    /// Every lease, in the order of arrival. Each occupies a prefetch slot.
+    leases: BTreeMap<u64, Commands>,
+    next_lease: u64,
+    caller: Option<Caller>,
+    /// The feeds that have not yet had an empty poll.
+    undrained: HashSet<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Caller {
+    Recv,
+    Backlog,
+}
+
+/// A lease's prefetch slot. Dropping it frees the slot.
+#[derive(Debug)]
+pub(super) struct Slot {
+    buffer: Arc<Buffer>,
+    number: u64,
+    /// Whether the message can still be in the buffer.
+    pub(super) may_be_buffered: bool,
+}
+
+/// Withdraws the caller's demand when its future ends or is cancelled.
+struct Demand<'a>(&'a Buffer);
+
+impl Buffer {
+    pub(super) fn new(prefetch: usize) -> Self {
+        Self { prefetch, state: Mutex::default(), changed: Notify::new() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.lock());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Evaluates `check` after each change until it succeeds. Its error is when to evaluate it again at the latest.
+    async fn until<T>(&self, mut check: impl FnMut(&mut State) -> Result<T, Option<Instant>>) -> T {
+        loop {
+            let changed = pin!(self.changed.notified());
+            let result = check(&mut self.lock());
+            match result {
+                Ok(value) => return value,
+                Err(None) => changed.await,
+                Err(Some(due)) => drop(timeout_at(due, changed).await),
+            }
+        }
+    }
+
+    fn demand(&self, caller: Caller) -> Demand<'_> {
+        self.update(|state| state.caller = Some(caller));
+        Demand(self)
+    }
+
+    /// Waits for at least one message, and returns up to `max`. Cancel safe.
+    pub(super) async fn take(&self, max: usize) -> Vec<Leased> {
+        let _demand = self.demand(Caller::Recv);
+        self.until(|state| {
+            // Concurrent polls can exceed the prefetch. The excess stays here.
+            let delivered = state.leases.len().saturating_sub(state.waiting.ready());
+            state.waiting.take_fresh(max, self.prefetch.saturating_sub(delivered), Instant::now())
+        })
+        .await
+    }
+
+    /// Waits until a message arrives or every feed has had an empty poll. Cancel safe.
+    pub(super) async fn backlog(&self) -> Backlog {
+        let _demand = self.demand(Caller::Backlog);
+        self.until(|state| match (state.waiting.ready(), state.undrained.is_empty()) {
+            (0, true) => Ok(Backlog::Drained),
+            (0, false) if state.leases.len() < self.prefetch => Err(None),
+            _ => Ok(Backlog::Remaining),
+        })
+        .await
+    }
+
+    /// Waits until `feed` should poll, and returns the number of free slots. Cancel safe.
+    pub(super) async fn until_wanted(&self, feed: &str) -> usize {
+        self.until(|state| {
+            let is_wanted = match state.caller {
+                Some(Caller::Recv) => true,
+                Some(Caller::Backlog) => state.undrained.contains(feed),
+                None => false,
+            };
+            Some(self.prefetch.saturating_sub(state.leases.len()))
+                .filter(|free| is_wanted && *free > 0)
+                .ok_or(None)
+        })
+        .await
+    }
+
+    pub(super) fn set_drained(&self, feed: &str, is_drained: bool) {
+        self.update(|state| {
+            if is_drained { state.undrained.remove(feed) } else { state.undrained.insert(feed.to_owned()) }
+        });
+    }
+
+    /// Occupies a slot. With `ready`, the message becomes available in the same step, so it never counts as delivered.
+    pub(super) fn admit(self: &Arc<Self>, commands: Commands, ready: Option<Leased>) -> Slot {
+        let number = self.update(|state| {
+            state.next_lease += 1;
+            state.leases.insert(state.next_lease, commands);
+            ready.into_iter().for_each(|leased| state.waiting.put(leased));
+            state.next_lease
+        });
+        Slot { buffer: Arc::clone(self), number, may_be_buffered: true }
+    }
+
+    /// Makes a message that already has a slot available at `due`.
+    pub(crate) fn hold(&self, leased: Leased, due: Instant) {
+        self.update(|state| state.waiting.hold(leased, due));
+    }
+
+    pub(super) fn leases(&self) -> Vec<Commands> {
+        self.lock().leases.values().cloned().collect()
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.buffer.update(|state| {
+            if let Some(commands) = state.leases.remove(&self.number)
+                && self.may_be_buffered
+            {
+                state.waiting.retain(|leased| !leased.lease.is(&commands));
+            }
+        });
+    }
+}
+
+impl Drop for Demand<'_> {
+    fn drop(&mut self) {
+        self.0.lock().caller = None;
+    }
+}

@@ -1,0 +1,139 @@
+//! Polls one topic on one broker.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Diagnostics, FailureClass, Message, Outgoing, origin};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Shared;
+use super::acks::Acks;
+use super::lease::{Lease, LeaseHandle};
+use crate::acker::Leased;
+use crate::client::{LONG_POLL, Member, Session, proto};
+use crate::error::ClientError;
+use crate::message::{Incoming, delayed, incoming, redelivered};
+use crate::topology;
+
+/// The limit on an orderly group's concurrent polls.
+const ORDERLY_POLLS: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Feed {
+    pub(super) shared: Arc<Shared>,
+    /// The topic's name in the subscription.
+    pub(super) name: String,
+    /// Topic and broker, for health reasons.
+    pub(super) place: String,
+    pub(super) member: Arc<Member>,
+    pub(super) acks: Acks,
+    /// Cancelled when the topic is no longer on this broker, which ends its leases.
+    pub(super) removed: CancellationToken,
+}
+
+impl Feed {
+    /// Polls until the session fails, or until the source is closing and no poll is in flight.
+    pub(super) async fn run(self: &Arc<Self>, session: &Session) -> Result<(), ClientError> {
+        let Shared { buffer, closing, health, .. } = &*self.shared;
+        let mut ended = pin!(session.keep_alive());
+        let mut polls = FuturesUnordered::new();
+        // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue.
+        let mut is_unblocked = false;
+        loop {
+            let may_poll = polls.is_empty() || (is_unblocked && polls.len() < ORDERLY_POLLS);
+            tokio::select! {
+                biased;
+                Some(polled) = polls.next() => {
+                    let (received, took): (Vec<_>, Duration) = polled?;
+                    health.set_up(&self.place);
+                    // An early empty response means only that the proxy filtered out what it found.
+                    if received.is_empty() && took > LONG_POLL / 2 {
+                        buffer.set_drained(&self.place, true);
+                    }
+                    received.into_iter().for_each(|message| self.admit(session, message));
+                }
+                error = &mut ended => return Err(error),
+                () = closing.cancelled(), if polls.is_empty() => return Ok(()),
+                () = self.acks.sent.notified(), if session.is_orderly => is_unblocked = true,
+                free = buffer.until_wanted(&self.place), if may_poll && !closing.is_cancelled() => {
+                    is_unblocked = false;
+                    // An orderly queue redelivers a whole batch if one of its messages is not acknowledged.
+                    polls.push(poll(session, if session.is_orderly { 1 } else { free }));
+                }
+            }
+        }
+    }
+
+    fn admit(self: &Arc<Self>, session: &Session, wire: proto::Message) {
+        let shared = &self.shared;
+        let received = incoming(&self.name, &self.member.broker, shared.client.config.id, wire);
+        if received.is_corrupt {
+            let position = received.message.origin.position;
+            tracing::error!(
+                place = self.place,
+                position,
+                "a message does not match its checksum; it is redelivered after the invisible time"
+            );
+            return;
+        }
+        let copy = self.replacement(session, &received);
+        let Incoming { message, receipt, is_redelivery, unreadable, .. } = received;
+        let (message, (commands, inbox)) = (Arc::new(message), mpsc::unbounded_channel());
+        let leased =
+            Leased { message: Arc::clone(&message), is_redelivery, lease: LeaseHandle(commands.clone()) };
+        let lease = |slot| Lease::new(Arc::clone(self), message, receipt, inbox, slot);
+        let Some(copy) = copy else {
+            return shared.spawn(&shared.leases, lease(shared.buffer.admit(commands, Some(leased))).run());
+        };
+        let (lease, buffer) = (lease(shared.buffer.admit(commands, None)), Arc::clone(&shared.buffer));
+        shared.spawn(&shared.leases, async move {
+            if lease.copy(copy).await {
+                return lease.ack_original().await;
+            }
+            // An unreadable message is abandoned instead, and copied at its next delivery.
+            match unreadable {
+                None => buffer.hold(leased, Instant::now()),
+                Some(_) => drop(leased),
+            }
+            lease.run().await;
+        });
+    }
+
+    /// The copy that replaces a message which should not be delivered as it is.
+    fn replacement(&self, session: &Session, received: &Incoming) -> Option<Outgoing> {
+        let Shared { subscription, reads_dead_letters, .. } = &*self.shared;
+        let (message, position) = (&received.message, received.message.origin.position.as_deref());
+        if *reads_dead_letters {
+            return None;
+        }
+        if let Some(reason) = &received.unreadable {
+            tracing::error!(place = self.place, position, reason, "dead-lettering an unreadable message");
+            let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);
+            return Some(diagnostics.park(message, topology::dead_letter(subscription)));
+        }
+        // A copy starts a new count. Half the limit leaves deliveries to spare for crashes before it is confirmed.
+        if session.is_orderly || received.deliveries <= (session.max_deliveries / 2).max(1) {
+            return None;
+        }
+        tracing::info!(
+            place = self.place,
+            position,
+            "moving a message to the retry topic before the group's delivery limit"
+        );
+        let mut copy = Message::clone(message);
+        if copy.headers.get(origin::header::DESTINATION).is_none() {
+            origin::carry(&message.origin, &mut copy.headers);
+        }
+        Some(Outgoing::new(topology::retry(subscription), redelivered(delayed(copy, Duration::ZERO))))
+    }
+}
+
+async fn poll(session: &Session, max: usize) -> Result<(Vec<proto::Message>, Duration), ClientError> {
+    let start = Instant::now();
+    Ok((session.receive(max).await?, start.elapsed()))
+}

@@ -1,0 +1,190 @@
+//! One task per received message, which keeps it invisible until it is settled.
+//!
+//! Each renewal replaces the receipt handle, and the broker confirms an acknowledgement with an old handle without
+//! applying it. The task owns the handle, so a renewal and an acknowledgement never overlap.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Message, Outgoing, Publisher as _, SettleError, Settled};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::buffer::Slot;
+use super::feed::Feed;
+use crate::client::proto::{self, code};
+use crate::error::ClientError;
+use crate::topology;
+
+const RENEWAL_BACKOFF: Duration = Duration::from_millis(500);
+
+pub(super) type Commands = mpsc::UnboundedSender<Command>;
+
+#[derive(Debug)]
+pub(super) enum Command {
+    Ack(oneshot::Sender<Result<Settled, SettleError>>),
+    /// The source is closing.
+    Release(oneshot::Sender<Result<(), ClientError>>),
+    /// The handle was dropped: stop renewing.
+    Abandon,
+}
+
+/// The right to settle one message.
+#[derive(Debug)]
+pub(crate) struct LeaseHandle(pub(super) Commands);
+
+impl LeaseHandle {
+    pub(crate) const fn lost() -> SettleError {
+        SettleError::lost("the invisible time has ended, or the source was closed")
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    pub(super) fn is(&self, commands: &Commands) -> bool {
+        self.0.same_channel(commands)
+    }
+
+    pub(crate) async fn ack(&self) -> Result<Settled, SettleError> {
+        let (reply, result) = oneshot::channel();
+        self.0.send(Command::Ack(reply)).map_err(|_| Self::lost())?;
+        result.await.unwrap_or_else(|_| Err(Self::lost()))
+    }
+}
+
+impl Drop for LeaseHandle {
+    fn drop(&mut self) {
+        let _ = self.0.send(Command::Abandon);
+    }
+}
+
+/// Returns a message to the broker. A lease that has already ended is not an error.
+pub(super) async fn release(commands: Commands) -> Result<(), ClientError> {
+    let (reply, result) = oneshot::channel();
+    let _ = commands.send(Command::Release(reply));
+    result.await.unwrap_or(Ok(()))
+}
+
+pub(super) struct Lease {
+    feed: Arc<Feed>,
+    message: Arc<Message>,
+    receipt: proto::AckMessageEntry,
+    commands: mpsc::UnboundedReceiver<Command>,
+    slot: Slot,
+    expires: Instant,
+    /// A renewal got no response, so the broker may have replaced the handle.
+    may_be_stale: bool,
+}
+
+impl Lease {
+    pub(super) fn new(
+        feed: Arc<Feed>,
+        message: Arc<Message>,
+        receipt: proto::AckMessageEntry,
+        commands: mpsc::UnboundedReceiver<Command>,
+        slot: Slot,
+    ) -> Self {
+        let expires = Instant::now() + feed.shared.client.config.invisible_time;
+        Self { feed, message, receipt, commands, slot, expires, may_be_stale: false }
+    }
+
+    /// Runs until the message is settled, released or visible again.
+    pub(super) async fn run(mut self) {
+        let invisible_time = self.feed.shared.client.config.invisible_time;
+        let mut renewal = Some(Instant::now() + invisible_time / 3);
+        loop {
+            let command = tokio::select! {
+                biased;
+                () = self.feed.removed.cancelled() => return,
+                () = sleep_until(self.expires) => {
+                    if renewal.is_some() {
+                        let position = self.message.origin.position.as_deref();
+                        tracing::debug!(position, "a message's invisible time ended; the broker will redeliver it");
+                    }
+                    return;
+                }
+                command = self.commands.recv() => command,
+                () = sleep_until(renewal.unwrap_or(self.expires)), if renewal.is_some() => {
+                    let wait = if self.renew(invisible_time).await { invisible_time / 3 } else { RENEWAL_BACKOFF };
+                    renewal = Some(Instant::now() + wait);
+                    continue;
+                }
+            };
+            match command {
+                Some(Command::Ack(reply)) => {
+                    self.slot.may_be_buffered = false;
+                    let result = self.ack().await;
+                    // Free the slot first, so that the caller can receive the next message at once.
+                    drop(self);
+                    return drop(reply.send(result));
+                }
+                Some(Command::Release(reply)) => return self.release(reply).await,
+                Some(Command::Abandon) => renewal = None,
+                None => return,
+            }
+        }
+    }
+
+    async fn renew(&mut self, invisible_time: Duration) -> bool {
+        let requested = Instant::now();
+        match timeout_at(self.expires, self.feed.member.change_invisible_time(&self.receipt, invisible_time))
+            .await
+        {
+            Ok(Ok(handle)) => {
+                (self.receipt.receipt_handle, self.expires) = (handle, requested + invisible_time);
+                return true;
+            }
+            Ok(Err(error)) if error.code() == Some(code::INVALID_RECEIPT_HANDLE) => self.expires = requested,
+            Ok(Err(error)) => tracing::debug!(%error, "failed to renew a message's invisible time"),
+            Err(_) => {}
+        }
+        self.may_be_stale = true;
+        false
+    }
+
+    async fn ack(&self) -> Result<Settled, SettleError> {
+        match self.feed.acks.ack(self.receipt.clone()).await {
+            Some(Ok(())) => Ok(if self.may_be_stale { Settled::Sent } else { Settled::Confirmed }),
+            Some(Err(error)) if error.code() != Some(code::INVALID_RECEIPT_HANDLE) => {
+                Err(SettleError::Backend(Box::new(error)))
+            }
+            Some(Err(_)) | None => Err(LeaseHandle::lost()),
+        }
+    }
+
+    /// Publishes a copy of the message, and returns whether the broker confirmed it.
+    pub(super) async fn copy(&self, copy: Outgoing) -> bool {
+        let published = self.feed.shared.publisher.publish(copy).await;
+        published
+            .inspect_err(|error| tracing::warn!(%error, "failed to copy a message; the original is kept"))
+            .is_ok()
+    }
+
+    /// Acknowledges the message after its [`copy`](Self::copy) was confirmed.
+    pub(super) async fn ack_original(self) {
+        if let Err(error) = self.ack().await {
+            tracing::warn!(%error, "failed to acknowledge a message that was copied; it may be delivered twice");
+        }
+    }
+
+    /// A dead letter is released by copying it to the end of its topic. The broker's own release also copies it, but
+    /// only seconds later, when the next command may already have finished, and counts towards the delivery limit.
+    async fn release(mut self, reply: oneshot::Sender<Result<(), ClientError>>) {
+        self.commands.close();
+        // Nothing reads the buffer of a closing source.
+        self.slot.may_be_buffered = false;
+        let shared = &self.feed.shared;
+        let copy =
+            || Outgoing::new(topology::dead_letter(&shared.subscription), Message::clone(&self.message));
+        if shared.reads_dead_letters && self.copy(copy()).await {
+            let _ = reply.send(Ok(()));
+            return self.ack_original().await;
+        }
+        let _ =
+            reply.send(match self.feed.member.change_invisible_time(&self.receipt, Duration::ZERO).await {
+                Err(error) if error.code() != Some(code::INVALID_RECEIPT_HANDLE) => Err(error),
+                _ => Ok(()),
+            });
+    }
+}

@@ -1,0 +1,202 @@
+//! The topics and groups of a subscription, and the `mqadmin` commands that create them.
+
+mod admin;
+mod check;
+mod declare;
+mod remoting;
+
+use aftercommit_core::{BrokerError, ConfigError, Destination, Finding, Subscription};
+
+pub use admin::Admin;
+pub(crate) use check::check;
+pub(crate) use declare::{declare, set_positions};
+
+use crate::client::proto::message_type;
+use crate::config::Config;
+
+/// The limit for a group. It also keeps `%RETRY%GROUP_TOPIC` within the broker's 255 bytes.
+const MAX_NAME: usize = 120;
+/// The `retryMaxTimes` of a declared group. The retry policy limits attempts, so the broker should not.
+const UNLIMITED_RETRIES: i32 = 1_000_000_000;
+
+/// A topic and the group that reads it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Subscribed {
+    /// The name that the subscription uses.
+    pub name: String,
+    /// RocketMQ's name for the topic.
+    pub topic: String,
+    /// The consumer group.
+    pub group: String,
+    /// The message type of a new topic.
+    kind: i32,
+    /// The number of queues per broker of a new topic.
+    queues: usize,
+}
+
+/// The three topics of a subscription.
+///
+/// Each has its own group, because RocketMQ requires all members of a group to subscribe alike, and because only the
+/// source may be read in order.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Names {
+    /// The topic that producers publish to.
+    pub source: Subscribed,
+    /// A DELAY topic for retries and replays.
+    pub retry: Subscribed,
+    /// The dead letters.
+    pub dead: Subscribed,
+}
+
+impl Names {
+    /// Derives the names.
+    ///
+    /// # Errors
+    /// Fails if a name is not valid in RocketMQ, or if the subscription has bindings.
+    pub fn new(config: &Config, subscription: &Subscription) -> Result<Self, ConfigError> {
+        if !subscription.bindings.is_empty() {
+            let reason =
+                "RocketMQ has no bindings; subscribe to the topic itself, and filter with `tags` in the URL";
+            return Err(ConfigError::Invalid { what: "the subscription", reason: reason.to_owned() });
+        }
+        let Subscription { source, consumer, .. } = subscription;
+        let topic = resource_name("the source name", source)?;
+        resource_name("the consumer name", consumer.as_str())?;
+        let own = |Destination { name, .. }, kind| {
+            let topic = resource_name("the length of a topic name derived from source and consumer", &name)?;
+            Ok::<_, ConfigError>(Subscribed { name, group: topic.clone(), topic, kind, queues: 1 })
+        };
+        let retry = own(retry(subscription), message_type::DELAY)?;
+        let dead = own(dead_letter(subscription), message_type::NORMAL)?;
+        let group = match &config.group {
+            Some(group) => group.clone(),
+            None => resource_name("the consumer group", &format!("{source}.{consumer}"))?,
+        };
+        let kind = if config.fifo { message_type::FIFO } else { message_type::NORMAL };
+        Ok(Self {
+            source: Subscribed { name: source.clone(), topic, group, kind, queues: config.queues },
+            retry,
+            dead,
+        })
+    }
+
+    /// The source, the retry topic and the dead letters.
+    #[must_use]
+    pub const fn all(&self) -> [&Subscribed; 3] {
+        [&self.source, &self.retry, &self.dead]
+    }
+}
+
+impl Subscribed {
+    fn place(&self) -> String {
+        format!("topic {}", self.topic)
+    }
+
+    /// The finding for a topic that does not exist.
+    pub(crate) fn missing(&self, config: &Config) -> Finding {
+        let topic = create_topic_command(config, &self.topic, type_name(self.kind), self.queues);
+        let group = group_command(config, &self.group, self.kind == message_type::FIFO);
+        Finding::refuse(self.place(), "it does not exist", format!("run `{topic}` and `{group}`"))
+    }
+}
+
+pub(crate) fn retry(subscription: &Subscription) -> Destination {
+    Destination::new(format!("{}.{}.retry", subscription.source, subscription.consumer))
+}
+
+pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
+    Destination::new(format!("{}.{}.dead", subscription.source, subscription.consumer))
+}
+
+/// Converts a name to RocketMQ's. It allows no dots, which are usual on other brokers, so each becomes `--`.
+pub(crate) fn resource_name(what: &'static str, name: &str) -> Result<String, ConfigError> {
+    if name.is_empty() {
+        return Err(ConfigError::Empty { what });
+    }
+    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.%|".contains(&byte)) {
+        let reason = "RocketMQ allows only ASCII letters, digits and the characters - _ . % |".to_owned();
+        return Err(ConfigError::Invalid { what, reason });
+    }
+    let name = name.replace('.', "--");
+    if name.len() > MAX_NAME {
+        return Err(ConfigError::TooLarge { what, found: name.len(), most: MAX_NAME });
+    }
+    Ok(name)
+}
+
+pub(crate) const fn type_name(kind: i32) -> &'static str {
+    match kind {
+        message_type::NORMAL => "NORMAL",
+        message_type::FIFO => "FIFO",
+        message_type::DELAY => "DELAY",
+        message_type::TRANSACTION => "TRANSACTION",
+        _ => "unsupported",
+    }
+}
+
+pub(crate) fn create_topic_command(config: &Config, topic: &str, kind: &str, queues: usize) -> String {
+    let topic = quoted(topic);
+    format!("{} -t {topic} -r {queues} -w {queues} -a +message.type={kind}", mqadmin(config, "updateTopic"))
+}
+
+fn group_command(config: &Config, group: &str, is_orderly: bool) -> String {
+    format!(
+        "{} -g {} -o {is_orderly} -r {UNLIMITED_RETRIES}",
+        mqadmin(config, "updateSubGroup"),
+        quoted(group)
+    )
+}
+
+fn mqadmin(config: &Config, command: &str) -> String {
+    format!("mqadmin {command} -n {} -c {}", name_server(config), quoted(&config.cluster))
+}
+
+fn name_server(config: &Config) -> &str {
+    config.name_servers.first().map_or("$NAMESRV_ADDR", String::as_str)
+}
+
+/// Of the characters in a name, only `|` has a meaning in a shell.
+fn quoted(name: &str) -> String {
+    if name.contains('|') { format!("'{name}'") } else { name.to_owned() }
+}
+
+/// Combines findings into the error of `declare` or of opening a source.
+pub(crate) fn topology_error(first: &Finding, others: &[Finding]) -> BrokerError {
+    let others: String = others.iter().map(|finding| format!("; {finding}")).collect();
+    let reason = format!("{} ({}){others}", first.what, first.mend);
+    BrokerError::Topology { place: first.place.clone(), reason, source: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(url: &str, consumer: &str, source: &str) -> Result<Names, ConfigError> {
+        Names::new(&Config::new(url).unwrap(), &Subscription::new(consumer, source).unwrap())
+    }
+
+    #[test]
+    fn each_topic_has_its_own_group() {
+        let found = names("rocketmq://", "billing", "shop.orders").unwrap();
+        assert_eq!(
+            found.all().map(|it| (&*it.topic, &*it.group)),
+            [
+                ("shop--orders", "shop--orders--billing"),
+                ("shop--orders--billing--retry", "shop--orders--billing--retry"),
+                ("shop--orders--billing--dead", "shop--orders--billing--dead"),
+            ]
+        );
+        let found = names("rocketmq://?group=GID_billing", "billing", "orders").unwrap();
+        assert_eq!([&found.source.group, &found.dead.group], ["GID_billing", "orders--billing--dead"]);
+    }
+
+    #[test]
+    fn an_invalid_name_is_reported_as_what_the_user_wrote() {
+        let error = |consumer, source| names("rocketmq://", consumer, source).unwrap_err().to_string();
+        assert!(error("billing", "a/b").starts_with("the source name"));
+        assert!(error("a b", "orders").starts_with("the consumer name"));
+        assert!(error("billing", &"x".repeat(110)).contains("is 126, but the maximum is 120"));
+    }
+}

@@ -1,0 +1,241 @@
+//! The administrative requests that the gRPC API lacks.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::remoting::{Response, request};
+use super::{Names, Subscribed, UNLIMITED_RETRIES, mqadmin, quoted, type_name};
+use crate::config::Config;
+use crate::error::ClientError;
+
+/// Request codes of the remoting protocol.
+mod op {
+    pub(super) const QUERY_CONSUMER_OFFSET: i32 = 14;
+    pub(super) const UPDATE_CONSUMER_OFFSET: i32 = 15;
+    pub(super) const CREATE_TOPIC: i32 = 17;
+    pub(super) const GET_BROKER_CONFIG: i32 = 26;
+    pub(super) const GET_BROKER_RUNTIME_INFO: i32 = 28;
+    pub(super) const GET_MAX_OFFSET: i32 = 30;
+    pub(super) const GET_MIN_OFFSET: i32 = 31;
+    pub(super) const GET_ROUTE: i32 = 105;
+    pub(super) const CREATE_GROUP: i32 = 200;
+    pub(super) const GET_ALL_GROUPS: i32 = 201;
+    pub(super) const DELETE_GROUP: i32 = 207;
+    pub(super) const DELETE_TOPIC_IN_BROKER: i32 = 215;
+    pub(super) const DELETE_TOPIC_IN_NAME_SERVER: i32 = 216;
+}
+
+const TOPIC_NOT_EXIST: i32 = 17;
+const QUERY_NOT_FOUND: i32 = 22;
+
+/// A client for the name servers and brokers.
+///
+/// # Errors
+/// Every method fails if a server is unavailable or refuses the request.
+///
+/// # Cancel safety
+/// A cancelled change may be partly applied. Repeating it is harmless.
+#[derive(Clone, Debug)]
+pub struct Admin(Arc<Config>);
+
+/// A master broker of a topic.
+#[derive(Clone, Debug)]
+pub(super) struct Master {
+    pub(super) name: String,
+    address: String,
+    queues: u64,
+}
+
+/// A group's position in one queue.
+#[derive(Debug)]
+pub(super) struct Position {
+    address: String,
+    queue: String,
+    /// The oldest stored message.
+    pub(super) first: u64,
+    /// The next message to deliver, unless the group has never read the queue.
+    pub(super) committed: Option<u64>,
+}
+
+impl Position {
+    /// The number of messages that the broker deleted before the group read them.
+    pub(super) fn deleted_unread(&self) -> u64 {
+        self.committed.map_or(0, |committed| self.first.saturating_sub(committed))
+    }
+}
+
+impl Admin {
+    /// Returns `None` if the configuration has no name server.
+    #[must_use]
+    pub fn new(config: &Arc<Config>) -> Option<Self> {
+        (!config.name_servers.is_empty()).then(|| Self(Arc::clone(config)))
+    }
+
+    async fn call(&self, address: &str, code: i32, fields: &[(&str, &str)]) -> Result<Response, ClientError> {
+        request(&self.0, address, code, fields, "").await
+    }
+
+    async fn json(&self, address: &str, code: i32, fields: &[(&str, &str)]) -> Result<Value, ClientError> {
+        let body = self.call(address, code, fields).await?.body;
+        serde_json::from_slice(&body)
+            .map_err(|error| ClientError::status(address, -1, &format!("invalid JSON: {error}")))
+    }
+
+    async fn offset(&self, address: &str, code: i32, fields: &[(&str, &str)]) -> Result<u64, ClientError> {
+        let header = self.call(address, code, fields).await?.header;
+        let offset = header["extFields"]["offset"].as_str().and_then(|offset| offset.parse::<i64>().ok());
+        // A queue without messages reports -1.
+        let offset = offset.map(|offset| offset.max(0).unsigned_abs());
+        offset.ok_or_else(|| ClientError::status(address, -1, "the response has no offset"))
+    }
+
+    /// The masters of a topic, or none if it does not exist. Every broker also has a topic named after its cluster.
+    pub(super) async fn masters(&self, topic: &str) -> Result<Vec<Master>, ClientError> {
+        let mut route = Ok(Value::Null);
+        for address in &self.0.name_servers {
+            route = self
+                .json(address, op::GET_ROUTE, &[("topic", topic), ("acceptStandardJsonOnly", "true")])
+                .await;
+            if !matches!(route, Err(ClientError::Transport { .. })) {
+                break;
+            }
+        }
+        let route = match route {
+            Err(error) if error.code() == Some(TOPIC_NOT_EXIST) => return Ok(Vec::new()),
+            route => route?,
+        };
+        let all = |name: &str| route[name].as_array().into_iter().flatten();
+        let master = |broker: &Value| {
+            let queues = all("queueDatas").find(|queues| queues["brokerName"] == broker["brokerName"])?;
+            Some(Master {
+                name: broker["brokerName"].as_str()?.to_owned(),
+                address: broker["brokerAddrs"]["0"].as_str()?.to_owned(),
+                queues: queues["readQueueNums"].as_u64()?,
+            })
+        };
+        Ok(all("brokerDatas").filter_map(master).collect())
+    }
+
+    /// Overwrites the settings of an existing topic.
+    pub(super) async fn create_topic(&self, on: &Master, topic: &Subscribed) -> Result<(), ClientError> {
+        let (queues, attributes) =
+            (topic.queues.to_string(), format!("+message.type={}", type_name(topic.kind)));
+        let fields = [
+            ("topic", &*topic.topic),
+            ("defaultTopic", "TBW102"),
+            ("readQueueNums", &queues),
+            ("writeQueueNums", &queues),
+            // Read and write.
+            ("perm", "6"),
+            ("topicFilterType", "SINGLE_TAG"),
+            ("order", "false"),
+            ("attributes", &attributes),
+        ];
+        self.call(&on.address, op::CREATE_TOPIC, &fields).await.map(drop)
+    }
+
+    /// Lists all groups, because asking for one creates it.
+    pub(super) async fn has_group(&self, on: &Master, group: &str) -> Result<bool, ClientError> {
+        Ok(self.json(&on.address, op::GET_ALL_GROUPS, &[]).await?["subscriptionGroupTable"][group]
+            .is_object())
+    }
+
+    pub(super) async fn create_group(
+        &self,
+        on: &Master,
+        group: &str,
+        is_orderly: bool,
+    ) -> Result<(), ClientError> {
+        let body = json!({"groupName": group, "consumeMessageOrderly": is_orderly, "retryMaxTimes": UNLIMITED_RETRIES});
+        request(&self.0, &on.address, op::CREATE_GROUP, &[], &body.to_string()).await.map(drop)
+    }
+
+    pub(super) async fn settings(&self, of: &Master) -> Result<HashMap<String, String>, ClientError> {
+        let body = self.call(&of.address, op::GET_BROKER_CONFIG, &[]).await?.body;
+        let text = String::from_utf8_lossy(&body);
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        Ok(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    pub(super) async fn positions(&self, of: &Subscribed) -> Result<Vec<Position>, ClientError> {
+        let mut positions = Vec::new();
+        for Master { address, queues, .. } in self.masters(&of.topic).await? {
+            for queue in (0..queues).map(|queue| queue.to_string()) {
+                let fields = [
+                    ("topic", &*of.topic),
+                    ("queueId", &queue),
+                    ("consumerGroup", &of.group),
+                    ("setZeroIfNotFound", "false"),
+                ];
+                let first = self.offset(&address, op::GET_MIN_OFFSET, &fields[..2]).await?;
+                let committed = match self.offset(&address, op::QUERY_CONSUMER_OFFSET, &fields).await {
+                    Err(error) if error.code() == Some(QUERY_NOT_FOUND) => None,
+                    offset => Some(offset?),
+                };
+                positions.push(Position { address: address.clone(), queue, first, committed });
+            }
+        }
+        Ok(positions)
+    }
+
+    /// Moves the group to the oldest stored message of a queue.
+    pub(super) async fn start_at_first(&self, of: &Subscribed, at: &Position) -> Result<(), ClientError> {
+        let offset = at.first.to_string();
+        let fields = [
+            ("topic", &*of.topic),
+            ("queueId", &at.queue),
+            ("consumerGroup", &of.group),
+            ("commitOffset", &offset),
+        ];
+        self.call(&at.address, op::UPDATE_CONSUMER_OFFSET, &fields).await.map(drop)
+    }
+
+    /// The number of messages after the group's offsets. Only for an orderly group does this include messages in
+    /// flight.
+    pub async fn lag(&self, of: &Subscribed) -> Result<u64, ClientError> {
+        let mut lag = 0;
+        for at in self.positions(of).await? {
+            let end = self
+                .offset(&at.address, op::GET_MAX_OFFSET, &[("topic", &of.topic), ("queueId", &at.queue)])
+                .await?;
+            lag += end.saturating_sub(at.committed.unwrap_or(0).max(at.first));
+        }
+        Ok(lag)
+    }
+
+    /// The version of a broker of the cluster, if there is one.
+    pub async fn version(&self) -> Result<Option<String>, ClientError> {
+        let Some(master) = self.masters(&self.0.cluster).await?.pop() else { return Ok(None) };
+        let info = self.json(&master.address, op::GET_BROKER_RUNTIME_INFO, &[]).await?;
+        Ok(info["table"]["brokerVersionDesc"]
+            .as_str()
+            .map(|text| text.trim_start_matches('V').replace('_', ".")))
+    }
+
+    /// Deletes a subscription's topics and groups, with all messages. Missing ones are not an error.
+    pub async fn delete(&self, names: &Names) -> Result<(), ClientError> {
+        let masters = self.masters(&self.0.cluster).await?;
+        for Subscribed { topic, group, .. } in names.all() {
+            for Master { address, .. } in &masters {
+                self.call(address, op::DELETE_TOPIC_IN_BROKER, &[("topic", topic)]).await?;
+                self.call(address, op::DELETE_GROUP, &[("groupName", group), ("cleanOffset", "true")])
+                    .await?;
+            }
+            for address in &self.0.name_servers {
+                self.call(address, op::DELETE_TOPIC_IN_NAME_SERVER, &[("topic", topic)]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The `mqadmin` commands that delete a topic and its group.
+    #[must_use]
+    pub fn delete_commands(&self, of: &Subscribed) -> [String; 2] {
+        [
+            format!("{} -t {}", mqadmin(&self.0, "deleteTopic"), quoted(&of.topic)),
+            format!("{} -g {}", mqadmin(&self.0, "deleteSubGroup"), quoted(&of.group)),
+        ]
+    }
+}

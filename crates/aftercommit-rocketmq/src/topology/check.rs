@@ -1,0 +1,221 @@
+//! Finds missing topics, and settings that can lose messages.
+
+use std::collections::HashMap;
+
+use aftercommit_core::{BrokerError, Finding, Subscription};
+
+use super::{Admin, Names, Subscribed, create_topic_command, group_command, name_server, quoted, type_name};
+use crate::client::proto::message_type;
+use crate::client::{Client, Route};
+use crate::config::Config;
+use crate::error::ClientError;
+use crate::message::MAX_DELAY;
+
+/// The fewest deliveries that leave a consumer a spare one in which to copy a message to the retry topic.
+const MIN_DELIVERIES: i32 = 3;
+/// In an orderly group a copy would change the order, so the limit must outlast any number of restarts.
+const MIN_ORDERLY_DELIVERIES: i32 = 1000;
+/// A week, in hours.
+const MIN_RETENTION: u64 = 168;
+
+pub(crate) async fn check(client: &Client, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+    let names = Names::new(&client.config, subscription)?;
+    let mut findings =
+        check_proxy(client, &names).await.map_err(|error| error.into_broker_error("check the topology"))?;
+    if subscription.retry.tiers().iter().any(|delay| *delay > MAX_DELAY) {
+        let what = "RocketMQ delays a message for less than 24 h, so a longer retry delay is shortened";
+        findings.push(Finding::warn(names.retry.place(), what, "use more retries with shorter delays"));
+    }
+    // Only a warning, because an unseen finding would stop a relay wherever the brokers are not exposed.
+    let unchecked = |reason: &str, fix| {
+        let what = format!(
+            "failed to check durability and retention: {reason}. By default a broker confirms a message before it is \
+             on disk, and deletes unread messages and dead letters after 72 h"
+        );
+        Finding::warn(format!("cluster {}", client.config.cluster), what, fix)
+    };
+    match Admin::new(&client.config) {
+        None => findings.push(unchecked("the URL has no name server", "add nameserver=HOST:9876 to the URL")),
+        Some(admin) => match check_brokers(&client.config, &admin, &names).await {
+            Ok(found) => findings.extend(found),
+            Err(error) => {
+                findings.push(unchecked(&error.to_string(), "allow access to the name server and brokers"))
+            }
+        },
+    }
+    Ok(findings)
+}
+
+/// Returns the routes of the topics that exist, and a refusal for each topic that is missing or has the wrong type.
+pub(super) async fn check_topics<'a>(
+    client: &Client,
+    names: &'a Names,
+) -> Result<(Vec<(&'a Subscribed, Route)>, Vec<Finding>), ClientError> {
+    let (mut routes, mut findings) = (Vec::new(), Vec::new());
+    for subscribed in names.all() {
+        let route = match client.route(&subscribed.topic).await {
+            Err(error) if error.is_missing_topic() => {
+                findings.push(subscribed.missing(&client.config));
+                continue;
+            }
+            route => route?,
+        };
+        // A source of any type can be read.
+        let is_any = subscribed.topic == names.source.topic && subscribed.kind == message_type::NORMAL;
+        if !is_any && !route.accepts(subscribed.kind) {
+            let (found, wanted) =
+                (route.types.first().copied().unwrap_or_default(), type_name(subscribed.kind));
+            let command = create_topic_command(&client.config, &subscribed.topic, wanted, subscribed.queues);
+            let what = format!("its message.type is {}, but must be {wanted}", type_name(found));
+            let fix = format!("run `{command}`, with -r and -w set to its current number of queues");
+            findings.push(Finding::refuse(subscribed.place(), what, fix));
+        }
+        routes.push((subscribed, route));
+    }
+    Ok((routes, findings))
+}
+
+async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, ClientError> {
+    let config = &client.config;
+    let (routes, mut findings) = check_topics(client, names).await?;
+    for (Subscribed { topic, group, .. }, route) in routes {
+        // The broker creates this topic when it first moves a message there. Access to it may be denied.
+        let moved = format!("%DLQ%{group}");
+        if client.route(&moved).await.is_ok() {
+            let what = "the broker moved messages here at the group's delivery limit; aftercommit does not read them";
+            let fix = format!(
+                "list them with `mqadmin printMsg -n {} -t {}`, publish them again and delete this topic",
+                name_server(config),
+                quoted(&moved)
+            );
+            findings.push(Finding::warn(format!("topic {moved}"), what, fix));
+        }
+        // Reading dead letters adds no deliveries.
+        let Some(broker) = route.brokers.first().filter(|_| *topic != names.dead.topic) else { continue };
+        let tags = if *topic == names.source.topic { &config.tags } else { "*" };
+        let member = client.member(broker, topic, group, tags);
+        let session = member.register().await?;
+        member.unregister().await;
+        findings.extend(check_group(
+            config,
+            group,
+            route.is_fifo(),
+            session.is_orderly,
+            session.max_deliveries,
+        ));
+    }
+    Ok(findings)
+}
+
+fn check_group(
+    config: &Config,
+    group: &str,
+    is_fifo: bool,
+    is_orderly: bool,
+    max_deliveries: i32,
+) -> Option<Finding> {
+    let place = format!("consumer group {group}");
+    let command = group_command(config, group, is_fifo || is_orderly);
+    let least = if is_orderly { MIN_ORDERLY_DELIVERIES } else { MIN_DELIVERIES };
+    if max_deliveries < least && !config.accept_delivery_limit {
+        let retries = max_deliveries - 1;
+        let what = format!(
+            "with retryMaxTimes={retries}, consumer restarts can move unprocessed messages to %DLQ%{group}"
+        );
+        let fix = format!("run `{command}`, or accept the risk with accept_delivery_limit=true in the URL");
+        return Some(Finding::refuse(place, what, fix));
+    }
+    let what = "it is not orderly, so it receives the messages of its FIFO topic out of order";
+    (is_fifo && !is_orderly).then(|| Finding::warn(place, what, format!("run `{command}`")))
+}
+
+async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {
+    let (mut findings, mut checked) = (Vec::new(), HashMap::new());
+    for subscribed in names.all() {
+        for master in admin.masters(&subscribed.topic).await? {
+            if !checked.contains_key(&master.name) {
+                let settings = admin.settings(&master).await?;
+                findings.extend(check_settings(&master.name, &settings));
+                checked.insert(master.name.clone(), settings);
+            }
+            let creates_groups =
+                checked[&master.name].get("autoCreateSubscriptionGroup").is_none_or(|it| it == "true");
+            if !creates_groups && !admin.has_group(&master, &subscribed.group).await? {
+                let command = group_command(config, &subscribed.group, subscribed.kind == message_type::FIFO);
+                let (place, what) = (
+                    format!("consumer group {}", subscribed.group),
+                    format!("it does not exist on {}", master.name),
+                );
+                findings.push(Finding::refuse(place, what, format!("run `{command}`")));
+            }
+        }
+        let deleted: u64 = admin.positions(subscribed).await?.iter().map(|at| at.deleted_unread()).sum();
+        if deleted > 0 {
+            let what = format!("the broker deleted {deleted} messages before they were read");
+            findings.push(Finding::warn(subscribed.place(), what, "raise fileReservedTime in broker.conf"));
+        }
+    }
+    Ok(findings)
+}
+
+fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Finding> {
+    let setting = |name: &str| settings.get(name).map_or("", String::as_str);
+    let warn = |what: String, fix| Finding::warn(format!("broker {broker}"), what, fix);
+    let mut findings = Vec::new();
+    let waits_for_replica = setting("brokerRole") == "SYNC_MASTER"
+        || setting("enableDLegerCommitLog") == "true"
+        || setting("allAckInSyncStateSet") == "true";
+    if setting("flushDiskType") == "ASYNC_FLUSH" && !waits_for_replica {
+        let what = "it confirms a message before it is on disk or on a replica, so a power failure can lose messages, \
+            retries and dead letters";
+        findings.push(warn(
+            what.to_owned(),
+            "set flushDiskType=SYNC_FLUSH or brokerRole=SYNC_MASTER in broker.conf",
+        ));
+    }
+    if let Some(hours) =
+        setting("fileReservedTime").parse::<u64>().ok().filter(|hours| *hours < MIN_RETENTION)
+    {
+        let what = format!("it deletes all messages after {hours} h, including unread ones and dead letters");
+        findings.push(warn(
+            what,
+            "set fileReservedTime=168 or more in broker.conf, and handle dead letters within that time",
+        ));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use aftercommit_core::Severity::{Refuse, Warn};
+
+    use super::*;
+
+    #[test]
+    fn a_delivery_limit_is_refused_only_where_a_copy_cannot_protect() {
+        let severity = |url, is_fifo, is_orderly, max| {
+            check_group(&Config::new(url).unwrap(), "g", is_fifo, is_orderly, max).map(|found| found.severity)
+        };
+        assert_eq!(
+            [2, 3, 17].map(|max| severity("rocketmq://", false, false, max)),
+            [Some(Refuse), None, None]
+        );
+        assert_eq!([17, 1000].map(|max| severity("rocketmq://", true, true, max)), [Some(Refuse), None]);
+        assert_eq!(severity("rocketmq://?accept_delivery_limit=true", true, true, 1), None);
+        assert_eq!(severity("rocketmq://", true, false, 17), Some(Warn));
+    }
+
+    #[test]
+    fn either_a_flush_or_a_replica_makes_a_confirmation_durable() {
+        let count = |flush: &str, role: &str, hours: &str| {
+            let settings = [("flushDiskType", flush), ("brokerRole", role), ("fileReservedTime", hours)];
+            check_settings("a", &settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
+                .len()
+        };
+        assert_eq!(count("ASYNC_FLUSH", "ASYNC_MASTER", "72"), 2);
+        assert_eq!(
+            count("SYNC_FLUSH", "ASYNC_MASTER", "168") + count("ASYNC_FLUSH", "SYNC_MASTER", "720"),
+            0
+        );
+    }
+}

@@ -1,0 +1,112 @@
+//! Creates missing topics and groups, and sets where new groups start.
+
+use std::time::Duration;
+
+use aftercommit_core::{BrokerError, Subscription};
+use tokio::time::{Instant, sleep};
+
+use super::check::check_topics;
+use super::{Admin, Names, Subscribed, topology_error};
+use crate::client::{Client, Route};
+use crate::error::{ClientError, PRODUCT};
+
+/// A proxy that was asked for a missing topic remembers that for 20 s.
+const VISIBLE_WITHIN: Duration = Duration::from_secs(45);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Messages that the broker deleted before the group read them.
+const DELETED_UNREAD: &str = "aftercommit_deleted_unread_total";
+
+/// Without a name server nothing can be created, and the error lists the commands for whatever is missing.
+pub(crate) async fn declare(client: &Client, subscription: &Subscription) -> Result<(), BrokerError> {
+    let names = Names::new(&client.config, subscription)?;
+    if let Some(admin) = Admin::new(&client.config) {
+        create(client, &admin, &names).await?;
+    }
+    match &check_topics(client, &names).await.map_err(failed)?.1[..] {
+        [] => Ok(()),
+        [first, others @ ..] => Err(topology_error(first, others)),
+    }
+}
+
+fn failed(error: ClientError) -> BrokerError {
+    error.into_broker_error("declare the topology")
+}
+
+async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), BrokerError> {
+    // Retries and dead letters are stored on the source's brokers, and so are as durable as the source.
+    let mut masters = admin.masters(&names.source.topic).await.map_err(failed)?;
+    if masters.is_empty() {
+        masters = admin.masters(&client.config.cluster).await.map_err(failed)?;
+    }
+    if masters.is_empty() {
+        let reason =
+            "the name server has no master broker in it; start one, or set `cluster` in the URL".to_owned();
+        return Err(BrokerError::Topology {
+            place: format!("cluster {}", client.config.cluster),
+            reason,
+            source: None,
+        });
+    }
+    for subscribed in names.all() {
+        if admin.masters(&subscribed.topic).await.map_err(failed)?.is_empty() {
+            for master in &masters {
+                admin.create_topic(master, subscribed).await.map_err(failed)?;
+            }
+        }
+        let route = visible(client, admin, subscribed).await.map_err(failed)?;
+        for master in &admin.masters(&subscribed.topic).await.map_err(failed)? {
+            if !admin.has_group(master, &subscribed.group).await.map_err(failed)? {
+                admin.create_group(master, &subscribed.group, route.is_fifo()).await.map_err(failed)?;
+            }
+        }
+        set_positions(admin, subscribed).await.map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Waits until a new topic can be used. The name server is asked first, so that the proxy does not cache its absence.
+async fn visible(client: &Client, admin: &Admin, subscribed: &Subscribed) -> Result<Route, ClientError> {
+    let end = Instant::now() + VISIBLE_WITHIN;
+    while admin.masters(&subscribed.topic).await?.is_empty() && Instant::now() < end {
+        sleep(POLL_INTERVAL).await;
+    }
+    let mut is_logged = false;
+    loop {
+        match client.route(&subscribed.topic).await {
+            Err(error) if error.is_missing_topic() && Instant::now() < end => {}
+            route => return route,
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::info!(
+                topic = subscribed.topic,
+                "waiting up to 20 s for the proxy to find the new topic"
+            );
+        }
+        sleep(10 * POLL_INTERVAL).await;
+    }
+}
+
+/// Starts a new group at the oldest stored message, and reports messages that the broker deleted unread.
+///
+/// By itself, the broker starts a group at the newest message unless the first one is still in its page cache.
+pub(crate) async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), ClientError> {
+    let Subscribed { topic, group, .. } = subscribed;
+    // Registered at zero, so that an alert sees its first increase.
+    let counter = metrics::counter!(DELETED_UNREAD, "product" => PRODUCT, "group" => group.clone(), "topic" => topic.clone());
+    for position in admin.positions(subscribed).await? {
+        let deleted = position.deleted_unread();
+        if deleted > 0 {
+            tracing::error!(
+                topic,
+                group,
+                deleted,
+                "the broker deleted messages before they were read; raise its fileReservedTime"
+            );
+            counter.increment(deleted);
+        }
+        if deleted > 0 || position.committed.is_none() {
+            admin.start_at_first(subscribed, &position).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,210 @@
+//! The fixture: topics of a test's own, reached through a TCP proxy.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage, as_text};
+use aftercommit_conformance::proxy::Proxy;
+use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Headers, Message, Subscription};
+use aftercommit_rocketmq::Config;
+use aftercommit_rocketmq::internal::Names;
+use async_trait::async_trait;
+use time::format_description::well_known::Rfc3339;
+use xtask::services::rocketmq::Node;
+
+use super::server::{call, shared};
+
+/// RocketMQ's minimum. Tests wait for it after each simulated crash.
+const INVISIBLE_TIME: Duration = Duration::from_secs(10);
+/// Long enough for a busy broker.
+const DEADLINE: Duration = Duration::from_secs(60);
+/// For tests whose publishes get no response and wait for the whole deadline.
+const SHORT_DEADLINE: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct Fixture {
+    pub(crate) is_fifo: bool,
+    pub(crate) is_cluster_mode: bool,
+}
+
+#[async_trait]
+impl BrokerFixture for Fixture {
+    fn product(&self) -> &'static str {
+        "rocketmq"
+    }
+
+    async fn stage(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let node = shared(self.is_cluster_mode).await?;
+        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port())))?;
+        let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
+        let config = Config::new(&format!(
+            "rocketmq://{}?nameserver=127.0.0.1:{}",
+            proxy.addr(),
+            node.name_server_port()
+        ))?
+        .with_fifo(self.is_fifo)
+        .with_queues(if self.is_fifo { 3 } else { 1 })?
+        .with_invisible_time(INVISIBLE_TIME)?
+        .with_connect_timeout(DEADLINE)?
+        .with_request_timeout(DEADLINE)?
+        .with_publish_deadline(deadline)?;
+        let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        Ok(Arc::new(RocketMqStage { node, proxy, config, name, deadline, is_fifo: self.is_fifo }))
+    }
+
+    fn absent(&self) -> Vec<(Ability, &'static str)> {
+        let mut absent = vec![
+            (Ability::Unroutable, "publishers write to the topic directly"),
+            (Ability::RemovedRoute, "the broker has no routing"),
+            (Ability::RepeatedHeaders, "properties are a map"),
+            (Ability::Full, "a topic has no size limit"),
+            (Ability::DroppingLimit, "retention is a setting of the whole broker, tested separately"),
+        ];
+        if !self.is_fifo {
+            absent.push((Ability::Order, "only a FIFO topic is ordered"));
+        }
+        absent
+    }
+}
+
+struct RocketMqStage {
+    node: &'static Node,
+    proxy: Proxy,
+    config: Config,
+    name: String,
+    deadline: Duration,
+    is_fifo: bool,
+}
+
+impl RocketMqStage {
+    async fn mqadmin(&self, command: String) -> Result<(), BoxError> {
+        call(self.node, move |node| node.operator().mqadmin(&command)).await
+    }
+}
+
+#[async_trait]
+impl Stage for RocketMqStage {
+    async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
+        Ok(aftercommit_rocketmq::connect(self.config.clone()).await?)
+    }
+
+    fn subscription(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
+        Ok(Subscription::new(consumer, self.destination(topic).name)?)
+    }
+
+    fn destination(&self, topic: &str) -> Destination {
+        Destination::new(format!("{}.{topic}", self.name))
+    }
+
+    /// Includes the retry topic, where the source moves a message before the delivery limit.
+    async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError> {
+        let Names { source, retry, .. } = Names::new(&self.config, subscription)?;
+        call(self.node, move |node| {
+            let [one, two] = [source, retry].map(|it| node.operator().depth(&it.topic, &it.group));
+            let (one, two) = (one?, two?);
+            Ok(Depth { ready: one.ready + two.ready, unsettled: one.unsettled + two.unsettled })
+        })
+        .await
+    }
+
+    fn publish_deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    /// Headers become text, one per name, and null becomes empty. Envelope fields are carried as properties.
+    fn expected(&self, sent: &Message) -> Message {
+        let mut expected = sent.clone();
+        for (name, value) in sent.headers.clone() {
+            expected.headers.set(name, if value == HeaderValue::Null { "".into() } else { as_text(value) });
+        }
+        if let Some(id) = &sent.id {
+            expected.headers.set("messageId", HeaderValue::Text(id.clone()));
+        }
+        for (name, field) in [
+            ("eventType", sent.event_type.as_deref()),
+            ("schemaVersion", sent.schema_version.as_deref()),
+            ("aggregateId", sent.aggregate_id.as_deref()),
+            ("traceId", sent.trace_id.as_deref()),
+            ("correlationId", sent.correlation_id.as_deref()),
+            ("occurredAt", sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap()).as_deref()),
+            ("content-type", sent.native.get("content_type").and_then(HeaderValue::as_str)),
+        ] {
+            field.into_iter().for_each(|text| expected.headers.set(name, text));
+        }
+        expected
+    }
+
+    fn native(&self) -> Headers {
+        let mut native = Headers::new();
+        native.append("content_type", HeaderValue::ShortText("application/json".into()));
+        native.append("keys", "order-7 customer-1");
+        native.append("trace_context", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01");
+        native
+    }
+
+    fn too_large(&self) -> usize {
+        (4 << 20) + 1
+    }
+
+    async fn cut(&self) -> Result<(), BoxError> {
+        self.proxy.cut();
+        Ok(())
+    }
+
+    /// A receipt handle outlives its connection, so the outage must outlast the invisible time.
+    async fn lose(&self) -> Result<(), BoxError> {
+        self.take_down().await?;
+        self.pass(INVISIBLE_TIME + Duration::from_secs(1)).await;
+        self.bring_up().await
+    }
+
+    async fn take_down(&self) -> Result<(), BoxError> {
+        self.proxy.refuse();
+        self.cut().await
+    }
+
+    async fn bring_up(&self) -> Result<(), BoxError> {
+        Ok(self.proxy.accept()?)
+    }
+
+    async fn restart(&self) -> Result<(), BoxError> {
+        call(self.node, |node| node.stop().and_then(|()| node.start_again())).await
+    }
+
+    async fn stall(&self) -> Result<(), BoxError> {
+        self.proxy.blackhole();
+        Ok(())
+    }
+
+    async fn go_on(&self) -> Result<(), BoxError> {
+        self.proxy.end_blackhole();
+        Ok(())
+    }
+
+    async fn remove(&self, part: Part, subscription: &Subscription) -> Result<(), BoxError> {
+        let Names { source, dead, .. } = Names::new(&self.config, subscription)?;
+        let topic = match part {
+            Part::Source => source.topic,
+            Part::DeadLetter => dead.topic,
+            Part::Route => return Err("RocketMQ has no routes".into()),
+        };
+        call(self.node, move |node| node.operator().delete_topic(&topic)).await
+    }
+
+    /// A source of any type is accepted, so the conflict is in the retry topic.
+    async fn occupy(&self, subscription: &Subscription) -> Result<(), BoxError> {
+        let topic = Names::new(&self.config, subscription)?.retry.topic;
+        self.mqadmin(format!("updateTopic -c DefaultCluster -t {topic} -a +message.type=NORMAL")).await
+    }
+
+    /// The startup check refuses such a limit for an orderly group.
+    async fn limit_deliveries(&self, subscription: &Subscription) -> Result<(), BoxError> {
+        for it in Names::new(&self.config, subscription)?.all().into_iter().skip(usize::from(self.is_fifo)) {
+            self.mqadmin(format!("updateSubGroup -c DefaultCluster -g {} -r 2", it.group)).await?;
+        }
+        Ok(())
+    }
+}
