@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 /// The broker and database client crates.
-const CLIENTS: [&str; 4] = ["lapin", "pulsar", "rdkafka", "sqlx"];
+const CLIENTS: [&str; 5] = ["lapin", "pulsar", "rdkafka", "sqlx", "tonic"];
 
 fn main() {
     let lock = Path::new("../../Cargo.lock");

@@ -77,7 +77,7 @@ async fn main() -> anyhow::Result<()> {
     let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
     stock.bind(args.stock).execute(inbox.pool()).await?;
 
-    // Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
     let orders = if aftercommit::product_of(&args.broker)?.routes {
         Subscription::new("batch-service", "batch.orders")?.with_binding("orders.events", "order.created")
     } else {

@@ -59,7 +59,7 @@ async fn main() -> anyhow::Result<()> {
     let table = "CREATE TABLE IF NOT EXISTS payments (order_id TEXT NOT NULL, charge_id TEXT NOT NULL)";
     sqlx::query(table).execute(inbox.pool()).await?;
 
-    // Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
     let orders = if aftercommit::product_of(&args.broker)?.routes {
         Subscription::new("payment-service", "payment.orders")?.with_binding("orders.events", "order.created")
     } else {

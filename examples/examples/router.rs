@@ -52,7 +52,7 @@ async fn main() -> anyhow::Result<()> {
     let table = "CREATE TABLE IF NOT EXISTS orders (order_id TEXT NOT NULL, status TEXT NOT NULL)";
     sqlx::query(table).execute(inbox.pool()).await?;
 
-    // Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
     let orders = if aftercommit::product_of(&args.broker)?.routes {
         Subscription::new("router-service", "router.orders")?
             .with_binding("orders.changes", "order.created")

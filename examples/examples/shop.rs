@@ -81,7 +81,7 @@ async fn open_database(path: &Path, table: &'static str) -> anyhow::Result<Sqlit
     Ok(inbox)
 }
 
-/// Kafka and Pulsar consumers read the topic itself. Elsewhere a queue is bound to the exchange.
+/// Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
 fn channel(routes: bool, topic: &str, consumer: &str) -> anyhow::Result<(Destination, Subscription)> {
     if !routes {
         return Ok((Destination::new(topic), Subscription::new(consumer, topic)?));

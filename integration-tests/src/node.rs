@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use xtask::services::{kafka, postgres, pulsar, rabbitmq};
+use xtask::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::until::{PATIENCE, until};
 
@@ -108,5 +108,11 @@ pub async fn pulsar(extra_config: &str) -> Private<pulsar::Node> {
         let options = pulsar::NodeOptions { extra_config: &config, proxied: 1, ..Default::default() };
         pulsar::Node::start(options)
     };
+    Private(Arc::new(blocking(start).await))
+}
+
+/// Starts a RocketMQ for one test.
+pub async fn rocketmq(broker_config: &'static str) -> Private<rocketmq::Node> {
+    let start = move || rocketmq::Node::start(rocketmq::NodeOptions { broker_config, ..Default::default() });
     Private(Arc::new(blocking(start).await))
 }

@@ -24,11 +24,19 @@ pub enum Product {
     Kafka,
     /// Pulsar with shared subscriptions.
     Pulsar,
+    /// RocketMQ with NORMAL topics.
+    RocketMq,
 }
 
 /// All of them.
-pub const ALL: [Product; 5] =
-    [Product::SqlQueue, Product::RabbitMq, Product::Classic, Product::Kafka, Product::Pulsar];
+pub const ALL: [Product; 6] = [
+    Product::SqlQueue,
+    Product::RabbitMq,
+    Product::Classic,
+    Product::Kafka,
+    Product::Pulsar,
+    Product::RocketMq,
+];
 
 impl Product {
     /// For the names of tests.
@@ -40,6 +48,7 @@ impl Product {
             Self::Classic => "rabbitmq_classic",
             Self::Kafka => "kafka",
             Self::Pulsar => "pulsar",
+            Self::RocketMq => "rocketmq",
         }
     }
 
@@ -53,6 +62,7 @@ impl Product {
             Self::Classic => format!("{}?queue_type=classic", known(xtask::services::rabbitmq::url())),
             Self::Kafka => known(xtask::services::kafka::url()),
             Self::Pulsar => known(xtask::services::pulsar::url()),
+            Self::RocketMq => known(xtask::services::rocketmq::url()),
         }
     }
 
@@ -63,7 +73,7 @@ impl Product {
             Self::SqlQueue | Self::RabbitMq | Self::Classic => {
                 Destination::new("").with_routing_key(&subscription.source)
             }
-            Self::Kafka | Self::Pulsar => Destination::new(&subscription.source),
+            Self::Kafka | Self::Pulsar | Self::RocketMq => Destination::new(&subscription.source),
         }
     }
 }
@@ -108,6 +118,10 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
             let config = aftercommit_pulsar::Config::new(url)?.with_connect_timeout(PATIENCE)?;
             let config = config.with_request_timeout(PATIENCE)?;
             aftercommit_pulsar::connect(config.with_publish_deadline(publish_within)?).await
+        }
+        Some("rocketmq") => {
+            let config = aftercommit_rocketmq::Config::new(url)?.with_request_timeout(publish_within)?;
+            aftercommit_rocketmq::connect(config.with_publish_deadline(publish_within)?).await
         }
         _ => {
             let config = aftercommit_rabbitmq::Config::new(url)?.with_connect_timeout(PATIENCE)?;

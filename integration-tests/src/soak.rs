@@ -2,8 +2,7 @@
 //!
 //! Consumer processes handle a stream of messages, through one proxy to the broker and another to PostgreSQL. Meanwhile
 //! processes are killed and frozen, connections cut, and servers restarted and killed. After draining, every published
-//! id must have exactly one effect or be a dead letter. `rabbitmq.rs`, `kafka.rs` and `pulsar.rs` add each broker's own
-//! guarantees.
+//! id must have exactly one effect or be a dead letter. Each broker's module adds its own guarantees.
 //!
 //! The seed determines the sequence of faults, but not their timing relative to the consumers.
 
@@ -18,6 +17,7 @@ mod load;
 mod process;
 mod pulsar;
 mod rabbitmq;
+mod rocketmq;
 mod servers;
 pub mod services;
 mod subject;
@@ -50,11 +50,13 @@ pub enum Product {
     Kafka,
     /// Partitions of entries, each with an acknowledgement of its own, and an order by key.
     Pulsar,
+    /// Messages that are invisible until they are acknowledged or their time ends.
+    RocketMq,
 }
 
 impl Product {
     /// All brokers.
-    pub const ALL: [Self; 3] = [Self::RabbitMq, Self::Kafka, Self::Pulsar];
+    pub const ALL: [Self; 4] = [Self::RabbitMq, Self::Kafka, Self::Pulsar, Self::RocketMq];
 
     /// Its name on a command line.
     #[must_use]
@@ -63,6 +65,7 @@ impl Product {
             Self::RabbitMq => "rabbitmq",
             Self::Kafka => "kafka",
             Self::Pulsar => "pulsar",
+            Self::RocketMq => "rocketmq",
         }
     }
 
@@ -71,6 +74,7 @@ impl Product {
             Self::RabbitMq => Box::new(rabbitmq::RabbitMq::start().await),
             Self::Kafka => Box::new(kafka::Kafka::start(plan.seed).await),
             Self::Pulsar => Box::new(pulsar::Pulsar::start(plan.is_long()).await),
+            Self::RocketMq => Box::new(rocketmq::RocketMq::start().await),
         }
     }
 }

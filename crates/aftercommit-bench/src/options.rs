@@ -15,8 +15,8 @@ use crate::target::Product;
 pub use cell::{Cell, Subject};
 
 const SERVERS: &str = "\
-The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL and
-AFTERCOMMIT_PULSAR_URL. `cargo xtask bench` starts them and sets these variables.";
+The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL,
+AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts them and sets these variables.";
 
 /// The options that only some benchmarks accept, by field name.
 const SPECIFIC: [(&str, &[Subject]); 9] = [

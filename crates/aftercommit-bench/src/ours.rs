@@ -81,7 +81,7 @@ fn dead_letters(target: &Target, broker: &dyn Broker, subscription: &Subscriptio
     let destination = broker.dead_letter(subscription);
     match target.product {
         Product::RabbitMq => destination.routing_key,
-        Product::Kafka | Product::Pulsar => destination.name,
+        Product::Kafka | Product::Pulsar | Product::RocketMq => destination.name,
     }
 }
 
@@ -100,6 +100,7 @@ pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broke
             aftercommit_kafka::connect(config.with_group(group(queue))).await?
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
+        Product::RocketMq => aftercommit_rocketmq::connect(aftercommit_rocketmq::Config::new(url)?).await?,
     })
 }
 

@@ -1,4 +1,4 @@
-//! The baselines: hand-written loops on lapin, rdkafka or pulsar and sqlx, without aftercommit. Each does BEGIN, claim,
+//! The baselines: hand-written loops on the bare broker client and sqlx. Each does BEGIN, claim,
 //! business write, COMMIT, acknowledge.
 //!
 //! They are written for speed only: any error ends them, and they have no reconnects, retries, dead
@@ -9,6 +9,7 @@ mod client;
 mod kafka;
 mod pulsar;
 mod rabbitmq;
+pub(crate) mod rocketmq;
 mod single;
 mod sql;
 
@@ -29,7 +30,7 @@ use client::{Client, Delivery};
 /// The consumer's name in the inbox.
 pub const CONSUMER: &str = "bench";
 
-/// Kafka's header and Pulsar's property with the message's id.
+/// The header or property with the message's id.
 pub(crate) const ID: &str = "messageId";
 
 /// Kafka's consumer group for a topic.
@@ -102,6 +103,13 @@ pub async fn start(
             let client = pulsar::open(url, queue, shape.prefetch, meter).await?;
             spawn(client, databases, shape, writes, meter)
         }
+        Product::RocketMq => spawn(
+            rocketmq::open(&target.url, queue, shape.prefetch, meter).await?,
+            databases,
+            shape,
+            writes,
+            meter,
+        ),
     })
 }
 

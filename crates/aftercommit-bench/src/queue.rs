@@ -4,6 +4,7 @@ mod kafka;
 mod offset_commits;
 mod pulsar;
 mod rabbitmq;
+mod rocketmq;
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -63,6 +64,7 @@ pub(crate) async fn open(target: &Target, name: &str) -> Result<Box<dyn Queue>> 
         Product::RabbitMq => Box::new(rabbitmq::Quorum::open(target, name).await?),
         Product::Kafka => Box::new(kafka::Topic::open(target, name)?),
         Product::Pulsar => Box::new(pulsar::Topic::open(target, name).await?),
+        Product::RocketMq => Box::new(rocketmq::Topic::open(target, name)?),
     })
 }
 

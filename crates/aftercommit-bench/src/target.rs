@@ -18,11 +18,13 @@ pub enum Product {
     Kafka,
     /// A non-partitioned Pulsar topic with a shared subscription.
     Pulsar,
+    /// A NORMAL RocketMQ topic with four queues.
+    RocketMq,
 }
 
 impl Product {
     /// All brokers.
-    pub const ALL: [Self; 3] = [Self::RabbitMq, Self::Kafka, Self::Pulsar];
+    pub const ALL: [Self; 4] = [Self::RabbitMq, Self::Kafka, Self::Pulsar, Self::RocketMq];
 
     /// The name on the command line.
     #[must_use]
@@ -31,6 +33,7 @@ impl Product {
             Self::RabbitMq => "rabbitmq",
             Self::Kafka => "kafka",
             Self::Pulsar => "pulsar",
+            Self::RocketMq => "rocketmq",
         }
     }
 
@@ -39,6 +42,7 @@ impl Product {
             Self::RabbitMq => "AFTERCOMMIT_RABBITMQ_URL",
             Self::Kafka => "AFTERCOMMIT_KAFKA_URL",
             Self::Pulsar => "AFTERCOMMIT_PULSAR_URL",
+            Self::RocketMq => "AFTERCOMMIT_ROCKETMQ_URL",
         }
     }
 }

@@ -30,6 +30,14 @@ const PULSAR_UNREACHABLE: Advice = Advice::new(
      pulsar+ssl: is TLS, usually port 6651, and needs a trusted certificate; `admin=…` sets the REST API's address); the \
      broker's advertisedAddress must also be reachable from here",
 );
+const ROCKETMQ_UNREACHABLE: Advice = Advice::new(
+    "check that RocketMQ 5 and its gRPC proxy are running, and the URL's host, port and scheme (the proxy's port is usually \
+     8081; rocketmq: is plain text; rocketmqs: is TLS and needs a trusted certificate); with `nameserver=…` (usually port \
+     9876), the name server and each broker's brokerIP1 must also be reachable from here",
+);
+const ROCKETMQ_DENIED: Advice = Advice::new(
+    "check the access keys (rocketmq://ACCESS_KEY:SECRET_KEY@HOST) and their permissions: `mqadmin getAcl -s User:ACCESS_KEY`",
+);
 const PULSAR_DENIED: Advice = Advice::new(
     "check the token (`tokenfile=…` or `token=…` in the URL) and its role's permissions: `pulsar-admin namespaces \
      permissions TENANT/NAMESPACE`",
@@ -109,6 +117,8 @@ fn of_broker(error: &BrokerError) -> Option<Advice> {
         BrokerError::Denied { product: "kafka", .. } => kafka::DENIED,
         BrokerError::Unreachable { product: "pulsar", .. } => PULSAR_UNREACHABLE,
         BrokerError::Denied { product: "pulsar", .. } => PULSAR_DENIED,
+        BrokerError::Unreachable { product: "rocketmq", .. } => ROCKETMQ_UNREACHABLE,
+        BrokerError::Denied { product: "rocketmq", .. } => ROCKETMQ_DENIED,
         BrokerError::Unreachable { source: None, .. } => Advice::TIMED_OUT,
         #[cfg(feature = "rabbitmq")]
         BrokerError::Denied { product: "rabbitmq", .. } => rabbitmq::DENIED,

@@ -6,6 +6,8 @@ mod kafka;
 mod pulsar;
 #[cfg(feature = "rabbitmq")]
 mod rabbitmq;
+#[cfg(feature = "rocketmq")]
+mod rocketmq;
 #[cfg(feature = "sqlqueue")]
 mod sqlqueue;
 
@@ -58,6 +60,7 @@ pub(crate) fn client(product: &str) -> Component {
             Component::client(&version, env!("AFTERCOMMIT_LAB_RDKAFKA_SHA256"))
         }
         "pulsar" => Component::client(env!("AFTERCOMMIT_LAB_PULSAR"), env!("AFTERCOMMIT_LAB_PULSAR_SHA256")),
+        "rocketmq" => Component::client(env!("AFTERCOMMIT_LAB_TONIC"), env!("AFTERCOMMIT_LAB_TONIC_SHA256")),
         _ => Component::client(env!("AFTERCOMMIT_LAB_SQLX"), env!("AFTERCOMMIT_LAB_SQLX_SHA256")),
     }
 }
@@ -70,6 +73,8 @@ pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabE
         "kafka" => Ok(Box::new(kafka::Kafka::open(ctx).await?)),
         #[cfg(feature = "pulsar")]
         "pulsar" => Ok(Box::new(pulsar::Pulsar::open(ctx).await?)),
+        #[cfg(feature = "rocketmq")]
+        "rocketmq" => Ok(Box::new(rocketmq::RocketMq::open(ctx).await?)),
         #[cfg(feature = "sqlqueue")]
         "sqlqueue" => Ok(Box::new(sqlqueue::File::open(ctx).await?)),
         other => Err(LabError::Usage(format!("the lab does not support the broker {other:?}"))),

@@ -69,6 +69,7 @@ impl<'a> Harness<'a> {
             }
             "kafka" => urls::kafka_run_url(&config.broker, config.partitions) + urls::STATIC_MEMBER,
             "pulsar" => urls::pulsar_run_url(&config.broker, config.partitions),
+            "rocketmq" => urls::rocketmq_run_url(&config.broker, config.partitions),
             _ => config.broker,
         };
         let ctx = RunContext {

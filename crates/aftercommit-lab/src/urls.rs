@@ -32,6 +32,7 @@ fn reserved_keys(product: &str) -> &'static [&'static str] {
     match product {
         "kafka" => &["group", "group_instance_id", "partitions", "start"],
         "pulsar" => &["subscription", "partitions"],
+        "rocketmq" => &["group", "fifo", "queues", "tags"],
         _ => &[],
     }
 }
@@ -62,6 +63,14 @@ pub(crate) const STATIC_MEMBER: &str = "&group_instance_id=aftercommit-lab";
 pub(crate) fn pulsar_run_url(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
     if partitions > 1 { format!("{url}{first}partitions={partitions}") } else { url.to_owned() }
+}
+
+/// A FIFO topic, because RocketMQ's tools show unacknowledged messages only in the lag of an orderly group. The default
+/// invisible time is the shortest that RocketMQ accepts, because the run waits for it after each crash.
+pub(crate) fn rocketmq_run_url(url: &str, queues: u32) -> String {
+    let first = if url.contains('?') { '&' } else { '?' };
+    let invisible = if has_key(url, "invisible_time") { "" } else { "invisible_time=10000&" };
+    format!("{url}{first}{invisible}fifo=true&queues={queues}")
 }
 
 pub(crate) fn has_routes(name: &str) -> bool {

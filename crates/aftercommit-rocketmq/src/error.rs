@@ -54,7 +54,8 @@ impl ClientError {
     }
 
     /// Classifies the failure of `action`.
-    pub(crate) fn into_broker_error(self, action: &'static str) -> BrokerError {
+    #[must_use]
+    pub fn into_broker_error(self, action: &'static str) -> BrokerError {
         match self {
             Self::Transport { address, reason } => {
                 BrokerError::Unreachable { product: PRODUCT, address, reason, source: None }

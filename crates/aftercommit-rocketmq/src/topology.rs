@@ -98,7 +98,11 @@ impl Subscribed {
     pub(crate) fn missing(&self, config: &Config) -> Finding {
         let topic = create_topic_command(config, &self.topic, type_name(self.kind), self.queues);
         let group = group_command(config, &self.group, self.kind == message_type::FIFO);
-        Finding::refuse(self.place(), "it does not exist", format!("run `{topic}` and `{group}`"))
+        Finding::refuse(
+            self.place(),
+            "it does not exist, or its broker is down",
+            format!("run `{topic}` and `{group}`"),
+        )
     }
 }
 

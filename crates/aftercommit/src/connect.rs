@@ -58,6 +58,13 @@ pub const PRODUCTS: &[Product] = &[
         compiled: cfg!(feature = "memory"),
         routes: true,
     },
+    Product {
+        name: "rocketmq",
+        schemes: &["rocketmq", "rocketmqs"],
+        feature: "rocketmq",
+        compiled: cfg!(feature = "rocketmq"),
+        routes: false,
+    },
 ];
 
 /// An error from [`connect`] or [`product_of`]. It never contains a password.
@@ -117,6 +124,8 @@ pub fn product_of(url: &str) -> Result<&'static Product, ConnectError> {
         "kafka" => aftercommit_kafka::Config::new(url).map(drop),
         #[cfg(feature = "pulsar")]
         "pulsar" => aftercommit_pulsar::Config::new(url).map(drop),
+        #[cfg(feature = "rocketmq")]
+        "rocketmq" => aftercommit_rocketmq::Config::new(url).map(drop),
         #[cfg(feature = "sqlqueue")]
         "sqlqueue" => aftercommit_sqlqueue::Config::new(url).map(drop),
         #[cfg(feature = "memory")]
@@ -150,6 +159,7 @@ fn check_memory_url(rest: &str) -> Result<(), ConfigError> {
 /// | `amqp://user:password@host:5672/vhost` | RabbitMQ; `amqps:` for TLS |
 /// | `kafka://user:password@host:9092,host2:9092` | Kafka; `kafkas:` for TLS |
 /// | `pulsar://host:6650/tenant/namespace` | Pulsar; `pulsar+ssl:` for TLS |
+/// | `rocketmq://access_key:secret_key@host:8081` | RocketMQ; `rocketmqs:` for TLS |
 /// | `sqlqueue:path/to/queue.db` | A queue file, created if it is missing |
 /// | `memory:` | A new, empty broker in this process, in real time |
 ///
@@ -182,6 +192,11 @@ pub async fn connect(url: &str) -> Result<Arc<dyn Broker>, ConnectError> {
         "pulsar" => {
             let config = aftercommit_pulsar::Config::new(url).map_err(BrokerError::from)?;
             Ok(aftercommit_pulsar::connect(config).await?)
+        }
+        #[cfg(feature = "rocketmq")]
+        "rocketmq" => {
+            let config = aftercommit_rocketmq::Config::new(url).map_err(BrokerError::from)?;
+            Ok(aftercommit_rocketmq::connect(config).await?)
         }
         #[cfg(feature = "sqlqueue")]
         "sqlqueue" => {

@@ -1,4 +1,4 @@
-//! A transactional inbox and outbox for RabbitMQ, Kafka and Pulsar, with PostgreSQL or SQLite.
+//! A transactional inbox and outbox for RabbitMQ, Kafka, Pulsar and RocketMQ, with PostgreSQL or SQLite.
 //!
 //! A [`Consumer`] commits your handler's writes and the inbox record in one database transaction, and only then
 //! acknowledges the message. A crash causes a redelivery, which is skipped as a duplicate. An [`outbox::Relay`] publishes
@@ -41,6 +41,7 @@
 //! | `rabbitmq` | [`rabbitmq`](mod@rabbitmq), on lapin |
 //! | `kafka` | [`kafka`](mod@kafka), on rdkafka |
 //! | `pulsar` | [`pulsar`](mod@pulsar), on the pulsar crate |
+//! | `rocketmq` | [`rocketmq`](mod@rocketmq), on tonic |
 //! | `sqlqueue` | [`sqlqueue`](mod@sqlqueue): a durable queue in an SQLite file, shared by processes on one machine |
 //! | `memory` | [`memory`](mod@memory): an in-memory broker for tests |
 //! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
@@ -51,6 +52,7 @@
         feature = "rabbitmq",
         feature = "kafka",
         feature = "pulsar",
+        feature = "rocketmq",
         feature = "sqlqueue",
         feature = "memory",
         feature = "postgres",
@@ -72,6 +74,8 @@ pub use aftercommit_outbox as outbox;
 pub use aftercommit_pulsar as pulsar;
 #[cfg(feature = "rabbitmq")]
 pub use aftercommit_rabbitmq as rabbitmq;
+#[cfg(feature = "rocketmq")]
+pub use aftercommit_rocketmq as rocketmq;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use aftercommit_sql as sql;
 #[cfg(feature = "sqlqueue")]

@@ -98,6 +98,14 @@ async fn a_pulsar_that_is_not_there_is_named_and_its_token_is_not() {
     }
 }
 
+#[cfg(feature = "rocketmq")]
+#[tokio::test]
+async fn an_unavailable_rocketmq_is_named_and_its_secret_key_is_not() {
+    let text = refused("rocketmq://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
+    assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
+    assert_eq!(aftercommit::product_of("rocketmqs://one,two:7?fifo=true").unwrap().name, "rocketmq");
+}
+
 #[tokio::test]
 async fn an_unknown_key_is_an_error() {
     let urls: &[&str] = &[
@@ -107,6 +115,8 @@ async fn an_unknown_key_is_an_error() {
         "kafka://user:hunter2@one,two?visibilty=hunter2",
         #[cfg(feature = "pulsar")]
         "pulsar://one,two/shop/eu?visibilty=hunter2",
+        #[cfg(feature = "rocketmq")]
+        "rocketmq://user:hunter2@one,two?visibilty=hunter2",
         #[cfg(feature = "sqlqueue")]
         "sqlqueue:queue.db?visibilty=hunter2",
     ];

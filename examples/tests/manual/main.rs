@@ -80,7 +80,7 @@ fn the_examples_build_no_server_client_by_default() {
     let tree = String::from_utf8(tree.stdout).unwrap();
     let packages: Vec<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     assert!(packages.contains(&"libsqlite3-sys"), "{tree}");
-    for client in ["lapin", "rdkafka", "pulsar", "sqlx-postgres", "sqlx-mysql", "ring"] {
+    for client in ["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "ring"] {
         assert!(!packages.contains(&client), "{client} would be built");
     }
 }

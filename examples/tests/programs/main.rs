@@ -3,7 +3,13 @@
 
 mod process;
 mod scenarios;
-#[cfg(all(feature = "kafka", feature = "pulsar", feature = "rabbitmq", feature = "postgres"))]
+#[cfg(all(
+    feature = "kafka",
+    feature = "pulsar",
+    feature = "rabbitmq",
+    feature = "rocketmq",
+    feature = "postgres"
+))]
 mod servers;
 
 use process::Project;
@@ -45,7 +51,13 @@ fn an_unknown_scheme_is_named() {
     assert!(error.contains("unsupported broker URL scheme \"amqq\""), "{error}");
 }
 
-#[cfg(not(all(feature = "kafka", feature = "pulsar", feature = "rabbitmq", feature = "postgres")))]
+#[cfg(not(all(
+    feature = "kafka",
+    feature = "pulsar",
+    feature = "rabbitmq",
+    feature = "rocketmq",
+    feature = "postgres"
+)))]
 #[test]
 fn servers() {
     panic!("this build lacks the server features: run `cargo xtask test -p aftercommit-examples`");

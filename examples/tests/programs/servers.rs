@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit::Subscription;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, PgConnection};
-use xtask::services::{kafka, postgres, pulsar, rabbitmq};
+use xtask::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::process::{Process, Project, until};
 use crate::scenarios::{self, block_on};
@@ -40,6 +40,18 @@ fn every_example_on_pulsar() {
         let backlog = node.operator().backlog("orders.events", "inventory-service").unwrap();
         (backlog.entries, backlog.unacked) == (0, 0)
     });
+}
+
+#[test]
+fn every_example_on_rocketmq() {
+    let node = rocketmq::Node::start(rocketmq::NodeOptions::default()).unwrap();
+    every_example(
+        &Project::new(format!("{}&request_timeout=60000&publish_deadline=60000", node.url())),
+        || {
+            let depth = node.operator().depth("orders--events", "orders--events--inventory-service").unwrap();
+            (depth.ready, depth.unsettled) == (0, 0)
+        },
+    );
 }
 
 #[test]

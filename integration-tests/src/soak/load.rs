@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use aftercommit_core::{Destination, Message, Outgoing, Publisher};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -53,6 +54,15 @@ pub(super) fn kind(number: usize) -> Kind {
 
 pub(super) fn id(number: usize) -> String {
     format!("evt-{number:07}")
+}
+
+/// Publishes a message, and retries with the same id until it is confirmed.
+pub(super) async fn send(publisher: &dyn Publisher, to: Destination, number: usize) {
+    let outgoing = Outgoing::new(to, Message::new(body(number)).with_id(id(number)));
+    while let Err(error) = publisher.publish(outgoing.clone()).await {
+        assert!(error.is_retryable(), "{error}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// The inverse of [`id`].

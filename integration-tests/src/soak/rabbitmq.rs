@@ -9,12 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Destination, Message, Outgoing, Publisher};
+use aftercommit_core::{Destination, Publisher};
 use aftercommit_rabbitmq::Config;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xtask::services::postgres::Shutdown;
 
@@ -139,12 +138,6 @@ impl Subject for RabbitMq {
     }
 }
 
-/// Retries with the same id until the publish is confirmed.
 async fn send(publisher: &dyn Publisher, queue: &str, number: usize) {
-    let message = Message::new(load::body(number)).with_id(load::id(number));
-    let outgoing = Outgoing::new(Destination::new("").with_routing_key(queue), message);
-    while let Err(error) = publisher.publish(outgoing.clone()).await {
-        assert!(error.is_retryable(), "{error}");
-        sleep(Duration::from_millis(100)).await;
-    }
+    load::send(publisher, Destination::new("").with_routing_key(queue), number).await;
 }

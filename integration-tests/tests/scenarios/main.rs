@@ -12,6 +12,7 @@ mod relay_cases;
 mod soak_kafka;
 mod soak_pulsar;
 mod soak_rabbitmq;
+mod soak_rocketmq;
 mod soak_services_kafka;
 mod soak_services_rabbitmq;
 mod switches;

@@ -19,7 +19,7 @@ use aftercommit_core::{BoxError, ConfigError, RetryPolicy};
 use aftercommit_integration_tests::books::PostgresBooks;
 use futures_util::future::BoxFuture;
 
-use crate::fixtures::{kafka, pulsar};
+use crate::fixtures::{kafka, pulsar, rocketmq};
 use life::{End, exec};
 use world::World;
 
@@ -43,11 +43,9 @@ const DEADLINE: Duration = Duration::from_secs(600);
 pub(crate) fn trials() -> Vec<Trial> {
     let kafka: Arc<dyn BrokerFixture> = Arc::new(kafka::Fixture { session: SESSION });
     let pulsar: Arc<dyn BrokerFixture> = Arc::new(pulsar::Fixture::default());
-    let mut all = Vec::new();
-    for product in [&kafka, &pulsar] {
-        all.extend(at_every_seam(product, &Arc::new(PostgresBooks)));
-    }
-    all.extend(moves::trials(kafka, pulsar));
+    let servers = [kafka, pulsar, Arc::new(rocketmq::Fixture::default())];
+    let mut all: Vec<_> = servers.iter().flat_map(|it| at_every_seam(it, &Arc::new(PostgresBooks))).collect();
+    all.extend(moves::trials(servers));
     all
 }
 

@@ -24,6 +24,14 @@ pub(crate) mod rabbitmq {
     pub(crate) use stage::Fixture;
 }
 
+#[path = "../../../crates/aftercommit-rocketmq/tests/conformance"]
+pub(crate) mod rocketmq {
+    mod server;
+    mod stage;
+
+    pub(crate) use stage::Fixture;
+}
+
 #[path = "../../../crates/aftercommit-memory/tests/stage/mod.rs"]
 #[expect(dead_code, reason = "its runtime has virtual time, which databases do not support")]
 pub(crate) mod memory;

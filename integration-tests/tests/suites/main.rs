@@ -14,6 +14,7 @@ mod kafka_cases;
 mod mortal_relays;
 mod outage;
 mod pulsar_cases;
+mod rocketmq_cases;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use aftercommit_integration_tests::suites::{self, under};
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_rabbitmq::QueueType;
 
-use fixtures::{kafka, memory, pulsar, rabbitmq, sqlqueue};
+use fixtures::{kafka, memory, pulsar, rabbitmq, rocketmq, sqlqueue};
 
 fn main() -> ExitCode {
     let rabbitmq = |queue_type| -> Arc<dyn BrokerFixture> { Arc::new(rabbitmq::Fixture { queue_type }) };
@@ -34,6 +35,7 @@ fn main() -> ExitCode {
         ("on_rabbitmq", suites::trials(&rabbitmq(QueueType::Quorum), &rabbitmq(QueueType::Classic))),
         ("on_kafka", inbox_and_relay(kafka::Fixture::default())),
         ("on_pulsar", inbox_and_relay(pulsar::Fixture::default())),
+        ("on_rocketmq", inbox_and_relay(rocketmq::Fixture::default())),
         ("crash_points", crash_points::trials()),
         ("failures", failures::trials()),
         ("foreign_letters", foreign_letters::trials()),
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
         ("mortal_relays", mortal_relays::trials()),
         ("outage", outage::trials()),
         ("pulsar_cases", pulsar_cases::trials()),
+        ("rocketmq_cases", rocketmq_cases::trials()),
     ];
     trial::main(groups.into_iter().flat_map(|(name, trials)| under(name, trials)).collect(), trial::runtime)
 }

@@ -38,7 +38,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
 
 const SOAK: &[(&str, &str, &str)] = &[
     (
-        "soak [--product rabbitmq|kafka|pulsar] [--minutes N] [--messages N] [--seed S]",
+        "soak [--product rabbitmq|kafka|pulsar|rocketmq] [--minutes N] [--messages N] [--seed S]",
         "minutes of random kills and outages of private servers, for each broker in turn",
         "cargo xtask soak --product kafka --minutes 5",
     ),
@@ -48,7 +48,7 @@ const SOAK: &[(&str, &str, &str)] = &[
         "cargo xtask soak --services --product kafka --orders 5000",
     ),
     (
-        "soak --outage [--product sqlqueue|rabbitmq|rabbitmq_classic|kafka|pulsar]",
+        "soak --outage [--product sqlqueue|rabbitmq|rabbitmq_classic|kafka|pulsar|rocketmq]",
         "services up, then two minutes without the database under load, and two without the broker, for all brokers at once",
         "cargo xtask soak --outage",
     ),
@@ -60,11 +60,12 @@ Environment:
                             debian: the system packages, RabbitMQ 3.10 and PostgreSQL 15 on Debian 12
   AFTERCOMMIT_PORT_BASE     ports are counted from here (25400): postgres +32, rabbitmq +72 (AMQP),
                             +73 (management), +74 (distribution), +75 (epmd), kafka +92, +93 (controller),
-                            pulsar +94, +95 (REST), +96 (bookie)
+                            pulsar +94, +95 (REST), +96 (bookie), rocketmq +81 (gRPC), +76 (name server),
+                            +77, +79, +80 (broker), +82 (operator)
   AFTERCOMMIT_SERVICES_DIR  folder of the servers' data, logs and pid files (/var/tmp/aftercommit-services-UID)
   AFTERCOMMIT_PROGRAMS_DIR  folder of the programs that setup downloads (/var/tmp/aftercommit-programs-UID)
   AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL (with AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL), AFTERCOMMIT_KAFKA_URL,
-  AFTERCOMMIT_PULSAR_URL
+  AFTERCOMMIT_PULSAR_URL, AFTERCOMMIT_ROCKETMQ_URL
                             set: tests use that server, and none is started for it
   AFTERCOMMIT_PYTHON        a Python with pika and confluent_kafka (/usr/bin/python3)";
 

@@ -15,10 +15,10 @@ use super::{servers, setup};
 use results::{Outcome, Results};
 
 /// The columns of each table, in order.
-const BROKERS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar"];
+const BROKERS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
 const DATABASES: &[&str] = &["sqlite", "postgres"];
 /// The crash lab needs a broker that several processes can share.
-const LAB_BROKERS: &[&str] = &["sqlqueue", "rabbitmq", "kafka", "pulsar"];
+const LAB_BROKERS: &[&str] = &["sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
 
 const GUARANTEES: &str = "docs/guarantees.md";
 const MATRIX: &str = "docs/matrix.md";
@@ -118,6 +118,7 @@ fn crash(broker: &str, database: &str) -> Result<String> {
         "rabbitmq" => pass("--broker", "AFTERCOMMIT_RABBITMQ_URL"),
         "kafka" => pass("--broker", "AFTERCOMMIT_KAFKA_URL"),
         "pulsar" => pass("--broker", "AFTERCOMMIT_PULSAR_URL"),
+        "rocketmq" => pass("--broker", "AFTERCOMMIT_ROCKETMQ_URL"),
         _ => {}
     }
     if database == "postgres" {

@@ -12,7 +12,7 @@ pub(crate) fn bench(args: &[String]) -> Result<bool> {
     succeeds(cargo.args(args))
 }
 
-/// `cargo xtask soak [--product rabbitmq|kafka|pulsar] [--minutes N] [--messages N] [--seed S]`, on servers of its own.
+/// `cargo xtask soak [--product rabbitmq|kafka|pulsar|rocketmq] [--minutes N] [--messages N] [--seed S]`, on servers of its own.
 /// `cargo xtask soak --services [--product rabbitmq|kafka] [--minutes N] [--orders N] [--seed S]`, the same.
 /// `cargo xtask soak --outage [--product NAME]`, with databases of its own and, for one part, the brokers that tests share.
 pub(crate) fn soak(args: &[String]) -> Result<bool> {

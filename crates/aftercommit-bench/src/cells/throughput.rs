@@ -31,7 +31,7 @@ pub(super) async fn batch(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
     let runs = compare(target, options, title, batched_and_plain(options, OURS)?).await?;
     Ok(match target.product {
-        Product::RabbitMq | Product::Pulsar => row(title, &runs, Some(3.0), Some(5.0)),
+        Product::RabbitMq | Product::Pulsar | Product::RocketMq => row(title, &runs, Some(3.0), Some(5.0)),
         Product::Kafka => row(title, &runs, Some(5.0), Some(8.0)),
     })
 }

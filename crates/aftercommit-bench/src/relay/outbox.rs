@@ -79,7 +79,7 @@ impl Outbox {
     pub(crate) async fn append(&mut self, events: u32, fixture: &Fixture) -> Result<()> {
         let (name, routing_key) = match fixture.target.product {
             Product::RabbitMq => ("", fixture.name.as_str()),
-            Product::Kafka | Product::Pulsar => (fixture.name.as_str(), ""),
+            Product::Kafka | Product::Pulsar | Product::RocketMq => (fixture.name.as_str(), ""),
         };
         let append = sqlx::query(PENDING).bind(name).bind(routing_key).bind(body()).bind(i64::from(events));
         append.execute(&mut self.database).await?;

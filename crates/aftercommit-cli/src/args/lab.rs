@@ -15,14 +15,16 @@ Examples:
   aftercommit demo --order confirm-first
   aftercommit demo --broker amqp://guest:guest@localhost:5672 --database postgres://app@localhost/shop
   aftercommit demo --broker kafka://localhost:9092 --database postgres://app@localhost/shop
-  aftercommit demo --broker pulsar://localhost:6650?admin=http://localhost:8080";
+  aftercommit demo --broker pulsar://localhost:6650?admin=http://localhost:8080
+  aftercommit demo --broker rocketmq://localhost:8081?nameserver=localhost:9876";
 
 /// The arguments that `demo` and `lab` share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
     /// Broker URL. Default: `sqlqueue:`, a temporary file; for `lab rabbitmq`, `amqp://guest:guest@127.0.0.1:25472`;
     /// for `lab kafka`, `kafka://127.0.0.1:25492`; for `lab pulsar`,
-    /// `pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495` [env: AFTERCOMMIT_BROKER_URL]
+    /// `pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495`; for `lab rocketmq`,
+    /// `rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     broker: Option<url::SecretUrl>,
     /// Database URL. Default: `sqlite:`, a temporary file [env: AFTERCOMMIT_DATABASE_URL]
@@ -95,6 +97,7 @@ Examples:
   aftercommit lab rabbitmq consumer-crash --broker amqp://guest:guest@localhost:5672
   aftercommit lab kafka consumer-crash --broker kafka://localhost:9092
   aftercommit lab pulsar consumer-crash --broker pulsar://localhost:6650
+  aftercommit lab rocketmq consumer-crash --broker rocketmq://localhost:8081?nameserver=localhost:9876
   aftercommit lab sqlqueue consumer-crash --database postgres://app@localhost/shop --json
   aftercommit lab sqlqueue consumer-crash --counter no-inbox --out runs
   aftercommit lab sqlqueue lease-takeover
@@ -126,6 +129,7 @@ pub(crate) enum Broker {
     Rabbitmq,
     Kafka,
     Pulsar,
+    Rocketmq,
 }
 
 impl Broker {
@@ -136,6 +140,7 @@ impl Broker {
             Self::Rabbitmq => "amqp://guest:guest@127.0.0.1:25472",
             Self::Kafka => "kafka://127.0.0.1:25492",
             Self::Pulsar => "pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495",
+            Self::Rocketmq => "rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476",
         }
     }
 
@@ -145,6 +150,7 @@ impl Broker {
             Self::Rabbitmq => &["amqp", "amqps"],
             Self::Kafka => &["kafka", "kafkas"],
             Self::Pulsar => &["pulsar", "pulsar+ssl"],
+            Self::Rocketmq => &["rocketmq", "rocketmqs"],
         };
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if schemes.contains(&scheme) {

@@ -240,7 +240,9 @@ fn the_default_build_has_no_client_of_a_server() {
     assert!(!conformance.contains("suites"), "the conformance suites would be built: {conformance}");
     let packages: Vec<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     assert!(packages.contains(&"libsqlite3-sys"), "{tree}");
-    for client in ["lapin", "rdkafka", "pulsar", "sqlx-postgres", "sqlx-mysql", "ring", "libtest-mimic"] {
+    for client in
+        ["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "ring", "libtest-mimic"]
+    {
         assert!(!packages.contains(&client), "{client} would be built");
     }
 }

@@ -51,6 +51,8 @@ on!(rabbitmq, super::with_postgres(xtask::services::rabbitmq::url()));
 on!(kafka, super::with_postgres(xtask::services::kafka::url()));
 #[cfg(all(feature = "pulsar", feature = "postgres"))]
 on!(pulsar, super::with_postgres(xtask::services::pulsar::url()));
+#[cfg(all(feature = "rocketmq", feature = "postgres"))]
+on!(rocketmq, super::with_postgres(xtask::services::rocketmq::url()));
 
 #[cfg(feature = "sqlqueue")]
 #[test]

@@ -5,6 +5,7 @@
         feature = "rabbitmq",
         feature = "kafka",
         feature = "pulsar",
+        feature = "rocketmq",
         feature = "postgres",
         feature = "sqlqueue",
         feature = "sqlite"
@@ -38,13 +39,15 @@ mod outbox;
 mod pulsar;
 mod reconcile;
 mod relay;
+#[cfg(all(feature = "rocketmq", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
+mod rocketmq;
 mod role;
 mod run;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod servers;
 mod sqlqueue;
 #[cfg(all(
-    any(feature = "kafka", feature = "pulsar"),
+    any(feature = "kafka", feature = "pulsar", feature = "rocketmq"),
     feature = "rabbitmq",
     feature = "postgres",
     feature = "sqlite"

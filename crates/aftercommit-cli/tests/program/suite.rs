@@ -1,4 +1,4 @@
-//! The tests that run on both Kafka and Pulsar, with PostgreSQL. [`suite!`] instantiates them for one broker.
+//! The tests that run on Kafka, Pulsar and RocketMQ, with PostgreSQL. [`suite!`] instantiates them for one broker.
 
 use std::cell::OnceCell;
 use std::thread;
@@ -18,6 +18,12 @@ pub(crate) trait Broker {
     const NAME: &str;
     /// Whether the runs of one test may overlap.
     const CONCURRENT: bool;
+    /// How the cleanup commands begin.
+    const TOOL: &str = Self::NAME;
+    /// The number of names that [`left`](Self::left) returns during a run.
+    const RESOURCES: usize = 3;
+    /// How the log flags a first delivery and a redelivery. An offset cannot tell which messages the crashed process had.
+    const REDELIVERED: [&str; 2] = ["unknown"; 2];
 
     fn url() -> String;
 
@@ -116,30 +122,31 @@ pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>()
         (ended.join().unwrap().expect(0), run.unwrap())
     });
     assert_eq!(ended.lines("[assert]"), EXPECTED);
-    // Redelivery is unknown, because all three messages may have reached the process that crashed.
+    let expected = [
+        "[producer] mid-1 - - confirmed",
+        "[producer] mid-2 - - confirmed",
+        "[producer] mid-3 - - confirmed",
+        "[consumer] mid-1 1 FIRST received",
+        "[consumer] mid-1 1 FIRST business_committed",
+        "[consumer] mid-1 1 FIRST crash_injected",
+        "[lab] mid-1 - - snapshot",
+        "[consumer] mid-1 1 AGAIN received",
+        "[consumer] mid-1 1 AGAIN duplicate_skipped",
+        "[consumer] mid-1 1 AGAIN done",
+        "[consumer] mid-2 1 FIRST received",
+        "[consumer] mid-2 1 FIRST business_committed",
+        "[consumer] mid-2 1 FIRST done",
+        "[consumer] mid-3 1 FIRST received",
+        "[consumer] mid-3 1 FIRST business_committed",
+        "[consumer] mid-3 1 FIRST done",
+        "[lab] mid-1 - - snapshot",
+        "[lab] mid-2 - - snapshot",
+        "[lab] mid-3 - - snapshot",
+    ];
+    let [first, again] = B::REDELIVERED;
     assert_eq!(
         log_summary(&ended),
-        [
-            "[producer] mid-1 - - confirmed",
-            "[producer] mid-2 - - confirmed",
-            "[producer] mid-3 - - confirmed",
-            "[consumer] mid-1 1 unknown received",
-            "[consumer] mid-1 1 unknown business_committed",
-            "[consumer] mid-1 1 unknown crash_injected",
-            "[lab] mid-1 - - snapshot",
-            "[consumer] mid-1 1 unknown received",
-            "[consumer] mid-1 1 unknown duplicate_skipped",
-            "[consumer] mid-1 1 unknown done",
-            "[consumer] mid-2 1 unknown received",
-            "[consumer] mid-2 1 unknown business_committed",
-            "[consumer] mid-2 1 unknown done",
-            "[consumer] mid-3 1 unknown received",
-            "[consumer] mid-3 1 unknown business_committed",
-            "[consumer] mid-3 1 unknown done",
-            "[lab] mid-1 - - snapshot",
-            "[lab] mid-2 - - snapshot",
-            "[lab] mid-3 - - snapshot",
-        ]
+        expected.map(|line| line.replace("FIRST", first).replace("AGAIN", again))
     );
     let first = ended.lines("[producer]")[0];
     assert!(first.contains(&format!(" product={} ", B::NAME)), "{first}");
@@ -178,7 +185,7 @@ pub(crate) fn each_counter_experiment_fails_by_what_it_breaks<B: Broker>() {
     let lost = [
         "crashAfterBusinessCommit",
         "receivedTotal",
-        // The crashed process did not log its prefetched messages as received, and the broker does not flag redeliveries.
+        // The crashed process acknowledged the only message that it logged as received.
         "redeliveredCount",
         "duplicatesObserved",
         "business_rows",
@@ -220,7 +227,7 @@ pub(crate) fn ctrl_c_leaves_nothing<B: Broker>() {
     let (child, steps) = wait_for_crash(1, command, &|| !database.left().is_empty());
     let suspended = Suspended::new(&child);
     let run = run_in(&database).unwrap();
-    assert_eq!(B::left("orders.demo", &run).len(), 3, "topic, dead letters, and group or retry topic");
+    assert_eq!(B::left("orders.demo", &run).len(), B::RESOURCES);
     drop(suspended);
     ends_cleanly(child, steps, &[Signal::INT]);
     assert_eq!([B::left("orders.demo", &run), database.left()].concat(), [""; 0], "left behind");
@@ -236,7 +243,7 @@ fn frozen<B: Broker>(proxy: usize, times: u8, database: &Database) -> (String, D
     assert_no_secret::<B>(&stderr);
     let run = run.into_inner().unwrap();
     let left = B::left("orders.demo", &run);
-    assert_eq!(left.len(), 3, "topic, dead letters, and group or retry topic: {left:?}");
+    assert_eq!(left.len(), B::RESOURCES, "{left:?}");
     assert_all_listed(&stderr, &left, [between.port; 2]);
     (stderr, took, run)
 }
@@ -246,7 +253,7 @@ pub(crate) fn printed_commands_remove_what_is_left<B: Broker>() {
     let (stderr, _, run) = frozen::<B>(0, 1, &database);
     assert_eq!(database.left(), [""; 0], "the schema should be removed");
     let commands = stderr.lines().filter_map(|line| line.split("remove it with: ").nth(1));
-    B::clean_up(&commands.filter(|command| command.starts_with(B::NAME)).collect::<Vec<_>>(), &run);
+    B::clean_up(&commands.filter(|command| command.starts_with(B::TOOL)).collect::<Vec<_>>(), &run);
     assert_eq!(B::left("orders.demo", &run), [""; 0]);
 }
 

@@ -55,6 +55,7 @@ fn each_server_gets_its_own_port_and_scheme() {
         (advice(lapin::Error::from(reset())), ["5672", "amqps:"]),
         (advice(unreachable("kafka", None)), ["9092", "kafkas:"]),
         (advice(unreachable("pulsar", None)), ["6650", "pulsar+ssl:"]),
+        (advice(unreachable("rocketmq", None)), ["8081", "rocketmqs:"]),
         (advice(aftercommit::sql::sqlx::Error::Io(reset())), ["5432", "sslmode"]),
     ];
     for (advice, own) in servers {

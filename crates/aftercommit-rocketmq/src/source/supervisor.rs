@@ -123,7 +123,7 @@ impl Supervisor {
                 let Finding { place, what, mend, .. } = self.subscribed.missing(&self.shared.client.config);
                 // Leases end first, and the signal never passes through "up".
                 self.feeds.values().for_each(|entry| entry.feed.removed.cancel());
-                self.shared.health.set_down(&place, &format!("{what}, or its broker is down ({mend})"));
+                self.shared.health.set_down(&place, &format!("{what} ({mend})"));
                 self.remove_feeds(&[]);
             }
             Err(error) => tracing::debug!(%error, "failed to refresh a route"),

@@ -110,6 +110,11 @@ impl Stage for RocketMqStage {
         .await
     }
 
+    /// Just under one poll. A longer wait would start another, and closing would then wait for that as well.
+    fn quiet(&self) -> Duration {
+        Duration::from_millis(900)
+    }
+
     fn publish_deadline(&self) -> Duration {
         self.deadline
     }

@@ -101,7 +101,7 @@ async fn topology(plan: &Plan) -> Box<dyn Topology> {
     match plan.product {
         Product::RabbitMq => Box::new(rabbitmq::RabbitMq::start().await),
         Product::Kafka => Box::new(kafka::Kafka::start(plan.seed).await),
-        Product::Pulsar => panic!("the services have no topics on Pulsar yet"),
+        Product::Pulsar | Product::RocketMq => panic!("the services soak supports only RabbitMQ and Kafka"),
     }
 }
 

@@ -51,17 +51,15 @@ fn tiers() -> Result<RetryPolicy, ConfigError> {
     Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_held(Duration::ZERO))
 }
 
-pub(crate) fn trials(kafka: Arc<dyn BrokerFixture>, pulsar: Arc<dyn BrokerFixture>) -> Vec<Trial> {
+pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {
     let rabbitmq = Arc::new(rabbitmq::Fixture { queue_type: QueueType::Quorum });
-    let products: [(Arc<dyn BrokerFixture>, _); 5] = [
+    let products: [(Arc<dyn BrokerFixture>, _); 3] = [
         (Arc::new(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() }), WITH_TIERS),
         (Arc::new(sqlqueue::Fixture), WITHOUT),
         (rabbitmq, WITH_TIERS),
-        (kafka, WITH_TIERS),
-        (pulsar, WITH_TIERS),
     ];
     let mut trials = Vec::new();
-    for (fixture, moves) in products {
+    for (fixture, moves) in products.into_iter().chain(servers.map(|server| (server, WITH_TIERS))) {
         let steps = moves.into_iter().flat_map(|way| way.steps.iter().map(move |step| (way, *step)));
         for ((way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
             let name = format!("{}::to_{}::{fault:?}_{side:?}_{step:?}", fixture.product(), way.to);

@@ -55,6 +55,7 @@ fn start(setup: &Setup) -> Result<Child, BoxError> {
     // The session timeout bounds how long a dead or unresponsive consumer keeps its partitions.
     let url = match setup.product {
         Product::Kafka => format!("{}?session_timeout=12000", setup.url),
+        Product::RocketMq => format!("{}&invisible_time=10000", setup.url),
         Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => setup.url.clone(),
     };
     let child = Command::new(env!("CARGO_BIN_EXE_fatal"))

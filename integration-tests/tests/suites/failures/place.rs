@@ -34,6 +34,7 @@ impl Setup {
         let url = match product {
             // These tests count dead letters exactly. If a busy machine let a lease expire, its message could have two.
             Product::SqlQueue => format!("{}?visibility={}", product.url(&name), DEADLINE.as_secs()),
+            Product::RocketMq => format!("{}&invisible_time=120000", product.url(&name)),
             Product::RabbitMq | Product::Classic | Product::Kafka | Product::Pulsar => product.url(&name),
         };
         let broker = products::connect(&url)

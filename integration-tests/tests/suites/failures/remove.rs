@@ -10,7 +10,7 @@ use lapin::{Connection, ConnectionProperties};
 use sqlx::Connection as _;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use tokio::task::spawn_blocking;
-use xtask::services::{kafka, pulsar};
+use xtask::services::{kafka, pulsar, rocketmq};
 
 use super::place::Setup;
 
@@ -41,11 +41,15 @@ impl Setup {
                 let (operator, topic) = (pulsar::operator()?, to.name.clone());
                 spawn_blocking(move || operator.delete_topic(&topic)).await??;
             }
+            Product::RocketMq => {
+                let (operator, topic) = (rocketmq::operator()?, to.name.replace('.', "--"));
+                spawn_blocking(move || operator.delete_topic(&topic)).await??;
+            }
         }
         Ok(())
     }
 
-    /// Expires sqlqueue's leases. Other brokers detect dead consumers themselves.
+    /// Expires sqlqueue's leases. RocketMQ's cannot be expired early, and other brokers detect dead consumers.
     pub(crate) async fn expire_leases(&self) -> Result<(), BoxError> {
         if self.product == Product::SqlQueue {
             let mut file = self.file().await?;

@@ -58,6 +58,10 @@ public final class Standalone extends ProxyStartup {
         broker = createBrokerController();
         field(broker.getMessageStore(), "haService").set(broker.getMessageStore(), new LoopbackReplication());
         broker.start();
+        // On a busy machine the first registration times out, and the broker would repeat it only after ten seconds.
+        while (nameServer.getRouteInfoManager().pickupTopicRouteData("DefaultCluster") == null) {
+            broker.registerBrokerAll(true, false, true);
+        }
 
         DefaultMessagingProcessor processor = config.getProxyMode().equals("local")
             ? DefaultMessagingProcessor.createForLocalMode(broker)

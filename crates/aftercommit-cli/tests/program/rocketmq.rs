@@ -1,0 +1,69 @@
+//! RocketMQ and PostgreSQL, on the shared server with its default settings.
+
+use xtask::services::rocketmq::{operator, url};
+
+use crate::frozen::Proxy;
+use crate::run::Home;
+use crate::suite::{Broker, suite};
+
+struct RocketMq;
+
+suite!(RocketMq, a_frozen_name_server_costs_no_schema_and_every_leftover_is_named);
+
+impl Broker for RocketMq {
+    const NAME: &str = "rocketmq";
+    const CONCURRENT: bool = true;
+    const TOOL: &str = "mqadmin";
+    /// The retry and dead-letter groups have the names of their topics.
+    const RESOURCES: usize = 4;
+    const REDELIVERED: [&str; 2] = ["false", "true"];
+
+    fn url() -> String {
+        url().unwrap()
+    }
+
+    /// Proxies only the name server.
+    fn proxy(_: usize) -> (Proxy, String) {
+        let url = Self::url();
+        let (start, name_server) = url.split_once("nameserver=").unwrap();
+        let proxy = Proxy::new(name_server.to_owned(), 0);
+        let url = format!("{start}nameserver=127.0.0.1:{}", proxy.port);
+        (proxy, url)
+    }
+
+    fn left(topic: &str, run: &str) -> Vec<String> {
+        let prefix = format!("{topic}.{run}").replace('.', "--");
+        let mut names = operator().unwrap().names().unwrap();
+        names.retain(|name| name.contains(&prefix));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    /// The frozen name server is replaced by the operator's own.
+    fn clean_up(commands: &[&str], _: &str) {
+        for command in commands {
+            let words: Vec<_> = command.split(' ').collect();
+            let ["mqadmin", name, "-n", _, arguments @ ..] = &words[..] else {
+                panic!("unexpected command {command}")
+            };
+            operator().unwrap().mqadmin(&format!("{name} {}", arguments.join(" "))).unwrap();
+        }
+    }
+
+    fn check_versions(client: &str, broker: &str) {
+        assert!(client.starts_with("tonic 0."), "{client}");
+        assert!(broker.starts_with("rocketmq 5."), "{broker}");
+    }
+}
+
+#[test]
+fn dead_letters_go_to_their_consumer_alone() {
+    crate::letters::scenario(&Home::new(), &RocketMq::url());
+}
+
+#[test]
+fn a_run_without_a_name_server_says_what_to_add() {
+    let ended = Home::new().run(&["demo", "--broker", "rocketmq://127.0.0.1:1"]).expect(2);
+    assert!(ended.err.contains("add nameserver=HOST:9876"), "{}", ended.all());
+}

@@ -1,0 +1,114 @@
+//! Several endpoints, TLS, access keys and health.
+
+use std::time::Duration;
+
+use aftercommit_conformance::proxy::Proxy;
+use aftercommit_core::{BrokerError, Destination, Message, Outgoing};
+use aftercommit_rocketmq::Config;
+use serde_json::json;
+use xtask::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
+
+use crate::support::{PATIENCE, body, consume, declared, mqadmin, node, send, shared, take, until};
+
+const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
+
+async fn error_of(url: &str) -> BrokerError {
+    aftercommit_rocketmq::connect(Config::new(url).unwrap()).await.err().expect("it connected")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "this test has no inbox")]
+async fn consuming_and_publishing_continue_on_the_next_endpoint() {
+    let node = node(NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..NodeOptions::default() });
+    let [first, second] = [(); 2].map(|()| Proxy::start(([127, 0, 0, 1], node.port()).into()).unwrap());
+    let url = format!(
+        "rocketmq://{},{}?nameserver=127.0.0.1:{}",
+        first.addr(),
+        second.addr(),
+        node.name_server_port()
+    );
+    let (broker, subscription) = declared(&url).await;
+    let (mut source, publisher) =
+        (broker.source(&subscription).await.unwrap(), broker.publisher().await.unwrap());
+    let outgoing = |text| Outgoing::new(Destination::new(&subscription.source), Message::new(text));
+    publisher.publish(outgoing("before")).await.unwrap();
+    let in_flight = take(&mut source).await;
+    assert_eq!(second.counts().connections, 0);
+
+    drop(first);
+    in_flight.into_acker().ack().await.expect("a receipt handle is valid on every proxy");
+    until("a confirmed publish", PATIENCE, async || publisher.publish(outgoing("after")).await.is_ok()).await;
+    assert_eq!(body(&*consume(&mut source).await), "after");
+    assert!(source.health().is_up());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tls_and_access_keys_are_verified() {
+    let node = node(NodeOptions { tls: true, access_keys: true, ..NodeOptions::default() });
+    let (port, authority) = (node.port(), node.certificates().unwrap().authority());
+    let url = |login: &str, host: &str| {
+        let name_server = node.name_server_port();
+        format!(
+            "rocketmqs://{login}{host}:{port}?nameserver=127.0.0.1:{name_server}&cacertfile={}",
+            authority.display()
+        )
+    };
+    let login = format!("{ACCESS_KEY}:{SECRET_KEY}@");
+    let (broker, subscription) = declared(&url(&login, "localhost")).await;
+    send(&*broker, &subscription, Message::new("signed")).await;
+    assert_eq!(body(&*consume(&mut broker.source(&subscription).await.unwrap()).await), "signed");
+
+    let wrong_secret = format!("{ACCESS_KEY}:hunter2@");
+    for (login, expected) in [
+        (&*wrong_secret, "check signature failed"),
+        ("nobody:hunter2@", "is not found"),
+        ("", "username cannot be null"),
+    ] {
+        let error = error_of(&url(login, "localhost")).await;
+        let text = format!("{error} {error:?}");
+        assert!(matches!(error, BrokerError::Denied { .. }) && !error.is_retryable(), "{text}");
+        assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
+    }
+    let untrusted = format!("rocketmqs://{login}localhost:{port}");
+    for (url, expected) in [(url(&login, "127.0.0.1"), "not valid for name"), (untrusted, "UnknownIssuer")] {
+        let text = error_of(&url).await.to_string();
+        assert!(text.contains(expected) && !text.contains(SECRET_KEY), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disabled_group_is_not_ready_and_gives_the_brokers_reason() {
+    let (broker, subscription) = declared(&shared("")).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    let health = source.health();
+    let enable = |on| {
+        mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--billing -s {on}", subscription.source))
+    };
+    let operating = async {
+        enable(false);
+        until("not ready", NOT_READY_WITHIN, async || !health.is_up()).await;
+        assert!(
+            health.reason().unwrap().contains("subscription group no permission"),
+            "{:?}",
+            health.reason()
+        );
+        send(&*broker, &subscription, Message::new("waited")).await;
+        enable(true);
+    };
+    assert_eq!(body(&tokio::join!(consume(&mut source), operating).0), "waited");
+    until("ready", PATIENCE, async || health.is_up()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_server_is_noticed_without_a_closed_connection() {
+    let node = node(NodeOptions::default());
+    let (broker, subscription) = declared(&node.url()).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    let health = source.health();
+    node.freeze().unwrap();
+    until("not ready", NOT_READY_WITHIN, async || !health.is_up()).await;
+    node.thaw().unwrap();
+    until("ready", PATIENCE, async || health.is_up()).await;
+    send(&*broker, &subscription, Message::new("thawed")).await;
+    assert_eq!(body(&*consume(&mut source).await), "thawed");
+}

@@ -1,0 +1,69 @@
+//! The ways in which the broker itself removes messages: its delivery limit and its retention.
+
+use aftercommit_core::{Message, Redelivered};
+use xtask::services::rocketmq::NodeOptions;
+
+use crate::support::{PATIENCE, consume, declared, findings, mqadmin, node, send, shared, take, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_it_was() {
+    let (broker, subscription) = declared(&shared("")).await;
+    for group in ["billing", "billing--retry"] {
+        mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--{group} -r 2", subscription.source));
+    }
+    send(&*broker, &subscription, Message::new("x").with_id("evt-1").with_key("k")).await;
+    let mut seen = Vec::new();
+    for _ in 0..5 {
+        let mut source = broker.source(&subscription).await.unwrap();
+        let delivery = take(&mut source).await;
+        assert_eq!(delivery.redelivered == Redelivered::Yes, !seen.is_empty());
+        let Message { id, key, headers, native, origin, .. } = Message::clone(&delivery.message);
+        seen.push((id, key, headers, native, origin.destination));
+        source.close().await.unwrap();
+    }
+    assert!(seen.iter().all(|it| *it == seen[0]), "{seen:#?}");
+    assert!(!findings(&*broker, &subscription).await.contains("%DLQ%"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_the_delivery_limit_took_is_reported() {
+    let (broker, subscription) = declared(&shared("accept_delivery_limit=true")).await;
+    mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--billing -r 0", subscription.source));
+    send(&*broker, &subscription, Message::new("x")).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    drop(take(&mut source).await);
+    source.close().await.unwrap();
+
+    let mut source = broker.source(&subscription).await.unwrap();
+    let expected = format!("Warn topic %DLQ%{}--billing: the broker moved messages", subscription.source);
+    let reported =
+        until("the finding", PATIENCE, async || findings(&*broker, &subscription).await.contains(&expected));
+    tokio::select! {
+        () = reported => {}
+        delivery = take(&mut source) => panic!("the limit was not applied: {delivery:?}"),
+    }
+}
+
+/// The broker first deletes files one minute after its start.
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_the_broker_deleted_unread_are_reported_once() {
+    let hours: Vec<_> = (0..24).map(|hour| hour.to_string()).collect();
+    let broker_config = format!(
+        "fileReservedTime=0\ndeleteWhen={}\ncleanResourceInterval=500\nmappedFileSizeCommitLog=1048576",
+        hours.join(";")
+    );
+    let node = node(NodeOptions { broker_config: &broker_config, ..NodeOptions::default() });
+    let (broker, subscription) = declared(&format!("{}&queues=1", node.url())).await;
+    // One message fills most of a file, and the last file is kept.
+    for id in ["1", "2", "3"] {
+        send(&*broker, &subscription, Message::new(vec![b'x'; 600_000]).with_id(id)).await;
+    }
+    let is_reported =
+        async || findings(&*broker, &subscription).await.contains("deleted 2 messages before they were read");
+    until("the finding", 2 * PATIENCE, is_reported).await;
+    assert_eq!(
+        consume(&mut broker.source(&subscription).await.unwrap()).await.id.as_deref(),
+        Some(&b"3"[..])
+    );
+    assert!(!findings(&*broker, &subscription).await.contains("before they were read"));
+}

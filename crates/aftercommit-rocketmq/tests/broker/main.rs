@@ -1,0 +1,8 @@
+//! Behaviour that only RocketMQ has, on servers with its default settings unless a test says otherwise.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod connection;
+mod foreign;
+mod limits;
+mod support;
+mod topology;

@@ -1,0 +1,90 @@
+//! Helpers shared by these tests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::poll::Pacer;
+use aftercommit_core::{
+    Broker, Delivery, Destination, Message, Outgoing, PublishError, Receipt, Settled, Source, Subscription,
+};
+use aftercommit_rocketmq::Config;
+use tokio::task::block_in_place;
+use tokio::time::timeout;
+use xtask::services::rocketmq::{self, Node, NodeOptions};
+
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The shared server's URL, with more query keys.
+pub(crate) fn shared(query: &str) -> String {
+    format!("{}&{query}", rocketmq::url().unwrap())
+}
+
+pub(crate) fn node(options: NodeOptions<'_>) -> Node {
+    block_in_place(|| Node::start(options)).unwrap()
+}
+
+/// Runs a command on the shared server.
+pub(crate) fn mqadmin(command: &str) {
+    block_in_place(|| rocketmq::operator()?.mqadmin(command)).unwrap();
+}
+
+pub(crate) async fn connect(url: &str) -> Arc<dyn Broker> {
+    let config = Config::new(url).and_then(|config| config.with_publish_deadline(PATIENCE)).unwrap();
+    let connected = aftercommit_rocketmq::connect(config).await;
+    connected.unwrap_or_else(|error| panic!("{error}; `cargo xtask services up` starts the shared server"))
+}
+
+/// A subscription of `billing` to a new topic.
+pub(crate) fn subscription() -> Subscription {
+    Subscription::new("billing", format!("test-{}", uuid::Uuid::new_v4().simple())).unwrap()
+}
+
+pub(crate) async fn declared(url: &str) -> (Arc<dyn Broker>, Subscription) {
+    let (broker, subscription) = (connect(url).await, subscription());
+    broker.declare(&subscription).await.unwrap();
+    (broker, subscription)
+}
+
+pub(crate) async fn publish(
+    broker: &dyn Broker,
+    to: Destination,
+    message: Message,
+) -> Result<Receipt, PublishError> {
+    broker.publisher().await.unwrap().publish(Outgoing::new(to, message)).await
+}
+
+pub(crate) async fn send(broker: &dyn Broker, to: &Subscription, message: Message) {
+    publish(broker, Destination::new(&to.source), message).await.unwrap();
+}
+
+pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
+    timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap().into_vec().remove(0)
+}
+
+/// Receives and acknowledges one message.
+#[expect(clippy::disallowed_methods, reason = "these tests have no inbox")]
+pub(crate) async fn consume(source: &mut Box<dyn Source>) -> Arc<Message> {
+    let delivery = take(source).await;
+    let message = Arc::clone(&delivery.message);
+    assert_eq!(delivery.into_acker().ack().await.unwrap(), Settled::Confirmed);
+    message
+}
+
+pub(crate) fn body(message: &Message) -> String {
+    String::from_utf8_lossy(message.body.as_deref().unwrap()).into_owned()
+}
+
+pub(crate) async fn findings(broker: &dyn Broker, subscription: &Subscription) -> String {
+    let found = broker.check(subscription).await.unwrap();
+    found.iter().map(|finding| format!("{:?} {finding}\n", finding.severity)).collect()
+}
+
+pub(crate) async fn until(what: &str, limit: Duration, mut holds: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        let mut pacer = Pacer::start();
+        while !holds().await {
+            pacer.pause().await;
+        }
+    };
+    timeout(limit, polling).await.unwrap_or_else(|_| panic!("{what}: not within {limit:?}"));
+}

@@ -1,0 +1,132 @@
+//! Declaring without a name server, the startup check, tags and FIFO groups.
+
+use std::time::Duration;
+
+use aftercommit_core::{Backlog, BrokerError, Destination, Message, Order, PublishError};
+use tokio::time::timeout;
+use xtask::services::rocketmq::NodeOptions;
+
+use crate::support::{
+    PATIENCE, body, connect, consume, declared, findings, mqadmin, node, publish, send, shared, subscription,
+    take, until,
+};
+
+/// The broker starts a new group at its newest message, as it does once the first has left the page cache.
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_is_skipped() {
+    let broker_config = "autoCreateSubscriptionGroup=false\ninitPopOffsetByCheckMsgInMem=false";
+    let node = node(NodeOptions { broker_config, ..NodeOptions::default() });
+    let (broker, subscription) =
+        (connect(&format!("rocketmq://127.0.0.1:{}", node.port())).await, subscription());
+    let error = broker.declare(&subscription).await.unwrap_err();
+    assert!(matches!(error, BrokerError::Topology { .. }), "{error}");
+    let text = error.to_string();
+    let commands: Vec<_> = text.split('`').filter_map(|part| part.strip_prefix("mqadmin ")).collect();
+    assert_eq!(commands.len(), 6, "{text}");
+    commands.iter().for_each(|command| node.operator().mqadmin(command).unwrap());
+    until("the proxy finds the topics", PATIENCE, async || broker.declare(&subscription).await.is_ok()).await;
+    let found = findings(&*broker, &subscription).await;
+    assert!(found.starts_with("Warn cluster") && found.lines().count() == 1, "{found}");
+
+    broker.source(&subscription).await.unwrap().close().await.unwrap();
+    for text in ["1", "2", "3"] {
+        publish(&*broker, broker.dead_letter(&subscription), Message::new(text)).await.unwrap();
+    }
+    let mut letters = broker.dead_letters(&subscription).await.unwrap();
+    for text in ["1", "2", "3"] {
+        assert_eq!(body(&*consume(&mut letters).await), text);
+    }
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_group_starts_at_the_oldest_message() {
+    let node =
+        node(NodeOptions { broker_config: "initPopOffsetByCheckMsgInMem=false", ..NodeOptions::default() });
+    let (broker, first) = declared(&format!("{}&queues=1", node.url())).await;
+    for text in ["1", "2", "3"] {
+        send(&*broker, &first, Message::new(text)).await;
+    }
+    let second = aftercommit_core::Subscription::new("shipping", &first.source).unwrap();
+    broker.declare(&second).await.unwrap();
+    assert_eq!(body(&*consume(&mut broker.source(&second).await.unwrap()).await), "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_durability_and_retention_are_warnings() {
+    let (broker, subscription) = declared(&shared("")).await;
+    let found = findings(&*broker, &subscription).await;
+    assert!(found.lines().all(|line| line.starts_with("Warn broker broker-a")), "{found}");
+    assert!(found.contains("flushDiskType=SYNC_FLUSH") && found.contains("after 72 h"), "{found}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_publish_says_why() {
+    let (broker, fifo) = declared(&shared("fifo=true")).await;
+    let keyed = || Message::new("x").with_key("k");
+    let mut large = keyed();
+    large.headers.set("note", "x".repeat(17 << 10));
+    let to = Destination::new(&fifo.source);
+    for (to, message, expected, is_retryable) in [
+        (Destination::new("never-created"), keyed(), "mqadmin updateTopic", true),
+        (Destination::new("a/b"), keyed(), "letters, digits", false),
+        (to.clone(), Message::new("x"), "message.type is FIFO", false),
+        (to.clone().with_routing_key("a|b"), keyed(), "tag cannot contain", false),
+        (to, large, "is too large", false),
+    ] {
+        let error = publish(&*broker, to, message).await.unwrap_err();
+        assert!(!matches!(error, PublishError::Unknown { .. }), "{error}");
+        assert!(error.to_string().contains(expected) && error.is_retryable() == is_retryable, "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tag_filter_applies_to_the_source_but_not_to_retries() {
+    let (broker, subscription) = declared(&shared("queues=1&tags=created||paid")).await;
+    for tag in ["created", "viewed", "", "paid"] {
+        publish(&*broker, Destination::new(&subscription.source).with_routing_key(tag), Message::new("x"))
+            .await
+            .unwrap();
+    }
+    let mut source = broker.source(&subscription).await.unwrap();
+    for tag in ["created", "paid"] {
+        assert_eq!(consume(&mut source).await.origin.routing_key.as_deref(), Some(tag));
+    }
+    let replay = broker.again(&subscription, Message::new("replayed"), Duration::ZERO).unwrap();
+    publish(&*broker, replay.destination, replay.message).await.unwrap();
+    assert_eq!(body(&*consume(&mut source).await), "replayed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fifo_key_waits_for_its_unacknowledged_message_also_after_a_crash() {
+    let (broker, subscription) = declared(&shared("fifo=true&invisible_time=10000")).await;
+    for text in ["1", "2", "3"] {
+        send(&*broker, &subscription, Message::new(text).with_key("k")).await;
+    }
+    let mut crashing = broker.source(&subscription).await.unwrap();
+    let mut other = broker.source(&subscription).await.unwrap();
+    assert_eq!(other.capabilities().order, Order::PerKey);
+    let held = take(&mut crashing).await;
+    assert!(
+        timeout(Duration::from_secs(13), other.recv(1)).await.is_err(),
+        "the renewed message did not block its key"
+    );
+    drop((crashing, held));
+    for text in ["1", "2", "3"] {
+        assert_eq!(body(&*consume(&mut other).await), text);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orderly_group_with_a_delivery_limit_is_refused_until_the_printed_command_is_run() {
+    let (broker, subscription) = declared(&shared("fifo=true")).await;
+    mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--billing -o true -r 16", subscription.source));
+    let found = findings(&*broker, &subscription).await;
+    let refusal = found.lines().find(|line| line.starts_with("Refuse")).expect(&found);
+    assert!(
+        refusal.contains("retryMaxTimes=16") && refusal.contains("accept_delivery_limit=true"),
+        "{refusal}"
+    );
+    mqadmin(refusal.split('`').nth(1).unwrap().strip_prefix("mqadmin ").unwrap());
+    assert!(!findings(&*broker, &subscription).await.contains("Refuse"));
+}

@@ -1,0 +1,137 @@
+//! H29: handlers that outlast RocketMQ's invisible time, on the shared server with its default settings.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::proxy::Proxy;
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{BoxError, Broker, Destination, Message, RetryPolicy, Subscription, envelope};
+use aftercommit_inbox::Running;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{self, Step, TestHandler, outcomes, settlements};
+use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
+
+type Done = Result<(), BoxError>;
+
+const ID: &str = "evt-1";
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let trial = |name, run: fn() -> BoxFuture<'static, Done>| Trial::new(name, 5 * PATIENCE, Arc::new(run));
+    vec![
+        trial("h29_a_slow_handler_runs_once_while_its_message_is_renewed", || Box::pin(renewed())),
+        trial("h29_a_handler_that_loses_its_message_has_one_effect", || Box::pin(expired())),
+        trial("h29_the_id_is_the_same_in_every_retry_and_the_dead_letter", || Box::pin(retried())),
+    ]
+}
+
+/// A subscription with one message.
+struct Setup {
+    /// Between the consumers and the server.
+    proxy: Proxy,
+    broker: Arc<dyn Broker>,
+    subscription: Subscription,
+    database: Database,
+}
+
+impl Setup {
+    async fn new(retry: RetryPolicy) -> Result<Self, BoxError> {
+        let url = Product::RocketMq.url("");
+        let address = url.trim_start_matches("rocketmq://").split('?').next().unwrap_or_default();
+        let name = format!("h29-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+        let subscription = Subscription::new(&name, &name)?.with_retry(retry);
+        let broker = products::connect(&url).await?;
+        broker.declare(&subscription).await?;
+        products::publish(
+            &*broker.publisher().await?,
+            &Destination::new(name),
+            [Message::new("x").with_id(ID)],
+        )
+        .await;
+        Ok(Self {
+            proxy: Proxy::start(address.parse()?)?,
+            broker,
+            subscription,
+            database: member::database().await?,
+        })
+    }
+
+    /// Starts a consumer with the shortest invisible time, and without a name server.
+    async fn start(&self, handler: &TestHandler) -> Result<Running, BoxError> {
+        let broker =
+            products::connect(&format!("rocketmq://{}?invisible_time=10000", self.proxy.addr())).await?;
+        Ok(handler.consumer(&self.database).start(broker, self.subscription.clone()).await?)
+    }
+
+    async fn until_settled(&self, result: &str) {
+        let name = self.subscription.consumer.as_str();
+        until_true(&format!("a {result} settlement"), PATIENCE, || settlements(name, result) > 0).await;
+    }
+
+    async fn has_one_effect(self) {
+        self.database.has_one_effect_each(&[ID.to_owned()], PATIENCE).await;
+        self.database.no_attempt_was_spent().await;
+        member::drop_schema(self.database).await;
+    }
+}
+
+/// A second consumer would receive the message if a renewal were missed.
+async fn renewed() -> Done {
+    let setup = Setup::new(RetryPolicy::default()).await?;
+    let handler = TestHandler::new(|_| Step::Slow(Duration::from_secs(25)));
+    let (first, second) = (setup.start(&handler).await?, setup.start(&handler).await?);
+    setup.until_settled("confirmed").await;
+    tokio::try_join!(member::end(first), member::end(second))?;
+    assert_eq!((handler.count(), outcomes(setup.subscription.consumer.as_str(), "duplicate")), (1, 0));
+    // An acknowledgement with an outdated handle is confirmed too, but the message returns after the invisible time.
+    let mut source = setup.broker.source(&setup.subscription).await?;
+    assert!(
+        tokio::time::timeout(Duration::from_secs(16), source.recv(1)).await.is_err(),
+        "it was redelivered"
+    );
+    setup.has_one_effect().await;
+    Ok(())
+}
+
+/// Renewals fail until the broker has made the message visible again. The first handler commits only then.
+async fn expired() -> Done {
+    let setup = Setup::new(RetryPolicy::default()).await?;
+    let permits = Arc::new(Semaphore::new(0));
+    let handler = TestHandler::new({
+        let permits = Arc::clone(&permits);
+        move |_| Step::Wait(Arc::clone(&permits))
+    });
+    let running = setup.start(&handler).await?;
+    handler.until_called_for(ID).await;
+    setup.proxy.refuse();
+    setup.proxy.cut();
+    let mut observer = setup.broker.source(&setup.subscription).await?;
+    drop(observer.recv(1).await?);
+    observer.close().await?;
+    permits.add_permits(1);
+    setup.until_settled("lost").await;
+    setup.proxy.accept()?;
+    setup.until_settled("confirmed").await;
+    member::end(running).await?;
+    assert_eq!((handler.count(), outcomes(setup.subscription.consumer.as_str(), "duplicate")), (1, 1));
+    setup.has_one_effect().await;
+    Ok(())
+}
+
+async fn retried() -> Done {
+    let setup = Setup::new(RetryPolicy::new([Duration::from_secs(1); 3])?.with_held(Duration::ZERO)).await?;
+    let handler = TestHandler::new(|_| Step::Fail);
+    let running = setup.start(&handler).await?;
+    until_true("the dead letter", PATIENCE, || outcomes(setup.subscription.consumer.as_str(), "parked") == 1)
+        .await;
+    member::end(running).await?;
+    assert_eq!(handler.seen().iter().map(member::id).collect::<Vec<_>>(), [ID; 4]);
+    let letter = setup.broker.dead_letters(&setup.subscription).await?.recv(1).await?.into_vec().remove(0);
+    assert_eq!(member::id(&letter.message), ID);
+    assert_eq!(envelope::text(&letter.message.headers, header::MESSAGE_ID).as_deref(), Some(ID));
+    member::drop_schema(setup.database).await;
+    Ok(())
+}
