@@ -30,7 +30,7 @@ pub(crate) async fn check(client: &Client, subscription: &Subscription) -> Resul
     let unchecked = |reason: &str, fix| {
         let what = format!(
             "failed to check durability and retention: {reason}. By default a broker confirms a message before it is \
-             on disk, and deletes unread messages and dead letters after 72 h"
+             on disk, deletes unread messages and dead letters after 72 h, and may start a new group at its newest message"
         );
         Finding::warn(format!("cluster {}", client.config.cluster), what, fix)
     };
