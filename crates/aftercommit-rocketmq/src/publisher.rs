@@ -1,5 +1,7 @@
 //! Confirmed publishing.
 
+mod turns;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
+use futures_util::future::OptionFuture;
 use md5::{Digest as _, Md5};
 use tokio::time::{Instant, timeout};
 
@@ -15,6 +18,7 @@ use crate::client::{Client, Route};
 use crate::error::ClientError;
 use crate::message::{Unsendable, outgoing};
 use crate::topology::{create_topic_command, resource_name};
+use turns::Turns;
 
 const ROUTE_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -22,12 +26,13 @@ const ROUTE_LIFETIME: Duration = Duration::from_secs(30);
 pub(crate) struct RocketMqPublisher {
     client: Arc<Client>,
     routes: Mutex<HashMap<String, (Instant, Arc<Route>)>>,
-    turn: AtomicUsize,
+    turns: Turns,
+    next_broker: AtomicUsize,
 }
 
 impl RocketMqPublisher {
     pub(crate) fn new(client: Arc<Client>) -> Self {
-        Self { client, routes: Mutex::default(), turn: AtomicUsize::new(0) }
+        Self { client, routes: Mutex::default(), turns: Turns::default(), next_broker: AtomicUsize::new(0) }
     }
 
     fn routes(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<Route>)>> {
@@ -51,6 +56,7 @@ impl RocketMqPublisher {
         Outgoing { destination, message, .. }: &Outgoing,
     ) -> Result<Receipt, PublishError> {
         let failed = |error| self.classify(topic, destination.clone(), error);
+        let _turn = OptionFuture::from(message.key.as_ref().map(|key| self.turns.wait(topic, key))).await;
         let route = self.route(topic).await.map_err(failed)?;
         let wire =
             outgoing(topic, &destination.routing_key, &route, message).map_err(|error| match error {
@@ -60,12 +66,12 @@ impl RocketMqPublisher {
                 }
             })?;
         // A proxy in local mode stores messages in its own broker, so a key must always go to the same one.
-        let turn = match message.key.as_ref().filter(|_| route.is_fifo()) {
+        let choice = match message.key.as_ref().filter(|_| route.is_fifo()) {
             Some(key) => usize::from(Md5::digest(key)[0]),
-            None => self.turn.fetch_add(1, Ordering::Relaxed),
+            None => self.next_broker.fetch_add(1, Ordering::Relaxed),
         };
         let writable: Vec<_> = route.brokers.iter().filter(|broker| broker.is_writable).collect();
-        let Some(broker) = turn.checked_rem(writable.len()).map(|at| writable[at]) else {
+        let Some(broker) = choice.checked_rem(writable.len()).map(|at| writable[at]) else {
             let reason = "the topic has no writable queue; check its permission and its master brokers";
             return Err(refused(destination, reason.to_owned(), true));
         };

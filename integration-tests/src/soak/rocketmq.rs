@@ -127,7 +127,7 @@ impl Subject for RocketMq {
             .call(|node| node.operator().depth(TOPIC, &format!("{TOPIC}--{CONSUMER}")))
             .await
         {
-            Depth { ready: 0, unsettled: 0 } => Ok(()),
+            Depth { ready: 0, unsettled: 0, .. } => Ok(()),
             left => Err(format!("{left:?}")),
         }
     }

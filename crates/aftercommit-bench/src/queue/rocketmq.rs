@@ -63,7 +63,7 @@ impl Queue for Topic {
 
     async fn check_acknowledged(&self) -> Result<()> {
         match block_in_place(|| operator()?.depth(&self.names.source.topic, &self.names.source.group))? {
-            Depth { ready: 0, unsettled: 0 } => Ok(()),
+            Depth { ready: 0, unsettled: 0, .. } => Ok(()),
             left => Err(Error::new(format!(
                 "all messages were counted as acknowledged, but the broker has {left:?}"
             ))),

@@ -194,7 +194,13 @@ pub(crate) fn each_counter_experiment_fails_by_what_it_breaks<B: Broker>() {
     let twice = ["duplicatesObserved", "duplicatesApplied", "business_rows"];
     let unrecorded = [&twice[..], &["processed_rows"]].concat();
     let counter = |name: &str, failed: &[&str]| {
-        assert_fails_by(&lab::<B>(&home, &url, &database, &["--counter", name]).expect(1), failed);
+        let (ended, mut failed) =
+            (lab::<B>(&home, &url, &database, &["--counter", name]).expect(1), failed.to_vec());
+        // The crashed process may have prefetched the next message, which a broker with a flag then reports.
+        if ended.all().contains("redelivered=true") {
+            failed.retain(|figure| *figure != "redeliveredCount");
+        }
+        assert_fails_by(&ended, &failed);
     };
     let confirm_first = || counter("confirm-first", &lost);
     let two_transactions = || counter("two-transactions", &twice);

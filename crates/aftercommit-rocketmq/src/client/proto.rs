@@ -151,10 +151,6 @@ pub struct SystemProperties {
     pub delivery_timestamp: Option<Time>,
     #[prost(string, tag = "12")]
     pub receipt_handle: String,
-    #[prost(int32, tag = "13")]
-    pub queue_id: i32,
-    #[prost(int64, tag = "14")]
-    pub queue_offset: i64,
     #[prost(int32, tag = "16")]
     pub delivery_attempt: i32,
     #[prost(string, optional, tag = "17")]

@@ -24,7 +24,7 @@ pub(crate) struct Incoming {
 }
 
 /// `topic` is the name that the subscription uses.
-pub(crate) fn incoming(topic: &str, broker: &str, id: IdFrom, wire: proto::Message) -> Incoming {
+pub(crate) fn incoming(topic: &str, id: IdFrom, wire: proto::Message) -> Incoming {
     let system = wire.system_properties.unwrap_or_default();
     let is_corrupt = system.body_digest.as_ref().is_some_and(|digest| {
         digest.r#type == proto::DIGEST_TYPE_MD5
@@ -64,7 +64,8 @@ pub(crate) fn incoming(topic: &str, broker: &str, id: IdFrom, wire: proto::Messa
     message.origin = Origin {
         destination: topic.to_owned(),
         routing_key: system.tag.filter(|tag| !tag.is_empty()),
-        position: Some(format!("{broker}/{}/{}", system.queue_id, system.queue_offset)),
+        // Queue and offset change with each redelivery, but the limits of a message without an id are keyed by this.
+        position: Some(system.message_id.clone()),
     };
     let receipt = proto::AckMessageEntry {
         message_id: system.message_id,

@@ -14,7 +14,7 @@ fn send(kind: i32, message: &Message) -> Result<proto::Message, Unsendable> {
 }
 
 fn receive(wire: proto::Message) -> Incoming {
-    incoming("orders", "broker-a", IdFrom::Property, wire)
+    incoming("orders", IdFrom::Property, wire)
 }
 
 fn foreign(body: &[u8], system: proto::SystemProperties) -> proto::Message {
@@ -73,10 +73,10 @@ fn a_copy_of_a_foreign_fifo_message_keeps_its_keys_and_gains_no_header() {
     let mut wire = foreign(b"x", proto::SystemProperties { keys, message_group, ..Default::default() });
     wire.user_properties.insert("__SHARDINGKEY".to_owned(), "customer-1".to_owned());
     assert_eq!(receive(wire.clone()).message.id, None, "keys are an id only on request");
-    let first = incoming("orders", "broker-a", IdFrom::Key, wire).message;
+    let first = incoming("orders", IdFrom::Key, wire).message;
     let copy = send(message_type::DELAY, &redelivered(delayed(first, Duration::ZERO))).unwrap();
     assert_eq!(copy.system_properties.as_ref().unwrap().message_group, None);
-    let Incoming { message, is_redelivery, .. } = incoming("retry", "broker-a", IdFrom::Key, copy);
+    let Incoming { message, is_redelivery, .. } = incoming("retry", IdFrom::Key, copy);
     assert_eq!((message.id, message.key), (Some("order-7 paid".into()), Some("customer-1".into())));
     assert!(is_redelivery && message.headers.is_empty(), "{:?}", message.headers);
 }

@@ -71,7 +71,7 @@ impl Feed {
 
     fn admit(self: &Arc<Self>, session: &Session, wire: proto::Message) {
         let shared = &self.shared;
-        let received = incoming(&self.name, &self.member.broker, shared.client.config.id, wire);
+        let received = incoming(&self.name, shared.client.config.id, wire);
         if received.is_corrupt {
             let position = received.message.origin.position;
             tracing::error!(

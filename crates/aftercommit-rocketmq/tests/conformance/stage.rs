@@ -99,8 +99,14 @@ impl Stage for RocketMqStage {
         Destination::new(format!("{}.{topic}", self.name))
     }
 
-    /// Includes the retry topic, where the source moves a message before the delivery limit.
+    /// Includes what is due in the retry topic, where the source moves a message before the delivery limit.
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError> {
+        // The crash-point tests ask for the depth of a retry tier.
+        if subscription.source.ends_with(".retry") {
+            let name = subscription.source.replace('.', "--");
+            let tier = call(self.node, move |node| node.operator().depth(&name, &name)).await?;
+            return Ok(Depth { ready: tier.ready + tier.delayed, unsettled: tier.unsettled });
+        }
         let Names { source, retry, .. } = Names::new(&self.config, subscription)?;
         call(self.node, move |node| {
             let [one, two] = [source, retry].map(|it| node.operator().depth(&it.topic, &it.group));

@@ -2,19 +2,29 @@ import com.alibaba.fastjson.JSON;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.lang.reflect.Field;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Proxy;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import org.apache.commons.cli.DefaultParser;
 import org.apache.commons.cli.Options;
 import org.apache.rocketmq.acl.common.AclClientRPCHook;
 import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.broker.BrokerController;
+import org.apache.rocketmq.client.consumer.PopResult;
 import org.apache.rocketmq.common.KeyBuilder;
 import org.apache.rocketmq.common.TopicConfig;
+import org.apache.rocketmq.common.message.MessageClientIDSetter;
+import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.namesrv.NamesrvController;
 import org.apache.rocketmq.namesrv.NamesrvStartup;
 import org.apache.rocketmq.proxy.ProxyStartup;
@@ -23,6 +33,7 @@ import org.apache.rocketmq.proxy.config.ProxyConfig;
 import org.apache.rocketmq.proxy.grpc.GrpcServerBuilder;
 import org.apache.rocketmq.proxy.grpc.v2.GrpcMessagingApplication;
 import org.apache.rocketmq.proxy.processor.DefaultMessagingProcessor;
+import org.apache.rocketmq.proxy.processor.MessagingProcessor;
 import org.apache.rocketmq.srvutil.ServerUtil;
 import org.apache.rocketmq.store.DefaultMessageStore;
 import org.apache.rocketmq.store.ha.DefaultHAService;
@@ -36,6 +47,10 @@ import org.apache.rocketmq.tools.command.SubCommand;
  * unacknowledged messages. The argument is the port of the operator's HTTP API, which opens last.
  */
 public final class Standalone extends ProxyStartup {
+    /** By topic and group, the ids that were delivered and not acknowledged. The broker's count drops twice for a repeated ack. */
+    private static final Map<List<Object>, Set<Object>> DELIVERED = new ConcurrentHashMap<>();
+    /** By topic, the number of confirmed messages. Delayed ones enter the topic only when they are due. */
+    private static final Map<Object, Long> SENT = new ConcurrentHashMap<>();
     private static BrokerController broker;
 
     public static void main(String[] args) {
@@ -67,7 +82,7 @@ public final class Standalone extends ProxyStartup {
             ? DefaultMessagingProcessor.createForLocalMode(broker)
             : DefaultMessagingProcessor.createForClusterMode();
         processor.start();
-        GrpcMessagingApplication application = GrpcMessagingApplication.create(processor);
+        GrpcMessagingApplication application = GrpcMessagingApplication.create(observed(processor));
         application.start();
         GrpcServerBuilder grpc = GrpcServerBuilder.newBuilder(createServerExecutor(), config.getGrpcServerPort());
         Object netty = field(grpc, "serverBuilder").get(grpc);
@@ -77,6 +92,33 @@ public final class Standalone extends ProxyStartup {
         // A graceful shutdown persists the consumer offsets.
         Runtime.getRuntime().addShutdownHook(new Thread(broker::shutdown));
         serveOperator(operatorPort);
+    }
+
+    private static MessagingProcessor observed(MessagingProcessor processor) {
+        InvocationHandler handler = (self, method, args) -> {
+            Object result;
+            try {
+                result = method.invoke(processor, args);
+            } catch (InvocationTargetException error) {
+                throw error.getCause();
+            }
+            return !(result instanceof CompletableFuture<?> future) ? result : future.thenApply(value -> {
+                switch (method.getName()) {
+                    case "sendMessage" -> SENT.merge(args[2], 1L, Long::sum);
+                    case "ackMessage" -> delivered(args[4], args[3]).remove(args[2]);
+                    case "popMessage" -> Objects.requireNonNullElse(((PopResult) value).getMsgFoundList(), List.<MessageExt>of())
+                        .forEach(message -> delivered(args[3], args[2]).add(MessageClientIDSetter.getUniqID(message)));
+                    default -> { }
+                }
+                return value;
+            });
+        };
+        Class<?>[] types = {MessagingProcessor.class};
+        return (MessagingProcessor) Proxy.newProxyInstance(Standalone.class.getClassLoader(), types, handler);
+    }
+
+    private static Set<Object> delivered(Object topic, Object group) {
+        return DELIVERED.computeIfAbsent(List.of(topic, group), key -> ConcurrentHashMap.newKeySet());
     }
 
     /** A request is a JSON array of words, and its path names the operation. */
@@ -128,23 +170,32 @@ public final class Standalone extends ProxyStartup {
         }
     }
 
-    /** Includes the topic into which the broker copies a message when its invisible time ends. */
-    private static Map<String, Long> count(String source, String group) throws Exception {
-        long ready = 0;
-        long unsettled = 0;
-        for (String topic : List.of(source, KeyBuilder.buildPopRetryTopicV1(source, group))) {
-            TopicConfig config = broker.getTopicConfigManager().selectTopicConfig(topic);
-            for (int queue = 0; config != null && queue < config.getReadQueueNums(); queue++) {
-                long committed = Math.max(0, broker.getConsumerOffsetManager().queryOffset(group, topic, queue));
-                long popped = broker.getPopMessageProcessor().getPopBufferMergeService().getLatestOffset(topic, group, queue);
-                long inFlight = broker.getPopInflightMessageCounter().getGroupPopInFlightMessageNum(topic, group, queue);
-                ready += broker.getMessageStore().getMaxOffsetInQueue(topic, queue) - Math.max(committed, popped);
-                // An orderly group's offset advances only with the acknowledgement, so its lag includes these.
-                var settings = broker.getSubscriptionGroupManager().getSubscriptionGroupTable().get(group);
-                unsettled += settings != null && settings.isConsumeMessageOrderly() ? 0 : inFlight;
-            }
+    private static Map<String, Long> count(String topic, String group) throws Exception {
+        // When an invisible time ends, the broker copies the message into this topic.
+        long[] source = queues(topic, group), returned = queues(KeyBuilder.buildPopRetryTopicV1(topic, group), group);
+        // The broker's count also covers a message between its pop and the response.
+        long unsettled = Math.max(source[2] + returned[2], delivered(topic, group).size() - returned[1]);
+        // An orderly group's offset advances only with the acknowledgement, so its lag includes these.
+        var settings = broker.getSubscriptionGroupManager().getSubscriptionGroupTable().get(group);
+        return Map.of(
+            "ready", source[1] + returned[1],
+            "unsettled", settings != null && settings.isConsumeMessageOrderly() ? 0 : unsettled,
+            "delayed", Math.max(0, SENT.getOrDefault(topic, 0L) - source[0]));
+    }
+
+    /** The numbers of stored, undelivered and invisible messages. */
+    private static long[] queues(String topic, String group) throws Exception {
+        long[] sums = new long[3];
+        TopicConfig config = broker.getTopicConfigManager().selectTopicConfig(topic);
+        for (int queue = 0; config != null && queue < config.getReadQueueNums(); queue++) {
+            long committed = Math.max(0, broker.getConsumerOffsetManager().queryOffset(group, topic, queue));
+            long popped = broker.getPopMessageProcessor().getPopBufferMergeService().getLatestOffset(topic, group, queue);
+            long stored = broker.getMessageStore().getMaxOffsetInQueue(topic, queue);
+            sums[0] += stored;
+            sums[1] += Math.max(0, stored - Math.max(committed, popped));
+            sums[2] += broker.getPopInflightMessageCounter().getGroupPopInFlightMessageNum(topic, group, queue);
         }
-        return Map.of("ready", ready, "unsettled", unsettled);
+        return sums;
     }
 
     private static final class LoopbackReplication extends DefaultHAService {
@@ -173,6 +224,10 @@ public final class Standalone extends ProxyStartup {
             String login = ConfigurationManager.getAuthConfig().getInnerClientAuthenticationCredentials();
             var hook = login == null ? null : new AclClientRPCHook(JSON.parseObject(login, SessionCredentials.class));
             command.execute(new DefaultParser().parse(options, arguments), options, hook);
+            if (words.get(0).equals("deleteTopic")) {
+                DELIVERED.keySet().removeIf(key -> words.contains(key.get(0)));
+                SENT.keySet().removeIf(words::contains);
+            }
             return "done";
         }
     }

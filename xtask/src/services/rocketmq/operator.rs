@@ -12,8 +12,10 @@ use crate::services::rest::RestClient;
 pub struct Depth {
     /// Messages that wait for delivery. For an orderly group, this includes the unacknowledged ones.
     pub ready: u64,
-    /// Invisible messages. The broker forgets this count when it restarts.
+    /// Invisible messages. A restart resets this count and the next.
     pub unsettled: u64,
+    /// Messages of a DELAY topic that are not due yet.
+    pub delayed: u64,
 }
 
 /// A client for the API of `Standalone.java`. Every method blocks.
@@ -43,7 +45,7 @@ impl Operator {
     pub fn depth(&self, topic: &str, group: &str) -> Result<Depth> {
         let counts = self.0.post("depth", Some(&json!([topic, group])))?;
         let count = |name| counts[name].as_u64().ok_or_else(|| Error::new(format!("invalid depth {counts}")));
-        Ok(Depth { ready: count("ready")?, unsettled: count("unsettled")? })
+        Ok(Depth { ready: count("ready")?, unsettled: count("unsettled")?, delayed: count("delayed")? })
     }
 
     /// The names of all topics, followed by those of all groups.
