@@ -14,7 +14,7 @@ use tonic::transport::{Certificate, ClientTlsConfig};
 use crate::config::Config;
 use crate::error::ClientError;
 use connection::Connection;
-pub(crate) use member::LONG_POLL;
+pub(crate) use member::{LONG_POLL, MAX_BATCH};
 pub use member::{Member, Session};
 use proto::{code, permission};
 pub(crate) use signature::sign;

@@ -18,6 +18,8 @@ use crate::error::ClientError;
 pub(crate) const LONG_POLL: Duration = Duration::from_secs(1);
 /// The proxy's default maximum for the same wait.
 const MAX_LONG_POLL: Duration = Duration::from_secs(20);
+/// The most messages that the broker returns at once.
+pub(crate) const MAX_BATCH: usize = 32;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// A member of a consumer group that reads one topic from one broker.
@@ -193,7 +195,7 @@ impl Session {
                 ..proto::MessageQueue::default()
             }),
             filter_expression: member.filter(),
-            batch_size: i32::try_from(max.min(32)).unwrap_or(1),
+            batch_size: i32::try_from(max.min(MAX_BATCH)).unwrap_or(1),
             invisible_duration: Some(member.config.invisible_time.into()),
             long_polling_timeout: Some(LONG_POLL.into()),
         };

@@ -26,9 +26,11 @@ impl Acks {
         let sent = Arc::new(Notify::new());
         let notify = Arc::clone(&sent);
         let sending = async move {
-            let mut batch = Vec::new();
-            while queue.recv_many(&mut batch, MAX_BATCH).await > 0 {
-                let (entries, replies): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
+            while let Some(first) = queue.recv().await {
+                // Acknowledgements come in bursts, each from its lease's task, so let the rest of the burst arrive.
+                tokio::task::yield_now().await;
+                let rest = std::iter::from_fn(|| queue.try_recv().ok()).take(MAX_BATCH - 1);
+                let (entries, replies): (Vec<_>, Vec<_>) = [first].into_iter().chain(rest).unzip();
                 let results =
                     member.ack(entries).await.unwrap_or_else(|error| vec![Err(error); replies.len()]);
                 for (reply, result) in replies.into_iter().zip(results) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use aftercommit_core::{Backlog, Waiting};
 use tokio::sync::Notify;
@@ -10,6 +11,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::lease::Commands;
 use crate::acker::Leased;
+
+const POLL_LINGER: Duration = Duration::from_millis(25);
 
 /// Feeds poll only while a caller waits here, because every poll delays a close by up to 5 s.
 #[derive(Debug)]
@@ -103,17 +106,28 @@ impl Buffer {
         .await
     }
 
-    /// Waits until `feed` should poll, and returns the number of free slots. Cancel safe.
-    pub(super) async fn until_wanted(&self, feed: &str) -> usize {
+    /// Waits until `feed` should poll, and returns for how many messages, at most `batch`. Cancel safe.
+    ///
+    /// A small poll costs almost as much as a full one, so it waits briefly for more free slots.
+    pub(super) async fn until_wanted(&self, feed: &str, batch: usize) -> usize {
+        let mut latest = None;
         self.until(|state| {
             let is_wanted = match state.caller {
                 Some(Caller::Recv) => true,
                 Some(Caller::Backlog) => state.undrained.contains(feed),
                 None => false,
             };
-            Some(self.prefetch.saturating_sub(state.leases.len()))
-                .filter(|free| is_wanted && *free > 0)
-                .ok_or(None)
+            let free = self.prefetch.saturating_sub(state.leases.len());
+            if !is_wanted || free == 0 {
+                return Err(None);
+            }
+            let now = Instant::now();
+            let latest = *latest.get_or_insert(now + POLL_LINGER);
+            if free >= batch.min(self.prefetch / 2) || now >= latest {
+                Ok(free.min(batch))
+            } else {
+                Err(Some(latest))
+            }
         })
         .await
     }
@@ -125,14 +139,18 @@ impl Buffer {
     }
 
     /// Occupies a slot. With `ready`, the message becomes available in the same step, so it never counts as delivered.
+    /// Call [`admitted`](Self::admitted) after the last message of a poll.
     pub(super) fn admit(self: &Arc<Self>, commands: Commands, ready: Option<Leased>) -> Slot {
-        let number = self.update(|state| {
-            state.next_lease += 1;
-            state.leases.insert(state.next_lease, commands);
-            ready.into_iter().for_each(|leased| state.waiting.put(leased));
-            state.next_lease
-        });
+        let mut state = self.lock();
+        state.next_lease += 1;
+        let number = state.next_lease;
+        state.leases.insert(number, commands);
+        ready.into_iter().for_each(|leased| state.waiting.put(leased));
         Slot { buffer: Arc::clone(self), number, may_be_buffered: true }
+    }
+
+    pub(super) fn admitted(&self) {
+        self.changed.notify_waiters();
     }
 
     /// Makes a message that already has a slot available at `due`.

@@ -15,7 +15,7 @@ use super::Shared;
 use super::acks::Acks;
 use super::lease::{Lease, LeaseHandle};
 use crate::acker::Leased;
-use crate::client::{LONG_POLL, Member, Session, proto};
+use crate::client::{LONG_POLL, MAX_BATCH, Member, Session, proto};
 use crate::error::ClientError;
 use crate::message::{Incoming, delayed, incoming, redelivered};
 use crate::topology;
@@ -32,7 +32,7 @@ pub(super) struct Feed {
     pub(super) place: String,
     pub(super) member: Arc<Member>,
     pub(super) acks: Acks,
-    /// Cancelled when the topic is no longer on this broker, which ends its leases.
+    /// Cancelled when the source is dropped or the topic is no longer on this broker, which ends its leases.
     pub(super) removed: CancellationToken,
 }
 
@@ -41,6 +41,8 @@ impl Feed {
     pub(super) async fn run(self: &Arc<Self>, session: &Session) -> Result<(), ClientError> {
         let Shared { buffer, closing, health, .. } = &*self.shared;
         let mut ended = pin!(session.keep_alive());
+        // An orderly queue redelivers a whole batch if one of its messages is not acknowledged.
+        let batch = if session.is_orderly { 1 } else { MAX_BATCH };
         let mut polls = FuturesUnordered::new();
         // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue.
         let mut is_unblocked = false;
@@ -56,14 +58,14 @@ impl Feed {
                         buffer.set_drained(&self.place, true);
                     }
                     received.into_iter().for_each(|message| self.admit(session, message));
+                    buffer.admitted();
                 }
                 error = &mut ended => return Err(error),
                 () = closing.cancelled(), if polls.is_empty() => return Ok(()),
                 () = self.acks.sent.notified(), if session.is_orderly => is_unblocked = true,
-                free = buffer.until_wanted(&self.place), if may_poll && !closing.is_cancelled() => {
+                free = buffer.until_wanted(&self.place, batch), if may_poll && !closing.is_cancelled() => {
                     is_unblocked = false;
-                    // An orderly queue redelivers a whole batch if one of its messages is not acknowledged.
-                    polls.push(poll(session, if session.is_orderly { 1 } else { free }));
+                    polls.push(poll(session, free));
                 }
             }
         }
@@ -88,7 +90,7 @@ impl Feed {
             Leased { message: Arc::clone(&message), is_redelivery, lease: LeaseHandle(commands.clone()) };
         let lease = |slot| Lease::new(Arc::clone(self), message, receipt, inbox, slot);
         let Some(copy) = copy else {
-            return shared.spawn(&shared.leases, lease(shared.buffer.admit(commands, Some(leased))).run());
+            return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));
         };
         let (lease, buffer) = (lease(shared.buffer.admit(commands, None)), Arc::clone(&shared.buffer));
         shared.spawn(&shared.leases, async move {

@@ -89,29 +89,31 @@ impl Lease {
         Self { feed, message, receipt, commands, slot, expires, may_be_stale: false }
     }
 
-    /// Runs until the message is settled, released or visible again.
+    /// Runs until the message is settled, released or visible again, or its feed is removed.
+    ///
+    /// The rare requests are boxed. Inline, they would make the task of every message many kilobytes large.
     pub(super) async fn run(mut self) {
         let invisible_time = self.feed.shared.client.config.invisible_time;
-        let mut renewal = Some(Instant::now() + invisible_time / 3);
+        let mut renewal = Instant::now() + invisible_time / 3;
         loop {
             let command = tokio::select! {
                 biased;
                 () = self.feed.removed.cancelled() => return,
-                () = sleep_until(self.expires) => {
-                    if renewal.is_some() {
-                        let position = self.message.origin.position.as_deref();
-                        tracing::debug!(position, "a message's invisible time ended; the broker will redeliver it");
-                    }
-                    return;
-                }
-                command = self.commands.recv() => command,
-                () = sleep_until(renewal.unwrap_or(self.expires)), if renewal.is_some() => {
-                    let wait = if self.renew(invisible_time).await { invisible_time / 3 } else { RENEWAL_BACKOFF };
-                    renewal = Some(Instant::now() + wait);
-                    continue;
-                }
+                Some(command) = self.commands.recv() => Some(command),
+                () = sleep_until(renewal.min(self.expires)) => None,
             };
+            if Instant::now() >= self.expires {
+                let position = self.message.origin.position.as_deref();
+                return tracing::debug!(
+                    position,
+                    "a message's invisible time ended; the broker will redeliver it"
+                );
+            }
             match command {
+                None => {
+                    let is_renewed = Box::pin(self.renew(invisible_time)).await;
+                    renewal = Instant::now() + if is_renewed { invisible_time / 3 } else { RENEWAL_BACKOFF };
+                }
                 Some(Command::Ack(reply)) => {
                     self.slot.may_be_buffered = false;
                     let result = self.ack().await;
@@ -119,9 +121,8 @@ impl Lease {
                     drop(self);
                     return drop(reply.send(result));
                 }
-                Some(Command::Release(reply)) => return self.release(reply).await,
-                Some(Command::Abandon) => renewal = None,
-                None => return,
+                Some(Command::Release(reply)) => return Box::pin(self.release(reply)).await,
+                Some(Command::Abandon) => renewal = self.expires,
             }
         }
     }
