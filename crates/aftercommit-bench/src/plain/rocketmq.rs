@@ -34,6 +34,12 @@ pub(crate) async fn register(url: &str, topic: &str) -> Result<(Arc<Member>, Ses
     Ok((Arc::clone(&member), member.register().await?))
 }
 
+pub(crate) fn receipt(message: &proto::Message) -> Result<proto::AckMessageEntry> {
+    let system = message.system_properties.as_ref().ok_or_else(|| Error::new("no receipt handle"))?;
+    let (message_id, receipt_handle) = (system.message_id.clone(), system.receipt_handle.clone());
+    Ok(proto::AckMessageEntry { message_id, receipt_handle, status: None })
+}
+
 pub(super) async fn open(url: &str, topic: &str, prefetch: u16, meter: &Arc<Meter>) -> Result<Client<Read>> {
     let (member, session) = register(url, topic).await?;
     let (to_workers, mut received) = mpsc::unbounded_channel();
@@ -88,11 +94,7 @@ impl Delivery for Read {
     }
 
     async fn confirm(&self, _meter: &Meter) -> Result<()> {
-        let system =
-            self.message.system_properties.as_ref().ok_or_else(|| Error::new("no receipt handle"))?;
-        let (message_id, receipt_handle) = (system.message_id.clone(), system.receipt_handle.clone());
-        let receipt = proto::AckMessageEntry { message_id, receipt_handle, status: None };
-        let sent = self.settled.send((receipt, sent_at(self.body())));
+        let sent = self.settled.send((receipt(&self.message)?, sent_at(self.body())));
         sent.map_err(|_| Error::new("the acknowledging task has stopped"))
     }
 }

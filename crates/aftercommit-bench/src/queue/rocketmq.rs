@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::ours::subscription;
 use crate::payload::{body, id};
 use crate::plain::ID;
-use crate::plain::rocketmq::{BATCH, register};
+use crate::plain::rocketmq::{BATCH, receipt, register};
 use crate::target::Target;
 
 pub(super) struct Topic {
@@ -76,12 +76,17 @@ impl Queue for Topic {
         Ok(AckStats::default())
     }
 
+    /// Acknowledges what it reads, or the broker would redeliver it all during later runs.
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {
-        let (_, session) = register(&self.url, &self.names.source.topic).await?;
-        let batches = stream::try_unfold(session, async |session| {
-            let ids =
-                session.receive(BATCH).await?.into_iter().filter_map(|mut it| it.user_properties.remove(ID));
-            Ok::<_, Error>(Some((stream::iter(ids.map(Ok).collect::<Vec<_>>()), session)))
+        let registered = register(&self.url, &self.names.source.topic).await?;
+        let batches = stream::try_unfold(registered, async |(member, session)| {
+            let messages = session.receive(BATCH).await?;
+            if !messages.is_empty() {
+                member.ack(messages.iter().map(receipt).collect::<Result<_>>()?).await?;
+            }
+            let ids: Vec<_> =
+                messages.into_iter().filter_map(|mut it| it.user_properties.remove(ID)).map(Ok).collect();
+            Ok::<_, Error>(Some((stream::iter(ids), (member, session))))
         });
         Ok(batches.try_flatten().boxed())
     }

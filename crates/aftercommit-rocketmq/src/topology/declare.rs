@@ -52,8 +52,9 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
             for master in &masters {
                 admin.create_topic(master, subscribed).await.map_err(failed)?;
             }
+            registered(admin, subscribed, masters.len()).await.map_err(failed)?;
         }
-        let route = visible(client, admin, subscribed).await.map_err(failed)?;
+        let route = visible(client, subscribed).await.map_err(failed)?;
         for master in &admin.masters(&subscribed.topic).await.map_err(failed)? {
             if !admin.has_group(master, &subscribed.group).await.map_err(failed)? {
                 admin.create_group(master, &subscribed.group, route.is_fifo()).await.map_err(failed)?;
@@ -64,12 +65,18 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
     Ok(())
 }
 
-/// Waits until a new topic can be used. The name server is asked first, so that the proxy does not cache its absence.
-async fn visible(client: &Client, admin: &Admin, subscribed: &Subscribed) -> Result<Route, ClientError> {
+/// Waits until the name server has a new topic on all its brokers, so that the proxy does not cache a partial route.
+async fn registered(admin: &Admin, subscribed: &Subscribed, brokers: usize) -> Result<(), ClientError> {
     let end = Instant::now() + VISIBLE_WITHIN;
-    while admin.masters(&subscribed.topic).await?.is_empty() && Instant::now() < end {
+    while admin.masters(&subscribed.topic).await?.len() < brokers && Instant::now() < end {
         sleep(POLL_INTERVAL).await;
     }
+    Ok(())
+}
+
+/// Waits until the proxy finds a topic.
+async fn visible(client: &Client, subscribed: &Subscribed) -> Result<Route, ClientError> {
+    let end = Instant::now() + VISIBLE_WITHIN;
     let mut is_logged = false;
     loop {
         match client.route(&subscribed.topic).await {

@@ -1,14 +1,15 @@
-//! Several endpoints, TLS, access keys and health.
+//! Several endpoints and brokers, TLS, access keys and health.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
-use aftercommit_core::{BrokerError, Destination, Message, Outgoing};
+use aftercommit_core::{Backlog, BrokerError, Destination, Message, Outgoing};
 use aftercommit_rocketmq::Config;
 use serde_json::json;
 use xtask::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
 
-use crate::support::{PATIENCE, body, consume, declared, mqadmin, node, send, shared, take, until};
+use crate::support::{PATIENCE, body, consume, declared, mqadmin, node, publish, send, shared, take, until};
 
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
 
@@ -40,6 +41,40 @@ async fn consuming_and_publishing_continue_on_the_next_endpoint() {
     until("a confirmed publish", PATIENCE, async || publisher.publish(outgoing("after")).await.is_ok()).await;
     assert_eq!(body(&*consume(&mut source).await), "after");
     assert!(source.health().is_up());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_broker_of_a_topic_is_used_and_one_may_fail() {
+    let first = node(NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..NodeOptions::default() });
+    let joins = Some(first.name_server_port());
+    let second = node(NodeOptions { broker_config: "brokerName=broker-b", joins, ..NodeOptions::default() });
+    let (broker, subscription) = declared(&first.url()).await;
+    let (topic, dead) = (Destination::new(&subscription.source), broker.dead_letter(&subscription));
+    let sources =
+        [broker.source(&subscription).await.unwrap(), broker.dead_letters(&subscription).await.unwrap()];
+    let [mut source, mut letters] = sources;
+    let sent: BTreeSet<_> = (0..16).map(|number| number.to_string()).collect();
+    for (to, from) in [(&topic, &mut source), (&dead, &mut letters)] {
+        for text in &sent {
+            publish(&*broker, to.clone(), Message::new(text.clone())).await.unwrap();
+        }
+        let name = to.name.replace('.', "--");
+        assert!(
+            [&first, &second].iter().all(|node| node.operator().depth(&name, "unused").unwrap().ready > 0)
+        );
+        let mut received = BTreeSet::new();
+        while received.len() < sent.len() {
+            assert!(received.insert(body(&*consume(from).await)));
+        }
+        assert_eq!(received, sent);
+    }
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+
+    second.kill().unwrap();
+    let is_sent = async || publish(&*broker, topic.clone(), Message::new("after")).await.is_ok();
+    until("a confirmed publish", PATIENCE, is_sent).await;
+    assert_eq!(body(&*consume(&mut source).await), "after");
+    until("ready without the second broker", PATIENCE, async || source.health().is_up()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

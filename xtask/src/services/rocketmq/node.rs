@@ -21,6 +21,8 @@ pub struct NodeOptions<'a> {
     pub tls: bool,
     /// Whether to require [`ACCESS_KEY`](super::ACCESS_KEY) and [`SECRET_KEY`](super::SECRET_KEY).
     pub access_keys: bool,
+    /// The port of another node's name server, with which the broker registers too. It then needs its own `brokerName`.
+    pub joins: Option<u16>,
 }
 
 /// A private RocketMQ node. `kill` keeps confirmed messages, but loses the offsets of the last few seconds.
@@ -33,7 +35,7 @@ impl Node {
     }
 
     /// `java` is an extra JVM option.
-    pub(super) fn start_with(options: NodeOptions<'_>, java: Option<String>) -> Result<Self> {
+    pub(super) fn start_with(mut options: NodeOptions<'_>, java: Option<String>) -> Result<Self> {
         let node = Self::create("rocketmq", "KILL", |folder, reserved| {
             let ports = Ports {
                 broker: broker_port(reserved)?,
@@ -42,6 +44,10 @@ impl Node {
                 replication: port(reserved)?,
                 operator: port(reserved)?,
             };
+            if let Some(other) = options.joins {
+                options.proxy_config["namesrvAddr"] =
+                    format!("127.0.0.1:{other};127.0.0.1:{}", ports.name_server).into();
+            }
             Ok(RocketMqServer {
                 certificates: options.tls.then(|| Certificates::make(&folder)).transpose()?,
                 folder,
