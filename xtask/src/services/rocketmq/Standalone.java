@@ -34,6 +34,7 @@ import org.apache.rocketmq.proxy.grpc.GrpcServerBuilder;
 import org.apache.rocketmq.proxy.grpc.v2.GrpcMessagingApplication;
 import org.apache.rocketmq.proxy.processor.DefaultMessagingProcessor;
 import org.apache.rocketmq.proxy.processor.MessagingProcessor;
+import org.apache.rocketmq.remoting.exception.RemotingException;
 import org.apache.rocketmq.srvutil.ServerUtil;
 import org.apache.rocketmq.store.DefaultMessageStore;
 import org.apache.rocketmq.store.ha.DefaultHAService;
@@ -74,7 +75,7 @@ public final class Standalone extends ProxyStartup {
         field(broker.getMessageStore(), "haService").set(broker.getMessageStore(), new LoopbackReplication());
         broker.start();
         // On a busy machine the first registration times out, and the broker would repeat it only after ten seconds.
-        while (nameServer.getRouteInfoManager().pickupTopicRouteData("DefaultCluster") == null) {
+        while (!isRegistered()) {
             broker.registerBrokerAll(true, false, true);
         }
 
@@ -92,6 +93,16 @@ public final class Standalone extends ProxyStartup {
         // A graceful shutdown persists the consumer offsets.
         Runtime.getRuntime().addShutdownHook(new Thread(broker::shutdown));
         serveOperator(operatorPort);
+    }
+
+    /** Asks the name server that the broker uses, which may be another node's. */
+    private static boolean isRegistered() throws Exception {
+        try {
+            var brokers = broker.getBrokerOuterAPI().getBrokerClusterInfo().getBrokerAddrTable();
+            return brokers.containsKey(broker.getBrokerConfig().getBrokerName());
+        } catch (RemotingException notYetConnected) {
+            return false;
+        }
     }
 
     private static MessagingProcessor observed(MessagingProcessor processor) {

@@ -21,7 +21,7 @@ pub struct NodeOptions<'a> {
     pub tls: bool,
     /// Whether to require [`ACCESS_KEY`](super::ACCESS_KEY) and [`SECRET_KEY`](super::SECRET_KEY).
     pub access_keys: bool,
-    /// The port of another node's name server, with which the broker registers too. It then needs its own `brokerName`.
+    /// The port of another node's name server, with which the broker registers instead. It then needs its own `brokerName`.
     pub joins: Option<u16>,
 }
 
@@ -46,7 +46,7 @@ impl Node {
             };
             if let Some(other) = options.joins {
                 options.proxy_config["namesrvAddr"] =
-                    format!("127.0.0.1:{other};127.0.0.1:{}", ports.name_server).into();
+                    format!("127.0.0.1:{other}").into();
             }
             Ok(RocketMqServer {
                 certificates: options.tls.then(|| Certificates::make(&folder)).transpose()?,
