@@ -108,8 +108,9 @@ impl Buffer {
 
     /// Waits until `feed` should poll, and returns for how many messages, at most `batch`. Cancel safe.
     ///
-    /// A small poll costs almost as much as a full one, so it waits briefly for more free slots.
-    pub(super) async fn until_wanted(&self, feed: &str, batch: usize) -> usize {
+    /// A small poll costs almost as much as a full one, so it waits briefly for more free slots. If the feed's polls in
+    /// flight have `requested` messages, another one needs room for those and for a whole batch.
+    pub(super) async fn until_wanted(&self, feed: &str, batch: usize, requested: usize) -> usize {
         let mut latest = None;
         self.until(|state| {
             let is_wanted = match state.caller {
@@ -117,8 +118,8 @@ impl Buffer {
                 Some(Caller::Backlog) => state.undrained.contains(feed),
                 None => false,
             };
-            let free = self.prefetch.saturating_sub(state.leases.len());
-            if !is_wanted || free == 0 {
+            let free = self.prefetch.saturating_sub(state.leases.len() + requested);
+            if !is_wanted || free == 0 || (requested > 0 && free < batch) {
                 return Err(None);
             }
             let now = Instant::now();
@@ -178,5 +179,25 @@ impl Drop for Slot {
 impl Drop for Demand<'_> {
     fn drop(&mut self) {
         self.0.lock().caller = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_polls_stay_within_the_prefetch() {
+        let buffer = Arc::new(Buffer::new(100));
+        let _demand = buffer.demand(Caller::Recv);
+        let wanted =
+            async |requested| timeout(POLL_LINGER * 2, buffer.until_wanted("feed", 32, requested)).await.ok();
+        assert_eq!([wanted(0).await, wanted(64).await, wanted(96).await], [Some(32), Some(32), None]);
+
+        let _slots: Vec<_> = (0..90).map(|_| buffer.admit(mpsc::unbounded_channel().0, None)).collect();
+        assert_eq!([wanted(0).await, wanted(32).await], [Some(10), None]);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aftercommit_core::{Diagnostics, FailureClass, Message, Outgoing, origin};
@@ -20,8 +21,8 @@ use crate::error::ClientError;
 use crate::message::{Incoming, delayed, incoming, redelivered};
 use crate::topology;
 
-/// The limit on an orderly group's concurrent polls.
-const ORDERLY_POLLS: usize = 4;
+/// The limit on a feed's concurrent polls.
+const MAX_POLLS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Feed {
@@ -39,20 +40,26 @@ pub(super) struct Feed {
 impl Feed {
     /// Polls until the session fails, or until the source is closing and no poll is in flight.
     pub(super) async fn run(self: &Arc<Self>, session: &Session) -> Result<(), ClientError> {
-        let Shared { buffer, closing, health, .. } = &*self.shared;
+        let Shared { buffer, closing, health, reads_dead_letters, .. } = &*self.shared;
         let mut ended = pin!(session.keep_alive());
         // An orderly queue redelivers a whole batch if one of its messages is not acknowledged.
         let batch = if session.is_orderly { 1 } else { MAX_BATCH };
         let mut polls = FuturesUnordered::new();
         // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue.
         let mut is_unblocked = false;
+        // After a full poll. One poll at a time cannot keep batch handlers supplied.
+        let mut has_backlog = false;
         loop {
-            let may_poll = polls.is_empty() || (is_unblocked && polls.len() < ORDERLY_POLLS);
+            let may_poll = polls.is_empty() || ((is_unblocked || has_backlog) && polls.len() < MAX_POLLS);
+            let requested = if has_backlog { polls.len() * batch } else { 0 };
             tokio::select! {
                 biased;
                 Some(polled) = polls.next() => {
                     let (received, took): (Vec<_>, Duration) = polled?;
                     health.set_up(&self.place);
+                    // Concurrent polls would reorder dead letters.
+                    has_backlog = received.len() == MAX_BATCH && !reads_dead_letters;
+                    self.acks.has_backlog.store(has_backlog, Ordering::Relaxed);
                     // An early empty response means only that the proxy filtered out what it found.
                     if received.is_empty() && took > LONG_POLL / 2 {
                         buffer.set_drained(&self.place, true);
@@ -63,7 +70,7 @@ impl Feed {
                 error = &mut ended => return Err(error),
                 () = closing.cancelled(), if polls.is_empty() => return Ok(()),
                 () = self.acks.sent.notified(), if session.is_orderly => is_unblocked = true,
-                free = buffer.until_wanted(&self.place, batch), if may_poll && !closing.is_cancelled() => {
+                free = buffer.until_wanted(&self.place, batch, requested), if may_poll && !closing.is_cancelled() => {
                     is_unblocked = false;
                     polls.push(poll(session, free));
                 }

@@ -136,7 +136,7 @@ impl Supervisor {
         for broker in &readable {
             self.feeds.entry(broker.name.clone()).or_insert_with(|| {
                 let member = shared.client.member(broker, topic, group, &self.tags);
-                let (acks, sending) = Acks::new(Arc::clone(&member));
+                let (acks, sending) = Acks::new(Arc::clone(&member), shared.buffer.prefetch);
                 tokio::spawn(shared.dropped.clone().run_until_cancelled_owned(sending));
                 let (place, removed) =
                     (format!("topic {topic} on {}", broker.name), shared.dropped.child_token());

@@ -45,8 +45,7 @@ impl Node {
                 operator: port(reserved)?,
             };
             if let Some(other) = options.joins {
-                options.proxy_config["namesrvAddr"] =
-                    format!("127.0.0.1:{other}").into();
+                options.proxy_config["namesrvAddr"] = format!("127.0.0.1:{other}").into();
             }
             Ok(RocketMqServer {
                 certificates: options.tls.then(|| Certificates::make(&folder)).transpose()?,
