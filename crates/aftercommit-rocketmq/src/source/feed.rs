@@ -50,7 +50,8 @@ impl Feed {
         // After a full poll. One poll at a time cannot keep batch handlers supplied.
         let mut has_backlog = false;
         loop {
-            let may_poll = polls.is_empty() || ((is_unblocked || has_backlog) && polls.len() < MAX_POLLS);
+            let limit = if is_unblocked || has_backlog { MAX_POLLS } else { 1 };
+            let may_poll = polls.len() < limit && !closing.is_cancelled();
             let requested = if has_backlog { polls.len() * batch } else { 0 };
             tokio::select! {
                 biased;
@@ -70,7 +71,7 @@ impl Feed {
                 error = &mut ended => return Err(error),
                 () = closing.cancelled(), if polls.is_empty() => return Ok(()),
                 () = self.acks.sent.notified(), if session.is_orderly => is_unblocked = true,
-                free = buffer.until_wanted(&self.place, batch, requested), if may_poll && !closing.is_cancelled() => {
+                free = buffer.until_wanted(&self.place, batch, requested), if may_poll => {
                     is_unblocked = false;
                     polls.push(poll(session, free));
                 }
