@@ -341,7 +341,7 @@ pub(crate) fn message(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
 }
 
-#[expect(clippy::disallowed_methods, reason = "the suite consumes the dead letters")]
+#[expect(clippy::disallowed_methods, reason = "the suites consume what they check")]
 pub(crate) async fn ack(delivery: aftercommit_core::Delivery) -> TestResult {
     delivery.into_acker().ack().await?;
     Ok(())

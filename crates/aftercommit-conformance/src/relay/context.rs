@@ -9,7 +9,7 @@ use aftercommit_outbox::{Event, OutboxStore, Relay, Running};
 use tokio::task::JoinHandle;
 
 use crate::broker::Stage;
-use crate::inbox::{TestRecorder, id, tick};
+use crate::inbox::{TestRecorder, ack, id, tick};
 use crate::outbox::{OutboxStage, Row};
 use crate::poll::Pacer;
 use crate::support::within;
@@ -104,23 +104,26 @@ impl<S: OutboxStore> TestContext<S> {
         self.until_all("every event to be published", |row| row.status == "published").await
     }
 
-    /// The ids in the queue, in order. Waits for at least `least`, then until no more arrive.
+    /// Consumes the queue, and returns its ids in order. Waits for at least `least`, then until no more arrive.
     pub(crate) async fn received(&self, least: usize) -> Result<Vec<String>, BoxError> {
-        let mut source = self.broker.source(&self.subscription).await?;
-        let mut held = Vec::new();
+        // With a large prefetch, a source that promises no order may have several requests in flight.
+        let mut source = self.broker.source(&self.subscription.clone().with_prefetch(20)?).await?;
+        let mut ids = Vec::new();
         loop {
-            if held.len() < least {
-                held.extend(self.within("an event in the queue", source.recv(1000)).await??);
-            } else if let Ok(more) = tokio::time::timeout(self.stage.quiet(), source.recv(1000)).await {
-                held.extend(more?);
+            let batch = if ids.len() < least {
+                self.within("an event in the queue", source.recv(20)).await??
+            } else if let Ok(more) = tokio::time::timeout(self.stage.quiet(), source.recv(20)).await {
+                more?
             } else {
-                break;
-            }
+                return Ok(ids);
+            };
+            let acks = batch.into_iter().map(|delivery| {
+                let id = delivery.message.id.as_deref().unwrap_or_default();
+                ids.push(String::from_utf8_lossy(id).into_owned());
+                ack(delivery)
+            });
+            self.within("the acknowledgements", futures_util::future::try_join_all(acks)).await??;
         }
-        let id = |message: &Message| {
-            String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
-        };
-        Ok(held.iter().map(|delivery| id(&delivery.message)).collect())
     }
 
     /// Checks that the queue contains exactly these ids, allowing duplicates.

@@ -181,7 +181,11 @@ async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestC
     consumer.counted(Outcome::Applied, sent)?;
     consumer.counted(Outcome::Retried, 0)?;
     let redelivered = consumer.metrics.count(metric::REDELIVERED, "");
-    ensure!(redelivered == 0, "{redelivered} messages were redelivered");
+    let duplicates = consumer.metrics.outcome(Outcome::Duplicate);
+    ensure!(
+        redelivered == 0,
+        "{redelivered} messages were redelivered, {duplicates} of them after their commit"
+    );
     ensure!(consumer.metrics.count(metric::PAUSES, "") > 0, "no pause was counted");
     ctx.stop(consumer).await?;
     ensure!(ctx.ledger.failures().await? == 0, "attempts were consumed");
