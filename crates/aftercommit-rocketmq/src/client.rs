@@ -1,6 +1,7 @@
 //! A small client for RocketMQ's gRPC API. It knows nothing of subscriptions or leases, so a library could replace it.
 
 mod connection;
+mod handle;
 mod member;
 pub mod proto;
 mod signature;

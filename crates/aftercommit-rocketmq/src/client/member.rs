@@ -10,7 +10,7 @@ use tonic::Streaming;
 
 use super::connection::{Connection, Link};
 use super::proto::{self, code};
-use super::{BrokerRoute, Client, client_id, endpoints};
+use super::{BrokerRoute, Client, client_id, endpoints, handle};
 use crate::config::Config;
 use crate::error::ClientError;
 
@@ -173,7 +173,7 @@ impl Member {
             .connection
             .unary("ChangeInvisibleDuration", &self.id, request, self.config.request_timeout)
             .await?;
-        from.check(response.status).map(|()| response.receipt_handle)
+        from.check(response.status).map(|()| handle::renewed(response.receipt_handle))
     }
 }
 

@@ -4,5 +4,6 @@
 mod connection;
 mod foreign;
 mod limits;
+mod renewal;
 mod support;
 mod topology;

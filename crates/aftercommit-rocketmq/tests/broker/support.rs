@@ -61,12 +61,16 @@ pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
     timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap().into_vec().remove(0)
 }
 
-/// Receives and acknowledges one message.
 #[expect(clippy::disallowed_methods, reason = "these tests have no inbox")]
+pub(crate) async fn ack(delivery: Delivery) -> Settled {
+    delivery.into_acker().ack().await.unwrap()
+}
+
+/// Receives and acknowledges one message.
 pub(crate) async fn consume(source: &mut Box<dyn Source>) -> Arc<Message> {
     let delivery = take(source).await;
     let message = Arc::clone(&delivery.message);
-    assert_eq!(delivery.into_acker().ack().await.unwrap(), Settled::Confirmed);
+    assert_eq!(ack(delivery).await, Settled::Confirmed);
     message
 }
 
