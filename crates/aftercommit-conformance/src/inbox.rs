@@ -18,7 +18,7 @@ mod recorder;
 mod trials;
 
 pub use books::{Books, Effect, Ledger};
-pub(crate) use context::{ack, id, tick};
+pub(crate) use context::{id, tick};
 pub(crate) use recorder::TestRecorder;
 
 use std::process::ExitCode;

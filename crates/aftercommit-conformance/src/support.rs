@@ -1,8 +1,8 @@
-//! Assertions and waiting shared by all suites.
+//! Assertions, waiting and acknowledging, shared by all suites.
 
 use std::time::Duration;
 
-use aftercommit_core::BoxError;
+use aftercommit_core::{BoxError, Delivery, SettleError, Settled};
 
 pub(crate) type TestResult = Result<(), BoxError>;
 
@@ -36,4 +36,9 @@ pub(crate) async fn until(holds: impl Fn() -> bool) {
 /// Sleeps for one poll interval.
 pub(crate) async fn pause() {
     tokio::time::sleep(Duration::from_millis(5)).await;
+}
+
+#[expect(clippy::disallowed_methods, reason = "the suites acknowledge without an inbox")]
+pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
+    delivery.into_acker().ack().await
 }

@@ -14,7 +14,7 @@ use aftercommit_core::{
 use super::stage::{Depth, Stage};
 use crate::poll::Pacer;
 use crate::support::within;
-pub(crate) use crate::support::{TestResult, ensure, pause, until};
+pub(crate) use crate::support::{TestResult, ack, ensure, pause, until};
 
 /// How soon a source that cannot make progress must report itself unhealthy.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
@@ -245,11 +245,6 @@ pub(crate) fn body(delivery: &Delivery) -> String {
         || "(absent)".to_owned(),
         |body| String::from_utf8_lossy(&body[..body.len().min(40)]).into_owned(),
     )
-}
-
-#[expect(clippy::disallowed_methods, reason = "the suite tests ack itself")]
-pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    delivery.into_acker().ack().await
 }
 
 /// The bodies that [`TestContext::send_numbers`] publishes for `range`.

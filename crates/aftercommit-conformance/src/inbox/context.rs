@@ -21,8 +21,8 @@ use super::recorder::TestRecorder;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
-use crate::support::within;
 pub(crate) use crate::support::{TestResult, ensure, pause, until};
+use crate::support::{ack, within};
 
 /// The default consumer name.
 pub(crate) const CONSUMER: &str = "billing";
@@ -339,10 +339,4 @@ pub(crate) fn ids(range: Range<usize>) -> Vec<String> {
 /// A message whose id and body are both `id`.
 pub(crate) fn message(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
-}
-
-#[expect(clippy::disallowed_methods, reason = "the suites consume what they check")]
-pub(crate) async fn ack(delivery: aftercommit_core::Delivery) -> TestResult {
-    delivery.into_acker().ack().await?;
-    Ok(())
 }

@@ -9,11 +9,11 @@ use aftercommit_outbox::{Event, OutboxStore, Relay, Running};
 use tokio::task::JoinHandle;
 
 use crate::broker::Stage;
-use crate::inbox::{TestRecorder, ack, id, tick};
+use crate::inbox::{TestRecorder, id, tick};
 use crate::outbox::{OutboxStage, Row};
 use crate::poll::Pacer;
-use crate::support::within;
 pub(crate) use crate::support::{TestResult, ensure};
+use crate::support::{ack, within};
 
 /// The default lease duration of test relays.
 pub(crate) const LEASE: Duration = Duration::from_secs(40);
