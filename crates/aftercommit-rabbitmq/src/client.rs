@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BrokerError, ConfigError};
+use futures_util::future::join;
 use lapin::tcp::{AsyncTcpStream, OwnedIdentity, OwnedTLSConfig};
 use lapin::uri::{AMQPAuthority, AMQPQueryString, AMQPScheme, AMQPUri, AMQPUserInfo, SASLMechanism};
 use lapin::{Channel, Connection, ConnectionProperties};
@@ -41,13 +42,21 @@ impl Client {
             .with_client_property("product".into(), "aftercommit".into())
             .with_client_property("version".into(), env!("CARGO_PKG_VERSION").into());
         let sink = Arc::clone(&captured);
+        // lapin connects on its own thread, and loses a failure that occurs before the handshake is queued.
+        let queued = CancellationToken::new();
+        let is_queued = queued.clone();
         let connector = async move |_: AMQPUri, _| {
-            let opening = wire::open((&host, port), tls.as_deref(), abort.clone(), Arc::clone(&sink));
+            let opening = async {
+                is_queued.cancelled().await;
+                wire::open((&host, port), tls.as_deref(), abort.clone(), Arc::clone(&sink)).await
+            };
             let aborted = || Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted));
             Ok(AsyncTcpStream::Plain(abort.run_until_cancelled(opening).await.unwrap_or_else(aborted)?))
         };
         let opening = Connection::connector(uri(config), wire::runtime(), connector, properties);
-        match timeout(config.connect_timeout, opening).await {
+        // The first poll of `opening` queues the handshake.
+        let (opened, ()) = join(timeout(config.connect_timeout, opening), async { queued.cancel() }).await;
+        match opened {
             Ok(Ok(connection)) => Ok(Self { connection, captured, abort: end, _abort_on_drop: guard }),
             Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
             Err(_) => Err(timed_out(config)),
@@ -170,5 +179,45 @@ async fn tls(config: &Config) -> Result<Option<OwnedTLSConfig>, BrokerError> {
             let action = "read the TLS files";
             Err(BrokerError::Backend { product: PRODUCT, action, source: Box::new(error) })
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tracing_subscriber::Layer;
+    use tracing_subscriber::layer::{Context, SubscriberExt};
+
+    use super::*;
+
+    /// Simulates preemption between lapin's check for an early failure and its queuing of the handshake.
+    struct Preempt(Arc<AtomicUsize>);
+
+    impl<S: tracing::Subscriber> Layer<S> for Preempt {
+        fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+            // lapin traces once before the check and once after it.
+            if event.metadata().target() == "lapin::connection" && self.0.fetch_add(1, Ordering::Relaxed) == 1
+            {
+                std::thread::sleep(Duration::from_millis(200));
+            }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_refusal_is_reported_even_if_it_precedes_the_handshake() {
+        let unused = xtask::ports::reserve().unwrap();
+        let config = Config::new(&format!("amqp://127.0.0.1:{}", unused.get())).unwrap();
+        let events = Arc::new(AtomicUsize::new(0));
+        let subscriber = tracing_subscriber::registry().with(Preempt(Arc::clone(&events)));
+        let _default = tracing::subscriber::set_default(subscriber);
+
+        let error = Client::open(&config, "test").await.err().unwrap();
+
+        assert!(events.load(Ordering::Relaxed) >= 2, "lapin's tracing has changed: move the pause");
+        let BrokerError::Unreachable { source: Some(source), .. } = &error else { panic!("{error:?}") };
+        let kind = source.downcast_ref::<lapin::Error>().unwrap().kind();
+        assert!(matches!(kind, lapin::ErrorKind::IOError(io) if io.kind() == ErrorKind::ConnectionRefused));
     }
 }
