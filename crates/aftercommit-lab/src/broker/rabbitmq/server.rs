@@ -1,6 +1,7 @@
 use lapin::tcp::{OwnedIdentity, OwnedTLSConfig};
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{Connection, ConnectionProperties};
+use tokio::net::TcpStream;
 use url::{Host, Url};
 
 use crate::LabError;
@@ -39,6 +40,8 @@ impl Server {
     }
 
     pub(super) async fn connect(&self) -> lapin::Result<Connection> {
+        // lapin can lose the error of a connection that is refused immediately, and then waits forever.
+        TcpStream::connect((self.uri.authority.host.as_str(), self.uri.authority.port)).await?;
         let properties = ConnectionProperties::default().with_connection_name("aftercommit-lab".into());
         let runtime = lapin::runtime::default_runtime()?;
         Connection::connect_uri_with_config(self.uri.clone(), properties, self.tls.clone(), runtime).await
