@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::config::{SUPERUSER, Settings};
-use super::operator::Operator;
+use super::operator::{Operator, Start};
 use super::{JARS, probe};
 use crate::error::{Doing, Result};
 use crate::ports::must_be_free;
@@ -17,6 +17,7 @@ use crate::wait::Say;
 
 const LOGGING: &str = include_str!("log4j2.properties");
 const CLOSED_WITHIN: Duration = Duration::from_secs(90);
+const WARM_UP_TOPIC: &str = "persistent://public/default/warm-up";
 /// The JDK packages that Pulsar's own start script opens.
 const OPENED: &[&str] = &[
     "java.base/jdk.internal.loader",
@@ -107,6 +108,19 @@ impl Server for PulsarServer {
         probe::speaks(&format!("127.0.0.1:{}", self.settings.ports.pulsar))?;
         let operator = self.operator().with_deadline(Duration::from_secs(5));
         operator.get("admin/v2/persistent/public/default").map(drop)
+    }
+
+    /// Creates and deletes a topic with a subscription. The first one initialises the broker's own client, the bookie
+    /// connection and the namespace's system topic. That takes twenty times as long as any later one, which exceeds a
+    /// client's request timeout while tests keep the machine busy.
+    fn after_ready(&self) -> Result<()> {
+        let operator = self.operator().with_deadline(self.start_timeout());
+        // An interrupted start may have left it behind.
+        if !operator.topics("public/default")?.iter().any(|topic| topic == WARM_UP_TOPIC) {
+            operator.create_topic(WARM_UP_TOPIC, None)?;
+            operator.create_subscription(WARM_UP_TOPIC, "warm-up", Start::Earliest)?;
+        }
+        operator.delete_topic(WARM_UP_TOPIC)
     }
 
     /// Shuts the broker down before signalling the process. On a signal alone, broker and bookie shut down concurrently,

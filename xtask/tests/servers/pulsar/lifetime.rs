@@ -1,5 +1,6 @@
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
 
 use super::client::Client;
@@ -39,6 +40,21 @@ fn a_node_keeps_messages_over_stop_and_kill_and_acknowledgements_over_a_stop() {
     }
     let port = node.port();
     check_drop(node, port);
+}
+
+#[test]
+fn a_ready_node_has_initialised_its_default_namespace() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let topics =
+        || node.operator().get("admin/v2/persistent/public/default?includeSystemTopic=true").unwrap();
+    let only_the_system_topic = json!(["persistent://public/default/__change_events"]);
+    assert_eq!(topics(), only_the_system_topic);
+
+    // What an interrupted start leaves behind.
+    node.operator().create_topic("warm-up", None).unwrap();
+    node.operator().create_subscription("warm-up", "warm-up", Start::Earliest).unwrap();
+    node.start_again().unwrap();
+    assert_eq!(topics(), only_the_system_topic);
 }
 
 #[test]
