@@ -18,8 +18,8 @@ const CLIENTS: &[&str] =
 fn clients_of(feature: &str) -> &'static [&'static str] {
     match feature {
         "rabbitmq" => &["lapin"],
-        "kafka" => &["rdkafka"],
-        "pulsar" => &["pulsar"],
+        "kafka" | "kafka-oauth" => &["rdkafka"],
+        "pulsar" | "pulsar-oauth" => &["pulsar"],
         "rocketmq" => &["tonic"],
         "postgres" | "postgres-tls" => &["sqlx-postgres"],
         "mysql" => &["sqlx-mysql"],

@@ -10,6 +10,9 @@ use crate::process::run;
 pub struct Certificates(PathBuf);
 
 impl Certificates {
+    /// The password of [`encrypted_client_key`](Self::encrypted_client_key).
+    pub const KEY_PASSWORD: &str = "hunter2-key";
+
     /// Generates them with `openssl` in an existing folder.
     pub(crate) fn make(folder: &Path) -> Result<Self> {
         let made = Self(folder.to_owned());
@@ -34,6 +37,10 @@ impl Certificates {
                  -extfile san.txt"
             ))?;
         }
+        openssl(&format!(
+            "pkey -in client.key -aes256 -passout pass:{} -out client.encrypted.key",
+            Self::KEY_PASSWORD
+        ))?;
         // Kafka takes key and certificate in one file.
         let read =
             |name: &str| std::fs::read_to_string(folder.join(name)).doing(|| format!("reading {name}"));
@@ -57,6 +64,12 @@ impl Certificates {
     #[must_use]
     pub fn client_key(&self) -> PathBuf {
         self.0.join("client.key")
+    }
+
+    /// The same key, encrypted.
+    #[must_use]
+    pub fn encrypted_client_key(&self) -> PathBuf {
+        self.0.join("client.encrypted.key")
     }
 
     /// The server's key and certificate in one file.

@@ -15,6 +15,7 @@ pub mod rocketmq;
 mod server;
 mod shared;
 
+pub use certificates::Certificates;
 pub use distribution::Distribution;
 pub use place::Place;
 pub use private::PrivateNode;

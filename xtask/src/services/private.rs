@@ -55,6 +55,12 @@ impl<S: Server> PrivateNode<S> {
         self.server.process().map(|process| process.pid())
     }
 
+    /// What the server has logged so far.
+    pub fn log(&self) -> Result<String> {
+        let file = super::server::log(&self.server);
+        std::fs::read_to_string(&file).doing(|| format!("reading {}", file.display()))
+    }
+
     /// Kills the server, even if it is frozen.
     pub fn kill(&self) -> Result<()> {
         self.server.kill()

@@ -99,7 +99,7 @@ fn await_ready(server: &(impl Server + ?Sized), process: &Process, say: Say<'_>)
         .map_err(|e| Error::new(format!("{name} failed to start: {e}\n{}", tail(&log(server)))))
 }
 
-fn log(server: &(impl Server + ?Sized)) -> PathBuf {
+pub(super) fn log(server: &(impl Server + ?Sized)) -> PathBuf {
     server.folder().join("server.log")
 }
 

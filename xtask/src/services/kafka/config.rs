@@ -90,7 +90,9 @@ impl Settings {
             let module = "org.apache.kafka.common.security";
             let _ = writeln!(
                 text,
-                "{prefix}.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\n\
+                "{prefix}.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER\n\
+                 {prefix}.oauthbearer.sasl.jaas.config={module}.oauthbearer.OAuthBearerLoginModule required \
+                 unsecuredLoginStringClaim_sub=\"broker\";\n\
                  {prefix}.plain.sasl.jaas.config={module}.plain.PlainLoginModule required {};",
                 self.logins
             );

@@ -7,7 +7,7 @@ use crate::services::proxied::Proxied;
 pub enum Security {
     /// TLS without authentication.
     Tls,
-    /// SASL (PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512) without TLS.
+    /// SASL without TLS: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, or OAUTHBEARER with an unsigned JWT.
     Sasl,
     /// SASL over TLS.
     SaslTls,

@@ -1,10 +1,12 @@
-//! PostgreSQL: the shared server, and private nodes.
+//! PostgreSQL: the shared server, private nodes, and PgBouncer.
 
 mod node;
+mod pooler;
 mod server;
 mod shared;
 
 pub use node::{Node, NodeOptions, Shutdown};
+pub use pooler::Pooler;
 pub use shared::{Shared, url};
 
 fn url_at(port: u16) -> String {

@@ -199,7 +199,7 @@ pub(crate) fn programs() -> Result<PathBuf> {
 }
 
 /// PostgreSQL refuses to run as root. The user `postgres` exists only where a system package created it.
-fn server_user() -> Result<Option<User>> {
+pub(super) fn server_user() -> Result<Option<User>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
     }
