@@ -22,6 +22,10 @@ pub struct Capabilities {
     pub delay: Delay,
     /// The maximum number of unsettled deliveries: the subscription's prefetch, or else the broker crate's default.
     pub prefetch: usize,
+    /// The subscription's [memory budget](crate::budget), if it has one and the source enforces it.
+    pub memory_budget: Option<usize>,
+    /// Whether every message has a position from which an [id](crate::IdSource::Position) can be derived.
+    pub has_positions: bool,
 }
 
 impl Capabilities {
@@ -36,6 +40,8 @@ impl Capabilities {
             hint: Hint::Never,
             delay: Delay::Held { longest: Duration::ZERO },
             prefetch,
+            memory_budget: None,
+            has_positions: false,
         }
     }
 }

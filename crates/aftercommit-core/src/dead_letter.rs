@@ -7,7 +7,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::failure::FailureClass;
 use crate::headers::{HeaderValue, Headers};
-use crate::identity::ConsumerName;
+use crate::identity::{ConsumerName, MessageId, position};
 use crate::message::{Message, Origin};
 use crate::origin;
 use crate::publisher::{Destination, Outgoing};
@@ -60,6 +60,11 @@ pub struct Diagnostics {
     pub consumer: ConsumerName,
     /// The id used for deduplication. `None` if the message failed for lack of one.
     pub message_id: Option<String>,
+    /// The id, if it is derived from the message's position. Written at every [`Detail`]: a copy without it would get
+    /// another id, and could be applied as well as its original.
+    pub position_id: Option<MessageId>,
+    /// The event type that the handler saw, for a message that has none of its own, such as a CloudEvent.
+    pub event_type: Option<String>,
     /// The class of the failure.
     pub class: FailureClass,
     /// The last error. It is written with control characters escaped and truncated to [`MAX_ERROR`] bytes.
@@ -104,6 +109,8 @@ impl Diagnostics {
         Self {
             consumer,
             message_id: None,
+            position_id: None,
+            event_type: None,
             class,
             error: error.into(),
             attempts: 1,
@@ -119,7 +126,7 @@ impl Diagnostics {
     #[must_use]
     pub fn park(&self, message: &Message, to: Destination) -> Outgoing {
         let mut dead_letter = message.clone();
-        dead_letter.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
+        remove_diagnostics(&mut dead_letter.headers);
         self.write(message, &mut dead_letter.headers);
         Outgoing::new(to, dead_letter)
     }
@@ -131,6 +138,7 @@ impl Diagnostics {
     }
 
     fn write(&self, message: &Message, headers: &mut Headers) {
+        set_text(headers, position::HEADER, self.position_id.as_ref().map(MessageId::as_str));
         if self.detail == Detail::Bare {
             return;
         }
@@ -151,7 +159,7 @@ impl Diagnostics {
         headers.set(header::DESTINATION, readable(&destination, MAX_FIELD));
         let commands = (!message.commands.is_empty()).then(|| as_text(&message.commands));
         for (name, value) in [
-            (header::EVENT_TYPE, message.event_type.as_deref()),
+            (header::EVENT_TYPE, message.event_type.as_deref().or(self.event_type.as_deref())),
             (header::AGGREGATE_ID, message.aggregate_id.as_deref()),
             (header::ROUTING_KEY, routing_key.as_deref()),
             (header::POSITION, position.as_deref()),
@@ -161,6 +169,11 @@ impl Diagnostics {
         }
         set_time(headers, header::LAST_FAILED_AT, self.last_failed_at);
     }
+}
+
+/// Removes aftercommit's headers, except the one that identifies the message.
+pub fn remove_diagnostics(headers: &mut Headers) {
+    headers.retain(|name, _| !name.starts_with(HEADER_PREFIX) || name == position::HEADER);
 }
 
 fn set_text(headers: &mut Headers, name: &str, value: Option<&str>) {

@@ -1,12 +1,17 @@
 //! The deduplication key, (consumer name, message id), and where the id comes from.
 
+mod extractor;
 mod policy;
+pub mod position;
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+pub use extractor::Extractor;
 pub use policy::{Field, IdPolicy, IdSource, MissingId, Resolved};
 
+use crate::body::MAX_JSON_DEPTH;
 use crate::subscription::ConfigError;
 
 /// The maximum length of a consumer name, in bytes.
@@ -90,6 +95,16 @@ impl MessageId {
         Self::checked(&id.into())
     }
 
+    /// Validates an id that may be binary, such as the 16 bytes of a UUID.
+    ///
+    /// UTF-8 without NUL is taken as it is. Other bytes become `hex:` and two lowercase digits for each.
+    ///
+    /// # Errors
+    /// [`IdError`] if the id is empty, or too long in that form: binary ids can have 125 bytes.
+    pub fn from_bytes(id: &[u8]) -> Result<Self, IdError> {
+        Self::checked(&as_text(id)?)
+    }
+
     /// [`new`](Self::new) without the intermediate `String`.
     fn checked(id: &str) -> Result<Self, IdError> {
         if id.trim().is_empty() {
@@ -108,6 +123,17 @@ impl MessageId {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+/// The stored form of an id, or of one part of it. See [`MessageId::from_bytes`].
+fn as_text(bytes: &[u8]) -> Result<Cow<'_, str>, IdError> {
+    const PREFIX: &str = "hex:";
+    const MAX_BINARY: usize = (MAX_MESSAGE_ID - PREFIX.len()) / 2;
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !text.contains('\0') => Ok(Cow::Borrowed(text)),
+        _ if bytes.len() > MAX_BINARY => Err(IdError::TooLong { found: bytes.len(), most: MAX_BINARY }),
+        _ => Ok(Cow::Owned(format!("{PREFIX}{}", hex::encode(bytes)))),
     }
 }
 
@@ -135,12 +161,15 @@ pub enum IdError {
     /// The id contains U+0000, which databases reject in text.
     #[error("message id contains NUL")]
     Nul,
-    /// The id is not UTF-8, or is a JSON value other than a string or an integer.
+    /// The id is a JSON or header value other than a string, bytes or an integer.
     #[error("message id is not text")]
     NotText,
     /// The id is configured as a field of the body, but the body is not JSON.
     #[error("cannot read the message id: the body is not JSON")]
     NotJson,
+    /// The id is configured as a field of the body, which nests too deeply to be parsed.
+    #[error("cannot read the message id: the JSON body nests deeper than {MAX_JSON_DEPTH} levels")]
+    TooDeep,
 }
 
 #[cfg(test)]
@@ -177,6 +206,16 @@ mod tests {
             let letters = |name: String| ConsumerName::new(name).unwrap().in_letters();
             prop_assert_ne!(letters(one), letters(other));
         }
+    }
+
+    #[test]
+    fn binary_ids_are_stored_in_hexadecimal() {
+        let stored = |id: &[u8]| MessageId::from_bytes(id).map(|id| id.to_string());
+        assert_eq!(stored(&7_u64.to_be_bytes()).as_deref(), Ok("hex:0000000000000007"));
+        assert_eq!(stored(b"\xff\xfe").as_deref(), Ok("hex:fffe"));
+        assert_eq!(stored("\u{1}é".as_bytes()).as_deref(), Ok("\u{1}é"), "text keeps its form");
+        assert!(stored(&[0xff; 125]).is_ok());
+        assert_eq!(stored(&[0xff; 126]), Err(IdError::TooLong { found: 126, most: 125 }));
     }
 
     #[test]

@@ -12,16 +12,20 @@
 //! | [`broker`], [`source`], [`acker`], [`publisher`] | the traits that a broker crate implements |
 //! | [`subscription`], [`delivery`] | what a consumer reads and receives |
 //! | [`message`], [`headers`], [`envelope`] | the message, its typed headers, and the mapping of fields to headers |
+//! | [`body`], [`cloud_events`] | JSON bodies and CloudEvents, as producers write them |
 //! | [`identity`] | consumer names and message ids |
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
 //! | [`capabilities`], [`health`] | a broker's guarantees and health status |
-//! | [`backoff`], [`settings`], [`waiting`] | helpers for broker crates: backoff, URL parsing, delivery buffering |
+//! | [`backoff`], [`settings`], [`waiting`], [`budget`] | helpers for broker crates: backoff, URL parsing, bounded buffering |
 
 pub mod acker;
 pub mod backoff;
+pub mod body;
 pub mod broker;
+pub mod budget;
 pub mod capabilities;
 mod chain;
+pub mod cloud_events;
 pub mod dead_letter;
 pub mod delivery;
 pub mod envelope;

@@ -7,17 +7,17 @@ use bytes::Bytes;
 use time::OffsetDateTime;
 
 use crate::failure::Failure;
-use crate::headers::Headers;
+use crate::headers::{HeaderValue, Headers};
 use crate::identity::MessageId;
 
-/// Where a message came from, in the broker's own terms. Used only for diagnostics and replay.
+/// Where a message came from, in the broker's own terms. Used for diagnostics, replay and position ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// Where it was published to: exchange, topic or queue table.
     pub destination: String,
     /// The routing key it was published with, if the broker has routing keys.
     pub routing_key: Option<String>,
-    /// Its position in the source, if any: `partition/offset`, an entry id or a row id. Never used for deduplication.
+    /// Its position in the source, if any: `partition/offset`, an entry id or a row id.
     pub position: Option<String>,
 }
 
@@ -36,7 +36,8 @@ impl Origin {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Message {
-    /// The broker's native id, unvalidated. The [`IdPolicy`](crate::IdPolicy) selects the id used for deduplication.
+    /// The broker's native id, unvalidated. If there is none, a handler finds the id that the
+    /// [`IdPolicy`](crate::IdPolicy) read elsewhere. See [`resolved_id`](Self::resolved_id).
     pub id: Option<Bytes>,
     /// What kind of event this is, such as `order.created`.
     pub event_type: Option<String>,
@@ -50,6 +51,8 @@ pub struct Message {
     pub correlation_id: Option<String>,
     /// When the event occurred, according to the producer.
     pub occurred_at: Option<OffsetDateTime>,
+    /// When it was first published, on brokers whose positions can repeat (Kafka, Pulsar). Publishers ignore it.
+    pub published_at: Option<OffsetDateTime>,
     /// The ordering key. Messages of one key never overtake each other inside a process.
     pub key: Option<Bytes>,
     /// The producer's headers. Envelope fields that arrived as headers also remain here, so republishing is lossless.
@@ -64,6 +67,7 @@ pub struct Message {
     pub body: Option<Bytes>,
     /// Where the message came from.
     pub origin: Origin,
+    resolved_id: Option<MessageId>,
     decoded: Decoded,
     stand_in: OnceLock<MessageId>,
 }
@@ -96,6 +100,28 @@ impl Message {
         self
     }
 
+    /// Sets the id that [`resolved_id`](Self::resolved_id) returns. The consumer does this, and so can a handler's tests.
+    #[must_use]
+    pub fn with_resolved_id(mut self, id: MessageId) -> Self {
+        self.resolved_id = Some(id);
+        self
+    }
+
+    /// Returns the id under which the inbox records this message, whatever the [`IdPolicy`](crate::IdPolicy).
+    ///
+    /// In a handler it is always `Some`. Elsewhere it is the native id, if that is valid.
+    #[must_use]
+    pub fn resolved_id(&self) -> Option<MessageId> {
+        self.resolved_id.clone().or_else(|| MessageId::from_bytes(self.id.as_deref()?).ok())
+    }
+
+    /// Returns the size of the body, key and headers in bytes, which counts against a [memory budget](crate::budget).
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        len(&self.body) + len(&self.key) + size_of_headers(&self.headers)
+    }
+
     /// Returns the generated id of a message that has none, calling `make` the first time. The id is stable while the
     /// message stays in memory, including across redeliveries from the client.
     pub fn stand_in_id(&self, make: impl FnOnce() -> MessageId) -> &MessageId {
@@ -123,6 +149,21 @@ impl Message {
         let _ = self.decoded.0.set(Arc::clone(&value) as Arc<dyn Any + Send + Sync>);
         Ok(value)
     }
+}
+
+fn size_of_headers(headers: &Headers) -> usize {
+    headers.iter().map(|(name, value)| name.len() + size_of_value(value)).sum()
+}
+
+fn size_of_value(value: &HeaderValue) -> usize {
+    size_of::<HeaderValue>()
+        + match value {
+            HeaderValue::Text(bytes) | HeaderValue::Bytes(bytes) => bytes.len(),
+            HeaderValue::ShortText(text) => text.len(),
+            HeaderValue::List(values) => values.iter().map(size_of_value).sum(),
+            HeaderValue::Table(table) => size_of_headers(table),
+            _ => 0,
+        }
 }
 
 /// The cached decoded body. A clone starts empty, because its body may be changed.

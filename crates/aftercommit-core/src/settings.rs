@@ -86,6 +86,26 @@ pub fn hosts(text: &str, port: u16) -> Result<Vec<String>, &'static str> {
     text.split(',').map(|text| host(text, port)).collect()
 }
 
+/// Splits `scheme://login@host1,host2/rest` into one URL for each host, because URL parsers accept only one.
+#[must_use]
+pub fn url_per_host(url: &str) -> Vec<String> {
+    let Some((scheme, rest)) = url.split_once("://") else { return vec![url.to_owned()] };
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    hosts.split(',').map(|host| format!("{scheme}://{login}{host}{rest}")).collect()
+}
+
+/// Describes an unknown query key of a URL. Quotes it only if it cannot be part of a password with an unencoded `?` or `&`.
+#[must_use]
+pub fn unknown_key(url: &str, key: &str) -> String {
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    let has_value = query.split('&').any(|pair| pair.split_once('=').is_some_and(|(name, _)| name == key));
+    if has_value && key.bytes().all(is_host_byte) && !query.contains('@') {
+        return format!("unknown query key {key:?}");
+    }
+    "a query key is unknown; in a password, write ? as %3F, & as %26 and @ as %40".to_owned()
+}
+
 fn host(text: &str, default: u16) -> Result<String, &'static str> {
     let (host, port) = match text.rsplit_once(':') {
         // A bracketed IPv6 address without a port.
@@ -120,6 +140,15 @@ mod tests {
         for bad in ["", "a,,b", "a, b", "a:0", "a:", "a:99999", "[::1", "::1", "a/b"] {
             assert!(hosts(bad, 7).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_list_of_hosts_becomes_a_list_of_urls() {
+        assert_eq!(
+            url_per_host("s://u:p,q@a:1,[::1]/v,w?k=,"),
+            ["s://u:p,q@a:1/v,w?k=,", "s://u:p,q@[::1]/v,w?k=,"]
+        );
+        assert_eq!(url_per_host("s:a,b"), ["s:a,b"]);
     }
 
     #[test]

@@ -87,6 +87,8 @@ pub struct Subscription {
     /// After how long the consumer deletes its inbox records. The consumer sets it, and [`Broker::check`](crate::Broker::check)
     /// compares it with how long the broker keeps acknowledged messages.
     pub inbox_retention: Option<Duration>,
+    /// How many bytes of messages the source may hold in memory; see [`budget`](crate::budget). The consumer sets it.
+    pub memory_budget: Option<usize>,
 }
 
 impl Subscription {
@@ -107,6 +109,7 @@ impl Subscription {
             bindings: Vec::new(),
             retry: RetryPolicy::default(),
             inbox_retention: None,
+            memory_budget: None,
         })
     }
 

@@ -49,12 +49,27 @@ impl<T, I: Copy + Ord> Waiting<T, I> {
     /// # Errors
     /// As [`take`](Self::take).
     pub fn take_fresh(&mut self, max: usize, fresh: usize, now: I) -> Result<Vec<T>, Option<I>> {
+        self.take_admitted(max, fresh, now, |_| true)
+    }
+
+    /// Like [`take_fresh`](Self::take_fresh), but stops at the first ready item for which `admit` returns `false`.
+    ///
+    /// # Errors
+    /// As [`take`](Self::take).
+    pub fn take_admitted(
+        &mut self,
+        max: usize,
+        fresh: usize,
+        now: I,
+        mut admit: impl FnMut(&mut T) -> bool,
+    ) -> Result<Vec<T>, Option<I>> {
         let mut items = Vec::new();
         while items.len() < max {
             let Some(entry) = self.held.first_entry().filter(|entry| entry.key().0 <= now) else { break };
             items.push(entry.remove());
         }
-        let fresh = fresh.min(max - items.len()).min(self.ready.len());
+        let candidates = self.ready.iter_mut().take(fresh.min(max - items.len()));
+        let fresh = candidates.map_while(|item| admit(item).then_some(())).count();
         items.extend(self.ready.drain(..fresh));
         if items.is_empty() { Err(self.held.keys().next().map(|key| key.0)) } else { Ok(items) }
     }

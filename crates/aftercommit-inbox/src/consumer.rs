@@ -4,6 +4,8 @@ pub(crate) mod running;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
 mod start;
+pub(crate) mod supervisor;
+mod topology;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,6 +212,24 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
+    /// How many bytes of received messages the consumer holds in memory, whatever their size and the number of partitions.
+    /// Default: 64 MiB; at least 1 MiB.
+    ///
+    /// Half is for messages that are being handled or wait for a retry, and half for those received ahead. Decoded values
+    /// are not counted. With very large messages, raise it to twice their size times the lanes, to keep all lanes busy.
+    #[must_use]
+    pub const fn memory_budget(mut self, bytes: usize) -> Self {
+        self.settings.memory_budget = bytes;
+        self
+    }
+
+    /// The maximum size of a body in bytes. A larger message is dead-lettered without being decoded. Default: 128 MiB.
+    #[must_use]
+    pub const fn max_body_size(mut self, bytes: usize) -> Self {
+        self.settings.max_body_size = bytes;
+        self
+    }
+
     /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the broker has
     /// confirmed the dead letter, and must not block. A panic in it is caught and logged.
     #[must_use]
@@ -230,7 +250,25 @@ impl<S: InboxStore> Consumer<S> {
         broker: Arc<dyn Broker>,
         subscription: Subscription,
     ) -> Result<Running, ConsumerError> {
-        start::start(self, broker, subscription).await
+        self.start_all(broker, [subscription]).await
+    }
+
+    /// Like [`start`](Self::start), for several subscriptions with this handler. They share one health, one shutdown, the
+    /// memory budget and the pool; each has its own [lanes](Self::lanes). For different handlers, use [`Running::join`].
+    ///
+    /// Subscriptions with the same consumer name share an inbox, so ids must be unique across their sources.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start), and if there is no subscription or one is repeated. None has consumed anything.
+    ///
+    /// # Cancel safety
+    /// A dropped future has consumed nothing.
+    pub async fn start_all(
+        self,
+        broker: Arc<dyn Broker>,
+        subscriptions: impl IntoIterator<Item = Subscription>,
+    ) -> Result<Running, ConsumerError> {
+        start::start(self, broker, Vec::from_iter(subscriptions)).await
     }
 
     /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,
@@ -248,6 +286,33 @@ impl<S: InboxStore> Consumer<S> {
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), ConsumerError> {
         let running = self.start(broker, subscription).await?;
+        running.until(until).await
+    }
+
+    /// Like [`run`](Self::run), for several subscriptions; see [`start_all`](Self::start_all).
+    ///
+    /// ```no_run
+    /// # use aftercommit_core::{Broker, Subscription};
+    /// # use aftercommit_inbox::{Consumer, InboxStore, Router, shutdown_signal};
+    /// # async fn example<S: InboxStore>(store: S, router: Router<S>, broker: std::sync::Arc<dyn Broker>)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let subscriptions = [Subscription::new("billing", "orders")?, Subscription::new("billing", "refunds")?];
+    /// Consumer::new(store, router).run_all(broker, subscriptions, shutdown_signal()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`run`](Self::run). A failure of one subscription shuts the others down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future begins a graceful shutdown in the background.
+    pub async fn run_all(
+        self,
+        broker: Arc<dyn Broker>,
+        subscriptions: impl IntoIterator<Item = Subscription>,
+        until: impl Future<Output = ()> + Send,
+    ) -> Result<(), ConsumerError> {
+        let running = self.start_all(broker, subscriptions).await?;
         running.until(until).await
     }
 }

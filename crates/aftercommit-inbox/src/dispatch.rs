@@ -173,6 +173,11 @@ impl Dispatch {
         (delivery_count, state.blocked.iter().filter_map(Blocked::next_due).min())
     }
 
+    /// Returns the size of the deliveries of blocked keys.
+    pub(crate) fn blocked_bytes(&self) -> usize {
+        self.lock().blocked.iter().map(Blocked::bytes).sum()
+    }
+
     /// Ends every `take` and returns the remaining deliveries. A later call returns those that lanes have added since.
     pub(crate) fn close(&self) -> Vec<Delivery> {
         let mut state = self.lock();

@@ -1,6 +1,7 @@
 //! The handler traits, which the application implements. Handlers run inside the inbox's transaction.
 
 pub(crate) mod call;
+pub(crate) mod decode;
 pub(crate) mod router;
 pub(crate) mod sequence;
 pub(crate) mod typed;

@@ -12,8 +12,15 @@ use tokio_util::sync::CancellationToken;
 use crate::settle::waiting::Waiting;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
+///
+/// With several subscriptions, it is ready or alive if all are, and each reason starts with its consumer and source.
 #[derive(Clone, Debug)]
-pub struct Health {
+pub struct Health(pub(crate) Vec<SubscriptionHealth>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct SubscriptionHealth {
+    /// The consumer and the source.
+    pub(crate) name: String,
     pub(crate) signals: Vec<Signal>,
     pub(crate) lanes: Vec<Busy>,
     pub(crate) waiting: Waiting,
@@ -40,6 +47,45 @@ impl Health {
     /// shutting down.
     #[must_use]
     pub fn not_ready(&self) -> Vec<Complaint> {
+        self.collect(SubscriptionHealth::not_ready)
+    }
+
+    /// Whether [`not_ready`](Self::not_ready) is empty.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.not_ready().is_empty()
+    }
+
+    /// Returns the reasons that the process needs a restart; empty if it is alive.
+    ///
+    /// A broker or database outage is not such a reason, because the consumer recovers from it.
+    #[must_use]
+    pub fn not_alive(&self) -> Vec<Complaint> {
+        self.collect(SubscriptionHealth::not_alive)
+    }
+
+    /// Whether [`not_alive`](Self::not_alive) is empty.
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        self.not_alive().is_empty()
+    }
+
+    fn collect(&self, check: fn(&SubscriptionHealth) -> Vec<Complaint>) -> Vec<Complaint> {
+        let named = |subscription: &SubscriptionHealth| {
+            let mut complaints = check(subscription);
+            if self.0.len() > 1 {
+                for complaint in &mut complaints {
+                    complaint.reason = format!("{}: {}", subscription.name, complaint.reason);
+                }
+            }
+            complaints
+        };
+        self.0.iter().flat_map(named).collect()
+    }
+}
+
+impl SubscriptionHealth {
+    pub(crate) fn not_ready(&self) -> Vec<Complaint> {
         let mut complaints = self.not_alive();
         if complaints.is_empty() && self.stop.is_cancelled() {
             complaints.push(Complaint { part: "consumer", reason: "shutting down".into() });
@@ -54,17 +100,7 @@ impl Health {
         complaints
     }
 
-    /// Whether [`not_ready`](Self::not_ready) is empty.
-    #[must_use]
-    pub fn is_ready(&self) -> bool {
-        self.not_ready().is_empty()
-    }
-
-    /// Returns the reasons that the process needs a restart; empty if it is alive.
-    ///
-    /// A broker or database outage is not such a reason, because the consumer recovers from it.
-    #[must_use]
-    pub fn not_alive(&self) -> Vec<Complaint> {
+    fn not_alive(&self) -> Vec<Complaint> {
         if self.ended.is_cancelled() {
             return vec![Complaint { part: "consumer", reason: "stopped".into() }];
         }
@@ -74,12 +110,6 @@ impl Health {
             .filter(|_| !database_unavailable)
             .map(|busy| Complaint { part: "lane", reason: format!("no progress for {busy:?}") })
             .collect()
-    }
-
-    /// Whether [`not_alive`](Self::not_alive) is empty.
-    #[must_use]
-    pub fn is_alive(&self) -> bool {
-        self.not_alive().is_empty()
     }
 
     /// Whether a delivery stays unsettled for long, in a handler or waiting for its next attempt.
@@ -129,21 +159,22 @@ mod tests {
     use crate::dispatch::Dispatch;
 
     fn health(signal: &Signal) -> Health {
-        Health {
+        Health(vec![SubscriptionHealth {
+            name: "billing on orders".into(),
             signals: vec![signal.clone()],
             lanes: vec![Busy::default()],
             waiting: Waiting::new(&Capabilities::new("any", 1), Arc::new(Dispatch::new(1))),
             stuck_after: Duration::from_secs(60),
             stop: CancellationToken::new(),
             ended: CancellationToken::new(),
-        }
+        }])
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_lane_is_not_alive_unless_the_database_is_unavailable() {
         let database = Signal::new("database", "unavailable");
         let health = health(&database);
-        let _busy = health.lanes[0].enter();
+        let _busy = health.0[0].lanes[0].enter();
         tokio::time::advance(Duration::from_secs(61)).await;
         assert!(health.is_alive(), "an outage needs no restart");
         database.set_up();
@@ -158,9 +189,9 @@ mod tests {
         assert!(health.is_alive());
         source.set_up();
         assert!(health.is_ready());
-        health.stop.cancel();
+        health.0[0].stop.cancel();
         assert!(!health.is_ready());
-        health.ended.cancel();
+        health.0[0].ended.cancel();
         assert!(!health.is_alive());
     }
 }

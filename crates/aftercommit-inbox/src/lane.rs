@@ -8,6 +8,7 @@ mod crash_loop;
 mod disposition;
 mod execute;
 mod generated_id;
+mod identify;
 pub(crate) mod job;
 mod plan;
 pub(crate) mod transaction;
@@ -106,7 +107,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn process(&mut self, deliveries: Vec<Delivery>) {
-        let mut batch = job::prepare(deliveries, &self.settings.ids, &self.consumer);
+        let mut batch = job::prepare(deliveries, &self.settings, &self.consumer);
         let begun = self.dispatch.begin(&mut batch);
         self.metrics.prepared(&batch);
         let unidentified = std::mem::take(&mut batch.unidentified);

@@ -146,6 +146,8 @@ impl DeadLetters {
     async fn open(&self, filter: &Filter) -> Result<Reader, LettersError> {
         let mut subscription = self.subscription.clone();
         subscription.prefetch = Some(filter.prefetch(self.max_skipped));
+        // A scan holds what it skips, so a budget would stall it.
+        subscription.memory_budget = None;
         let source = self.broker.dead_letters(&subscription).await?;
         Ok(Reader::new(source, filter.clone(), self.idle_timeout))
     }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled};
+use aftercommit_core::{
+    Capabilities, ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled,
+};
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use self::outcome::Outcome;
@@ -68,6 +70,8 @@ struct Instruments {
     in_flight: Gauge,
     /// The value of `in_flight`, which a gauge does not expose.
     unsettled: AtomicUsize,
+    /// A decaying maximum of the recent messages' sizes.
+    recent_size: AtomicUsize,
     blocked_keys: Gauge,
     takeovers: Counter,
     leases_lost: Counter,
@@ -127,6 +131,7 @@ impl Metrics {
             seconds: histogram!(name::SECONDS, &labels),
             in_flight: gauge!(name::IN_FLIGHT, &labels),
             unsettled: AtomicUsize::new(0),
+            recent_size: AtomicUsize::new(0),
             blocked_keys: gauge!(name::BLOCKED_KEYS, &labels),
             takeovers: counter!(name::TAKEOVERS, &labels),
             leases_lost: counter!(name::LEASES_LOST, &labels),
@@ -137,6 +142,8 @@ impl Metrics {
     pub(crate) fn received(&self, delivery: &Delivery) {
         self.0.in_flight.increment(1.0);
         self.0.unsettled.fetch_add(1, Ordering::Relaxed);
+        let recent = self.0.recent_size.load(Ordering::Relaxed);
+        self.0.recent_size.store(delivery.message.size().max(recent - recent / 64), Ordering::Relaxed);
         if delivery.redelivered == Redelivered::Yes {
             self.0.redelivered.increment(1);
         }
@@ -147,8 +154,12 @@ impl Metrics {
         self.0.unsettled.fetch_sub(deliveries, Ordering::Relaxed);
     }
 
-    pub(crate) fn unsettled(&self) -> usize {
-        self.0.unsettled.load(Ordering::Relaxed)
+    /// Whether unsettled deliveries use half of what the source allows, by number or by size. Their size is overestimated.
+    pub(crate) fn is_saturated(&self, capabilities: &Capabilities) -> bool {
+        let unsettled = self.0.unsettled.load(Ordering::Relaxed);
+        let bytes = unsettled.saturating_mul(self.0.recent_size.load(Ordering::Relaxed));
+        unsettled * 2 >= capabilities.prefetch
+            || capabilities.memory_budget.is_some_and(|budget| bytes >= budget / 4)
     }
 
     pub(crate) fn takeover(&self) {
@@ -235,4 +246,25 @@ fn add<K: PartialEq>(counters: &[(K, Counter)], key: &K) {
 #[expect(clippy::cast_precision_loss, reason = "a batch has far fewer than 2^52 messages")]
 const fn count(messages: usize) -> f64 {
     messages as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use aftercommit_core::Message;
+
+    use super::*;
+
+    #[test]
+    fn a_few_large_deliveries_saturate_a_consumer() {
+        let mut capabilities = Capabilities::new("any", 100);
+        capabilities.memory_budget = Some(4000);
+        let metrics = Metrics::new(&ConsumerName::new("c").unwrap(), "any");
+        let mut delivery = crate::testing::delivery("1", None);
+        delivery.message = Arc::new(Message::new(vec![0; 600]));
+        let after_each = [(); 2].map(|()| {
+            metrics.received(&delivery);
+            metrics.is_saturated(&capabilities)
+        });
+        assert_eq!(after_each, [false, true]);
+    }
 }

@@ -187,9 +187,10 @@ impl Shared {
                 settle(delivery, evidence).await
             }
             Action::Release(when) => {
+                let bytes = delivery.message.size();
                 let released = delivery.give_back(when).await;
                 if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
-                    self.deps.waiting.released(delay);
+                    self.deps.waiting.released(delay, bytes);
                 }
                 released
             }

@@ -18,6 +18,8 @@ impl State {
             routing_key: Some(sent.destination.routing_key.clone()),
             position: Some(position.to_string()),
         };
+        // Positions start again in each process.
+        message.published_at = Some(std::time::SystemTime::now().into());
         let commands = std::mem::take(&mut message.commands);
         if self.is(Broken::CommandsSent) {
             message.commands = commands;

@@ -58,6 +58,7 @@ impl Source for MemorySource {
         capabilities.order = Order::PerSource;
         capabilities.hint = Hint::Always;
         capabilities.delay = state.settings.delay;
+        capabilities.has_positions = true;
         capabilities
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use aftercommit_core::budget::Charge;
 use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
@@ -20,11 +21,12 @@ pub(crate) struct QueueAcker {
     held: Held,
     leases: Arc<Leases>,
     file: Arc<File>,
+    _charge: Charge,
 }
 
 impl QueueAcker {
-    pub(crate) const fn new(held: Held, leases: Arc<Leases>, file: Arc<File>) -> Self {
-        Self { held, leases, file }
+    pub(crate) const fn new(held: Held, leases: Arc<Leases>, file: Arc<File>, charge: Charge) -> Self {
+        Self { held, leases, file, _charge: charge }
     }
 
     fn is_ours(&self) -> Result<(), SettleError> {

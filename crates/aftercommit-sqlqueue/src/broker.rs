@@ -67,13 +67,18 @@ impl SqlQueue {
         &self.file
     }
 
-    async fn open(&self, queue: &str, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+    async fn open(
+        &self,
+        queue: &str,
+        prefetch: Option<u16>,
+        memory_budget: Option<usize>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
         let name = queue.to_owned();
         let status =
             self.file.read(move |conn| Box::pin(async move { table::status(conn, &name).await })).await?;
         status.ok_or_else(|| missing(queue))?;
         let (file, config) = (Arc::clone(&self.file), &self.config);
-        Ok(Box::new(QueueSource::open(file, config, queue, subscription.prefetch)))
+        Ok(Box::new(QueueSource::open(file, config, queue, prefetch, memory_budget)))
     }
 }
 
@@ -108,7 +113,7 @@ impl Broker for SqlQueue {
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.open(&subscription.source, subscription).await
+        self.open(&subscription.source, subscription.prefetch, subscription.memory_budget).await
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -129,6 +134,6 @@ impl Broker for SqlQueue {
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.open(&topology::dead_letter_queue(subscription), subscription).await
+        self.open(&topology::dead_letter_queue(subscription), subscription.prefetch, None).await
     }
 }

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::budget::Budget;
 use aftercommit_core::{
     Batch, Capabilities, Delay, Delivery, Hint, Order, Redelivered, Settled, Signal, Source, SourceError,
 };
@@ -44,6 +45,8 @@ pub(crate) struct QueueSource {
     health: Arc<SourceHealth>,
     fetch: Arc<Fetch>,
     prefetch: u16,
+    /// Nothing is read ahead, so only its half for deliveries is used.
+    budget: Budget,
     max_backoff: Duration,
     backoff: PollBackoff,
     /// An in-flight fetch outlives a cancelled `recv`. The next `recv` delivers what it claimed.
@@ -53,7 +56,13 @@ pub(crate) struct QueueSource {
 }
 
 impl QueueSource {
-    pub(crate) fn open(file: Arc<File>, config: &Config, queue: &str, prefetch: Option<u16>) -> Self {
+    pub(crate) fn open(
+        file: Arc<File>,
+        config: &Config,
+        queue: &str,
+        prefetch: Option<u16>,
+        memory_budget: Option<usize>,
+    ) -> Self {
         let prefetch = prefetch.unwrap_or(PREFETCH);
         let health = Arc::new(SourceHealth::new(queue));
         let leases = Arc::new(Leases::new(prefetch.into(), config.visibility));
@@ -63,7 +72,9 @@ impl QueueSource {
             leases: Arc::clone(&leases),
             health: Arc::clone(&health),
         };
+        let on_room = Arc::clone(&leases);
         Self {
+            budget: Budget::new(memory_budget, move || on_room.wake()),
             backoff: PollBackoff::new(file.changes()),
             file,
             leases,
@@ -81,8 +92,10 @@ impl QueueSource {
         let count = self.ready.len().min(max);
         let deliveries = self.ready.drain(..count).map(|(held, claimed)| {
             let redelivered = if claimed.is_redelivery { Redelivered::Yes } else { Redelivered::No };
-            let acker = QueueAcker::new(held, Arc::clone(&self.leases), Arc::clone(&self.file));
-            Delivery::new(Arc::new(claimed.message()), redelivered, Box::new(acker))
+            let message = claimed.message();
+            let charge = self.budget.charge(message.size());
+            let acker = QueueAcker::new(held, Arc::clone(&self.leases), Arc::clone(&self.file), charge);
+            Delivery::new(Arc::new(message), redelivered, Box::new(acker))
         });
         Batch::new(deliveries.collect())
     }
@@ -92,7 +105,8 @@ impl QueueSource {
         if self.fetching.is_none() {
             self.backoff.begin_poll();
             let limit = self.leases.free_slots().min(max);
-            self.fetching = Some(tokio::spawn(Arc::clone(&self.fetch).run(limit)));
+            let bytes = self.budget.bytes().map(|_| self.budget.room());
+            self.fetching = Some(tokio::spawn(Arc::clone(&self.fetch).run(limit, bytes)));
         }
         let fetched = match &mut self.fetching {
             Some(fetching) => fetching.await,
@@ -122,6 +136,7 @@ impl Source for QueueSource {
         capabilities.order = Order::PerSource;
         capabilities.hint = Hint::Always;
         capabilities.delay = Delay::Native { longest: LONGEST_DELAY };
+        capabilities.memory_budget = self.budget.bytes();
         capabilities
     }
 
@@ -135,7 +150,7 @@ impl Source for QueueSource {
             if let Some(batch) = self.take_batch(max) {
                 return Ok(batch);
             }
-            if self.fetching.is_none() && self.leases.free_slots() == 0 {
+            if self.fetching.is_none() && (self.leases.free_slots() == 0 || self.budget.room() == 0) {
                 self.leases.wait_for_slot().await;
                 continue;
             }

@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 
-use super::{IdError, MessageId};
+use super::{Extractor, IdError, MessageId, as_text, position};
 use crate::headers::HeaderValue;
 use crate::message::Message;
+use crate::{body, cloud_events};
 
 /// Where the message id comes from, and what happens to a message without one.
 ///
-/// There is no fallback from one source to another, because that could give one message two ids.
+/// There is no fallback from one source to another, because that could give one message two ids. Binary ids are
+/// [stored in hexadecimal](MessageId::from_bytes).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdPolicy {
     /// Where the id is read from.
@@ -25,10 +27,17 @@ pub enum IdSource {
     #[default]
     Native,
     /// CloudEvents: `source` and `id` together, from the binary mode's headers (`cloudEvents:`,
-    /// `cloudEvents_`, `ce_`, `ce-`) or the structured mode's JSON body.
+    /// `cloudEvents_`, `ce_`, `ce-`, `CE_`) or the structured mode's JSON body, whatever its content type.
     CloudEvents,
     /// Several fields together, such as a business key of order and action.
     Fields(Vec<Field>),
+    /// The message's position on Kafka, Pulsar or RocketMQ, for messages without an id. It survives retries and replays, and
+    /// differs in a recreated topic.
+    ///
+    /// **It does not detect a producer's resend**, which is stored at another position.
+    Position,
+    /// A function; see [`IdPolicy::from_fn`].
+    Custom(Extractor),
 }
 
 /// One part of an id.
@@ -80,6 +89,30 @@ impl IdPolicy {
         Self::new(IdSource::Fields(vec![Field::Json(pointer.into())]))
     }
 
+    /// Creates a policy that derives the id from the message's [position](IdSource::Position).
+    #[must_use]
+    pub const fn position() -> Self {
+        Self::new(IdSource::Position)
+    }
+
+    /// Creates a policy that calls `extract`, which returns the id as text or bytes, or `None` if there is none.
+    ///
+    /// It must return the same id for every delivery of a message, including retries and replays: use the body, the key or the
+    /// producer's headers, not the origin. A message on which it panics is dead-lettered.
+    ///
+    /// ```
+    /// use aftercommit_core::IdPolicy;
+    ///
+    /// // The first column of a CSV line.
+    /// let policy = IdPolicy::from_fn(|message| {
+    ///     message.body.as_deref()?.split(|byte| *byte == b',').next().map(<[u8]>::to_vec)
+    /// });
+    /// ```
+    #[must_use]
+    pub fn from_fn<T: AsRef<[u8]>>(extract: impl Fn(&Message) -> Option<T> + Send + Sync + 'static) -> Self {
+        Self::new(IdSource::Custom(Extractor::new(extract)))
+    }
+
     /// Finds the id of a message.
     ///
     /// # Errors
@@ -93,15 +126,13 @@ impl IdPolicy {
 
     fn find(&self, message: &Message) -> Result<MessageId, IdError> {
         match &self.source {
-            IdSource::Native => MessageId::checked(text(message.id.as_deref().ok_or(IdError::Missing)?)?),
+            IdSource::Native => MessageId::from_bytes(message.id.as_deref().ok_or(IdError::Missing)?),
             IdSource::CloudEvents => cloud_event(message),
             IdSource::Fields(fields) => joined(fields, message),
+            IdSource::Position => position::id(message),
+            IdSource::Custom(extractor) => extractor.extract(message),
         }
     }
-}
-
-fn text(bytes: &[u8]) -> Result<&str, IdError> {
-    std::str::from_utf8(bytes).map_err(|_| IdError::NotText)
 }
 
 fn joined(fields: &[Field], message: &Message) -> Result<MessageId, IdError> {
@@ -135,15 +166,16 @@ fn part(field: &Field, message: &Message, json: &mut Option<Value>) -> Result<St
         }
         Field::EventType => message.event_type.clone(),
         Field::AggregateId => message.aggregate_id.clone(),
-        Field::Key => message.key.as_deref().map(text).transpose()?.map(str::to_owned),
+        Field::Key => message.key.as_deref().map(as_text).transpose()?.map(String::from),
     };
     found.filter(|part| !part.trim().is_empty()).ok_or(IdError::Missing)
 }
 
 fn parsed<'a>(message: &Message, json: &'a mut Option<Value>) -> Result<&'a Value, IdError> {
     if json.is_none() {
-        let body = message.body.as_deref().unwrap_or_default();
-        *json = Some(serde_json::from_slice(body).map_err(|_| IdError::NotJson)?);
+        let text = body::json_text(message.body.as_deref().unwrap_or_default());
+        let invalid = |_| if body::is_too_deep(&text) { IdError::TooDeep } else { IdError::NotJson };
+        *json = Some(serde_json::from_slice(&text).map_err(invalid)?);
     }
     json.as_ref().ok_or(IdError::NotJson)
 }
@@ -153,7 +185,7 @@ fn header_text(value: Option<&HeaderValue>) -> Result<Option<String>, IdError> {
         None | Some(HeaderValue::Null) => Ok(None),
         Some(value) => match (value.as_i64(), value.as_bytes()) {
             (Some(number), _) => Ok(Some(number.to_string())),
-            (None, Some(bytes)) => text(&bytes).map(|text| Some(text.to_owned())),
+            (None, Some(bytes)) => as_text(&bytes).map(|text| Some(text.into_owned())),
             (None, None) => Err(IdError::NotText),
         },
     }
@@ -170,18 +202,18 @@ fn json_text(value: Option<&Value>) -> Result<Option<String>, IdError> {
 }
 
 fn cloud_event(message: &Message) -> Result<MessageId, IdError> {
-    for prefix in ["cloudEvents:", "cloudEvents_", "ce_", "ce-"] {
+    for prefix in cloud_events::PREFIXES {
         let attribute = |name: &str| header_text(message.headers.get(&format!("{prefix}{name}")));
         if let (Some(source), Some(id)) = (attribute("source")?, attribute("id")?) {
             return cloud_event_id(source, id);
         }
     }
-    let content_type = message.native.get("content_type").and_then(HeaderValue::as_str).unwrap_or_default();
-    if !content_type.starts_with("application/cloudevents+json") {
-        return Err(IdError::Missing);
-    }
-    let mut json = None;
-    let value = parsed(message, &mut json)?;
+    let (mut json, is_declared) = (None, cloud_events::is_declared_structured(message));
+    let value = match parsed(message, &mut json) {
+        Ok(value) if is_declared || value["specversion"].is_string() => value,
+        Err(error) if is_declared || error == IdError::TooDeep => return Err(error),
+        _ => return Err(IdError::Missing),
+    };
     match (json_text(value.pointer("/source"))?, json_text(value.pointer("/id"))?) {
         (Some(source), Some(id)) => cloud_event_id(source, id),
         _ => Err(IdError::Missing),

@@ -1,55 +1,40 @@
-//! The running consumer: its receive loop and graceful shutdown.
+//! The handle of running consumers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-use aftercommit_core::{Delivery, Redelivered, Redelivery, Source, SourceError};
+use futures_util::future::{join_all, select_all};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
-use crate::health::Health;
-use crate::health::gate::Gate;
-use crate::metrics::Metrics;
-use crate::settle::waiting::Waiting;
-use crate::settle::{Action, Settler};
+use crate::health::{Health, SubscriptionHealth};
 
-/// A running consumer. Dropping it begins a graceful shutdown in the background.
+/// A running consumer, or several. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]
 pub struct Running {
     health: Health,
-    stop: CancellationToken,
-    task: JoinHandle<Result<(), ConsumerError>>,
-}
-
-/// The state of the task that receives deliveries and performs the shutdown.
-pub(crate) struct Supervisor {
-    pub(crate) source: Box<dyn Source>,
-    pub(crate) dispatch: Arc<Dispatch>,
-    pub(crate) lanes: TaskTracker,
-    pub(crate) settler: Settler,
-    pub(crate) gate: Gate,
-    pub(crate) metrics: Metrics,
-    pub(crate) lane_failure: LaneFailure,
-    pub(crate) waiting: Waiting,
-    pub(crate) stop: CancellationToken,
-    pub(crate) ended: CancellationToken,
-    pub(crate) shutdown: Duration,
+    /// One for each subscription, as in `health`.
+    tasks: Vec<JoinHandle<Result<(), ConsumerError>>>,
 }
 
 impl Running {
-    pub(crate) fn new(supervisor: Supervisor, health: Health, prefetch: usize) -> Self {
-        let stop = supervisor.stop.clone();
-        let ended = supervisor.ended.clone();
-        let task = tokio::spawn(async move {
-            let _ended = ended.drop_guard();
-            supervisor.supervise(prefetch).await
-        });
-        Self { health, stop, task }
+    pub(crate) fn new(health: SubscriptionHealth, task: JoinHandle<Result<(), ConsumerError>>) -> Self {
+        Self { health: Health(vec![health]), tasks: vec![task] }
+    }
+
+    /// Combines two consumers under one health and one shutdown. They may differ in handler, database and broker. If one
+    /// stops, [`until`](Self::until) and [`ended`](Self::ended) shut the other down.
+    ///
+    /// ```no_run
+    /// # use aftercommit_inbox::{ConsumerError, Running, shutdown_signal};
+    /// # async fn example(billing: Running, shipping: Running) -> Result<(), ConsumerError> {
+    /// let both = billing.join(shipping);
+    /// let health = both.health();
+    /// both.until(shutdown_signal()).await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn join(mut self, mut other: Self) -> Self {
+        self.health.0.append(&mut other.health.0);
+        self.tasks.append(&mut other.tasks);
+        self
     }
 
     /// Returns a handle for readiness and liveness checks.
@@ -60,18 +45,18 @@ impl Running {
 
     /// Begins a graceful shutdown; [`ended`](Self::ended) waits for it to finish.
     pub fn shut_down(&self) {
-        self.stop.cancel();
+        self.health.0.iter().for_each(|subscription| subscription.stop.cancel());
     }
 
     /// Waits until the consumer has stopped, after a shutdown or an error.
     ///
     /// # Errors
-    /// [`ConsumerError`] if the source or a lane failed, or the shutdown timed out.
+    /// [`ConsumerError`] if a source or a lane failed, or the shutdown timed out. Further errors are logged.
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.
-    pub async fn ended(mut self) -> Result<(), ConsumerError> {
-        (&mut self.task).await.unwrap_or(Err(ConsumerError::LaneEnded))
+    pub async fn ended(self) -> Result<(), ConsumerError> {
+        self.until(std::future::pending()).await
     }
 
     /// Runs until `until` is ready, then shuts down gracefully. Returns earlier if the consumer stops by itself.
@@ -81,124 +66,26 @@ impl Running {
     ///
     /// # Cancel safety
     /// Dropping the future begins a graceful shutdown in the background.
-    pub async fn until(self, until: impl Future<Output = ()> + Send) -> Result<(), ConsumerError> {
-        let ended = self.health.ended.clone();
-        // Shutting down is a no-op if the consumer has already stopped.
-        let _ = ended.run_until_cancelled(until).await;
+    pub async fn until(mut self, until: impl Future<Output = ()> + Send) -> Result<(), ConsumerError> {
+        let stopping =
+            select_all(self.health.0.iter().map(|subscription| Box::pin(subscription.stop.cancelled())));
+        tokio::select! {
+            _ = stopping => {}
+            () = until => {}
+        }
         self.shut_down();
-        self.ended().await
+        let results = join_all(&mut self.tasks).await.into_iter();
+        let mut errors = results.filter_map(|result| result.unwrap_or(Err(ConsumerError::LaneEnded)).err());
+        let first = errors.next();
+        for error in errors {
+            tracing::error!(error = %aftercommit_core::chain(&error), "another subscription also failed");
+        }
+        first.map_or(Ok(()), Err)
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.stop.cancel();
-    }
-}
-
-impl Supervisor {
-    async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
-        // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
-        let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
-        let taken = self.receive(prefetch).await;
-        self.stop.cancel();
-        let limit = Instant::now() + self.shutdown;
-        let left = self.dispatch.close();
-        tracing::info!(not_started = left.len(), "shutting down; finishing messages in flight");
-        self.settler.submit(released(left));
-        let open = async {
-            self.lanes.wait().await;
-            self.settler.submit(released(self.dispatch.close()));
-            self.settler.finished().await;
-        };
-        // The timeout only ends the wait; it does not abort the tasks.
-        let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
-        // Closing releases all unsettled deliveries. If the broker does not respond, dropping the connection does.
-        let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
-        let closed = tokio::time::timeout_at(limit, self.source.close()).await;
-        taken?;
-        if self.lane_failure.has_failed() {
-            return Err(ConsumerError::LaneEnded);
-        }
-        match closed {
-            Ok(closed) if in_time => closed?,
-            _ => return Err(ConsumerError::ShutdownTimedOut(self.shutdown)),
-        }
-        tracing::info!("the consumer has stopped; all finished messages are settled");
-        Ok(())
-    }
-
-    async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {
-        loop {
-            if self.stop.run_until_cancelled(self.gate.opened()).await.is_none() {
-                return Ok(());
-            }
-            let Some(received) = self.stop.run_until_cancelled(self.source.recv(prefetch)).await else {
-                return Ok(());
-            };
-            let deliveries = received?.into_vec();
-            for delivery in &deliveries {
-                self.metrics.received(delivery);
-                if delivery.redelivered == Redelivered::Yes {
-                    self.waiting.redelivered();
-                }
-            }
-            self.metrics.lost(self.dispatch.push(deliveries));
-        }
-    }
-}
-
-fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
-    deliveries.into_iter().map(|delivery| (delivery, Action::Release(Redelivery::Now))).collect()
-}
-
-/// The time allowed for closing the source even after the shutdown timeout has expired.
-const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Stops the lanes when the receive loop ends for any reason.
-struct IntakeGuard(Arc<Dispatch>, CancellationToken);
-
-impl Drop for IntakeGuard {
-    fn drop(&mut self) {
-        self.1.cancel();
-        drop(self.0.close());
-    }
-}
-
-/// Stops the consumer when a lane panics, so that it does not silently continue with fewer lanes.
-#[derive(Clone, Debug)]
-pub(crate) struct LaneFailure {
-    failed: Arc<AtomicBool>,
-    stop: CancellationToken,
-}
-
-impl LaneFailure {
-    pub(crate) fn new(stop: CancellationToken) -> Self {
-        Self { failed: Arc::new(AtomicBool::new(false)), stop }
-    }
-
-    pub(crate) fn guard(&self) -> LaneGuard {
-        LaneGuard(Some(self.clone()))
-    }
-
-    fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::SeqCst)
-    }
-}
-
-pub(crate) struct LaneGuard(Option<LaneFailure>);
-
-impl LaneGuard {
-    pub(crate) fn disarm(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for LaneGuard {
-    fn drop(&mut self) {
-        if let Some(lane_failure) = &self.0 {
-            lane_failure.failed.store(true, Ordering::SeqCst);
-            lane_failure.stop.cancel();
-        }
+        self.shut_down();
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{ConfigError, IdPolicy, MissingId};
+use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit_core::{ConfigError, IdPolicy, Message, MissingId};
 
 /// Settings of a consumer. The defaults suit a service that writes a few rows per message.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub(crate) struct Settings {
     pub(crate) stuck_after: Duration,
     pub(crate) ids: IdPolicy,
     pub(crate) lease: Duration,
+    pub(crate) memory_budget: usize,
+    pub(crate) max_body_size: usize,
 }
 
 impl Default for Settings {
@@ -30,6 +33,9 @@ impl Default for Settings {
             stuck_after: Duration::from_secs(900),
             ids: IdPolicy::default(),
             lease: Duration::from_secs(30),
+            memory_budget: DEFAULT_MEMORY_BUDGET,
+            // The highest default limit among the brokers, that of RabbitMQ 3.
+            max_body_size: 128 << 20,
         }
     }
 }
@@ -54,6 +60,9 @@ const PREFETCH_PER_LEASE_LANE: usize = 5;
 const MIN_LEASE: Duration = Duration::from_millis(100);
 const MAX_LEASE: Duration = Duration::from_hours(24);
 
+/// Mainly catches a budget that was given in another unit.
+const MIN_MEMORY_BUDGET: usize = 1 << 20;
+
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(3600);
 
 /// The validated number of lanes and prefetch.
@@ -64,6 +73,16 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
+    /// Fails with a dead letter's reason if the body exceeds the limit.
+    pub(crate) fn check_size(&self, message: &Message) -> Result<(), String> {
+        match (message.body.as_ref().map_or(0, |body| body.len()), self.max_body_size) {
+            (size, max) if size > max => Err(format!(
+                "the body has {size} bytes, but the maximum is {max}; raise Consumer::max_body_size and replay it"
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Validates the settings for transactional mode, and returns the number of lanes and the prefetch.
     pub(crate) fn sizes(&self, max_sessions: usize, prefetch: Option<u16>) -> Result<Sizes, ConfigError> {
         self.check()?;
@@ -129,10 +148,20 @@ impl Settings {
             ("the shutdown timeout", self.shutdown.is_zero()),
             ("the topology check interval", self.check_every.is_zero()),
             ("stuck_after", self.stuck_after.is_zero()),
+            ("the maximum body size", self.max_body_size == 0),
         ] {
             if zero {
                 return Err(ConfigError::Zero { what });
             }
+        }
+        if self.memory_budget < MIN_MEMORY_BUDGET {
+            let (what, found) = ("the memory budget in bytes", self.memory_budget);
+            return Err(ConfigError::TooSmall {
+                what,
+                found,
+                least: MIN_MEMORY_BUDGET,
+                because: "a consumer",
+            });
         }
         if self.max_wait > MAX_BATCH_WAIT {
             let reason =
@@ -204,6 +233,12 @@ mod tests {
     }
 
     #[test]
+    fn a_memory_budget_in_another_unit_is_refused() {
+        let settings = Settings { memory_budget: 256, ..Settings::default() };
+        assert!(matches!(settings.sizes(8, None), Err(ConfigError::TooSmall { found: 256, .. })));
+    }
+
+    #[test]
     fn zero_is_refused() {
         for settings in [
             Settings { lanes: Some(0), ..Settings::default() },
@@ -211,6 +246,7 @@ mod tests {
             Settings { deadline: Some(Duration::ZERO), ..Settings::default() },
             Settings { check_every: Duration::ZERO, ..Settings::default() },
             Settings { stuck_after: Duration::ZERO, ..Settings::default() },
+            Settings { max_body_size: 0, ..Settings::default() },
         ] {
             assert!(matches!(settings.sizes(8, None), Err(ConfigError::Zero { .. })), "{settings:?}");
         }

@@ -1,23 +1,27 @@
 //! Checks the database and the broker, and spawns the consumer's tasks.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, ConsumerName, Finding, Hint, Message, MessageId, RetryPolicy, Settlement, Severity,
-    Signal, Subscription,
+    Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, Publisher, RetryPolicy, Signal,
+    Source, Subscription,
 };
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::Consumer;
-use crate::consumer::running::{LaneFailure, Running, Supervisor};
+use crate::consumer::running::Running;
+use crate::consumer::settings::Sizes;
+use crate::consumer::supervisor::{LaneFailure, Supervisor};
+use crate::consumer::topology::{check_topology, monitor_topology};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::error::ConsumerError;
 use crate::handler::call::Mode;
 use crate::health::gate::Gate;
-use crate::health::{Busy, Health};
+use crate::health::{Busy, SubscriptionHealth};
 use crate::lane::Lane;
 use crate::lane::batch_size::BatchSize;
 use crate::lease::sessions::Sessions;
@@ -27,33 +31,95 @@ use crate::settle::waiting::Waiting;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
 use crate::store::{InboxStore, Session as _};
 
+/// A subscription that has passed its checks and has consumed nothing yet.
+struct Opened<S: InboxStore> {
+    subscription: Subscription,
+    sizes: Sizes,
+    topology: Signal,
+    publisher: Box<dyn Publisher>,
+    source: Box<dyn Source>,
+    /// One for each lane, except in lease mode.
+    sessions: Vec<S::Session>,
+}
+
 pub(crate) async fn start<S: InboxStore>(
     consumer: Consumer<S>,
     broker: Arc<dyn Broker>,
-    mut subscription: Subscription,
+    subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
-    let Consumer { store, mode, retention, settings, on_parked } = consumer;
+    check_distinct(&subscriptions)?;
+    let count = subscriptions.len();
+    let mut opened = Vec::with_capacity(count);
+    for subscription in subscriptions {
+        opened.push(open(&consumer, &*broker, subscription, count).await?);
+    }
+    // In lease mode, the lanes of all subscriptions borrow from the same connections.
+    let shared = consumer.mode.is_leased().then(|| Sessions::new(consumer.store.max_sessions()));
+    let running =
+        opened.into_iter().map(|opened| spawn(&consumer, Arc::clone(&broker), opened, shared.as_ref()));
+    running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
+}
+
+fn check_distinct(subscriptions: &[Subscription]) -> Result<(), ConfigError> {
+    let mut seen = HashSet::new();
+    let repeated = subscriptions.iter().find(|one| !seen.insert((&one.consumer, &one.source)));
+    repeated.map_or(Ok(()), |one| {
+        let reason = format!("{} on {} is listed twice; remove one", one.consumer, one.source);
+        Err(ConfigError::Invalid { what: "the list of subscriptions", reason })
+    })
+}
+
+/// Checks and opens one of `count` subscriptions, which share the pool and the memory budget equally.
+async fn open<S: InboxStore>(
+    consumer: &Consumer<S>,
+    broker: &dyn Broker,
+    mut subscription: Subscription,
+    count: usize,
+) -> Result<Opened<S>, ConsumerError> {
+    let Consumer { store, mode, retention, settings, .. } = consumer;
     let sizes = if mode.is_leased() {
         settings.lease_sizes(subscription.prefetch)?
     } else {
-        settings.sizes(store.max_sessions(), subscription.prefetch)?
+        settings.sizes(store.max_sessions() / count, subscription.prefetch)?
     };
     subscription.prefetch = Some(sizes.prefetch);
+    subscription.memory_budget = Some(settings.memory_budget / count);
     store.check().await?;
-    if let Mode::Leased(leasing) = &mode {
+    if let Mode::Leased(leasing) = mode {
         leasing.store.check_leases().await?;
     }
-    if let Some((retention, store)) = &retention {
+    if let Some((retention, store)) = retention {
         retention.apply_to(&mut subscription)?;
         store.check_retention().await?;
     }
     let topology = Signal::new("topology", "not checked yet");
-    let refused = check_topology(&*broker, &subscription, &topology).await?;
+    let refused = check_topology(broker, &subscription, &topology).await?;
     if !refused.is_empty() {
         return Err(ConsumerError::Topology(refused));
     }
     let publisher = broker.publisher().await?;
     let source = broker.source(&subscription).await?;
+    if settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
+        let reason =
+            format!("messages on {} have no unique position; choose another IdSource", broker.product());
+        return Err(ConfigError::Invalid { what: "IdSource::Position", reason }.into());
+    }
+    // Opened now, so that a pool that is too small fails at startup.
+    let mut sessions = Vec::new();
+    while !mode.is_leased() && sessions.len() < sizes.lanes {
+        sessions.push(store.open().await?);
+    }
+    Ok(Opened { subscription, sizes, topology, publisher, source, sessions })
+}
+
+fn spawn<S: InboxStore>(
+    consumer: &Consumer<S>,
+    broker: Arc<dyn Broker>,
+    opened: Opened<S>,
+    shared_sessions: Option<&Sessions<S::Session>>,
+) -> Running {
+    let Consumer { store, mode, retention, settings, on_parked } = consumer;
+    let Opened { subscription, sizes, topology, publisher, source, mut sessions } = opened;
     let capabilities = source.capabilities();
     let max_delay = capabilities.delay.longest();
     let dispatch = Arc::new(if mode.is_leased() {
@@ -70,7 +136,7 @@ pub(crate) async fn start<S: InboxStore>(
     let gate = Gate::new("database");
     let name = subscription.consumer.clone();
     let metrics = Metrics::new(&name, broker.product());
-    let reset_attempts = reset_attempts(Arc::clone(&store), name.clone());
+    let reset_attempts = reset_attempts(Arc::clone(store), name.clone());
     let retry = subscription.retry.clone();
     let settler = Settler::new(Dependencies {
         broker: Arc::clone(&broker),
@@ -80,10 +146,11 @@ pub(crate) async fn start<S: InboxStore>(
         stop: stop.clone(),
         reset_attempts,
         waiting: waiting.clone(),
-        on_parked,
+        on_parked: on_parked.clone(),
     });
     let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
-    let health = Health {
+    let health = SubscriptionHealth {
+        name: format!("{name} on {}", subscription.source),
         signals: [source.health(), gate.signal(), topology.clone()]
             .into_iter()
             .chain(settler.signals())
@@ -96,18 +163,14 @@ pub(crate) async fn start<S: InboxStore>(
     };
 
     let batch_size = Arc::new(BatchSize::new(settings.max_batch));
-    let settings = Arc::new(settings);
+    let settings = Arc::new(settings.clone());
     let lanes = TaskTracker::new();
     let lane_failure = LaneFailure::new(stop.clone());
-    let sessions = mode.is_leased().then(|| Sessions::new(store.max_sessions()));
-    let mut ready = Vec::with_capacity(sizes.lanes);
     for (index, busy) in busy.into_iter().enumerate() {
-        // Opened now, so that a pool that is too small fails at startup.
-        let session = if sessions.is_none() { Some(store.open().await?) } else { None };
         let lane = Lane {
             index,
             dispatch: Arc::clone(&dispatch),
-            store: Arc::clone(&store),
+            store: Arc::clone(store),
             mode: mode.clone(),
             consumer: name.clone(),
             settings: Arc::clone(&settings),
@@ -119,8 +182,8 @@ pub(crate) async fn start<S: InboxStore>(
             gate: gate.clone(),
             stop: stop.clone(),
             ended: ended.clone(),
-            session,
-            sessions: sessions.as_ref().map(Sessions::for_lane),
+            session: sessions.pop(),
+            sessions: shared_sessions.map(Sessions::for_lane),
             held: None,
             consecutive_failures: 0,
             paused: None,
@@ -130,9 +193,6 @@ pub(crate) async fn start<S: InboxStore>(
             batch_size: Arc::clone(&batch_size),
             lookahead: 0,
         };
-        ready.push(lane);
-    }
-    for lane in ready {
         let guard = lane_failure.guard();
         lanes.spawn(async move {
             lane.run().await;
@@ -140,10 +200,9 @@ pub(crate) async fn start<S: InboxStore>(
         });
     }
     lanes.close();
-    if let Some((retention, store)) = retention {
+    if let Some((retention, store)) = retention.clone() {
         let (health, metrics) = (health.clone(), metrics.clone());
-        let (prefetch, has_offsets) = (capabilities.prefetch, capabilities.settlement == Settlement::UpTo);
-        Pruner { store, consumer: name.clone(), retention, metrics }.spawn(health, prefetch, has_offsets);
+        Pruner { store, consumer: name.clone(), retention, metrics }.spawn(health, capabilities);
     }
     tokio::spawn(monitor_topology(broker, subscription, topology, settings.check_every, stop.clone()));
     tracing::info!(
@@ -164,7 +223,7 @@ pub(crate) async fn start<S: InboxStore>(
         ended,
         shutdown,
     };
-    Ok(Running::new(supervisor, health, usize::from(sizes.prefetch)))
+    Running::new(health, supervisor.spawn(usize::from(sizes.prefetch)))
 }
 
 /// Whether the broker has retry tiers. A broker that delays redeliveries in the source itself has none.
@@ -204,59 +263,4 @@ fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Reset
             }
         })
     })
-}
-
-/// The timeout of one topology check.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
-
-fn check_timed_out(broker: &dyn Broker) -> BrokerError {
-    BrokerError::Backend {
-        product: broker.product(),
-        action: "check the topology",
-        source: format!("timed out after {CHECK_TIMEOUT:?}").into(),
-    }
-}
-
-/// Logs the warnings, updates the health signal, and returns the findings that refuse a start.
-async fn check_topology(
-    broker: &dyn Broker,
-    subscription: &Subscription,
-    topology: &Signal,
-) -> Result<Vec<Finding>, BrokerError> {
-    let checked = tokio::time::timeout(CHECK_TIMEOUT, broker.check(subscription)).await;
-    let findings = checked.unwrap_or_else(|_| Err(check_timed_out(broker)))?;
-    let (refused, warned): (Vec<_>, Vec<_>) =
-        findings.into_iter().partition(|finding| finding.severity == Severity::Refuse);
-    for finding in &warned {
-        tracing::warn!(consumer = %subscription.consumer, "{finding}");
-    }
-    match refused.first() {
-        None => topology.set_up(),
-        Some(finding) => topology.set_down(finding.to_string()),
-    }
-    Ok(refused)
-}
-
-/// Repeats the topology check, since a binding may be deleted at any time. A refusal is logged and makes the consumer
-/// not ready. Consumption continues, because messages that still arrive are handled correctly.
-async fn monitor_topology(
-    broker: Arc<dyn Broker>,
-    subscription: Subscription,
-    topology: Signal,
-    every: Duration,
-    stop: CancellationToken,
-) {
-    while stop.run_until_cancelled(tokio::time::sleep(every)).await.is_some() {
-        match check_topology(&*broker, &subscription, &topology).await {
-            Ok(findings) => {
-                for finding in findings {
-                    tracing::error!(consumer = %subscription.consumer, "the topology breaks the delivery guarantee: {finding}");
-                }
-            }
-            // The source's health already reports an unreachable broker.
-            Err(error) => {
-                tracing::warn!(consumer = %subscription.consumer, error = %error, "failed to check the topology");
-            }
-        }
-    }
 }

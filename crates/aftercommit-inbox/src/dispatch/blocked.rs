@@ -182,6 +182,12 @@ impl Blocked {
         self.0.values().map(|held| held.deliveries.iter().filter(is_live).count()).sum()
     }
 
+    /// The size of the held deliveries that are not lost.
+    pub(super) fn bytes(&self) -> usize {
+        let live = self.0.values().flat_map(|held| &held.deliveries).filter(|delivery| !delivery.is_lost());
+        live.map(|delivery| delivery.message.size()).sum()
+    }
+
     /// The earliest time at which a key's retry delay ends.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.0.values().filter_map(KeyQueue::due).min()

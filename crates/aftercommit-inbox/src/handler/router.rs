@@ -10,7 +10,8 @@ use crate::store::InboxStore;
 
 /// A handler that routes messages by event type and schema version.
 ///
-/// A message without a matching route is poison, and is dead-lettered before it is claimed.
+/// A message without a matching route is poison, and is dead-lettered before it is claimed. The type of a
+/// CloudEvent is its `type` attribute.
 ///
 /// ```
 /// # use aftercommit_inbox::{Consumer, Handler, InboxStore, Router};
@@ -22,13 +23,14 @@ use crate::store::InboxStore;
 pub struct Router<S: InboxStore> {
     // Nested by type and then version, so that a lookup does not allocate.
     routes: HashMap<String, HashMap<String, Box<dyn Handler<S>>>>,
+    any_version: HashMap<String, Box<dyn Handler<S>>>,
 }
 
 impl<S: InboxStore> Router<S> {
     /// Creates a router without routes.
     #[must_use]
     pub fn new() -> Self {
-        Self { routes: HashMap::new() }
+        Self { routes: HashMap::new(), any_version: HashMap::new() }
     }
 
     /// Sets the handler for an event type and schema version, replacing any earlier one. The version is compared as a
@@ -39,18 +41,27 @@ impl<S: InboxStore> Router<S> {
         self
     }
 
+    /// Sets the handler for the messages of an event type that no route of [`on`](Self::on) matches. That includes messages
+    /// without a schema version, such as CloudEvents.
+    #[must_use]
+    pub fn on_type(mut self, event_type: impl Into<String>, handler: impl Handler<S>) -> Self {
+        self.any_version.insert(event_type.into(), Box::new(handler));
+        self
+    }
+
     fn route(&self, message: &Message) -> Result<&dyn Handler<S>, Failure> {
         let event_type =
             message.event_type.as_deref().ok_or_else(|| Failure::poison("the message has no type"))?;
-        let versions = self
-            .routes
-            .get(event_type)
-            .ok_or_else(|| Failure::poison(format!("no handler for type {event_type:?}")))?;
-        let version = message.schema_version.as_deref().ok_or_else(|| {
-            Failure::poison(format!("the message of type {event_type:?} has no schema version"))
-        })?;
-        versions.get(version).map(Box::as_ref).ok_or_else(|| {
-            Failure::poison(format!("no handler for type {event_type:?} in version {version:?}"))
+        let (versions, version) = (self.routes.get(event_type), message.schema_version.as_deref());
+        let exact = versions.zip(version).and_then(|(versions, version)| versions.get(version));
+        exact.or_else(|| self.any_version.get(event_type)).map(Box::as_ref).ok_or_else(|| {
+            Failure::poison(match (versions, version) {
+                (None, _) => format!("no handler for type {event_type:?}"),
+                (_, None) => format!(
+                    "the message of type {event_type:?} has no schema version; route it with Router::on_type"
+                ),
+                (_, Some(version)) => format!("no handler for type {event_type:?} in version {version:?}"),
+            })
         })
     }
 }
@@ -64,7 +75,8 @@ impl<S: InboxStore> Default for Router<S> {
 impl<S: InboxStore> std::fmt::Debug for Router<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let routes = self.routes.iter().map(|(event_type, versions)| (event_type, versions.keys()));
-        f.debug_map().entries(routes.map(|(t, v)| (t, v.collect::<Vec<_>>()))).finish()
+        let any_version = self.any_version.keys().map(|event_type| (event_type, ["any"]));
+        f.debug_map().entries(routes.map(|(t, v)| (t, v.collect::<Vec<_>>()))).entries(any_version).finish()
     }
 }
 

@@ -1,12 +1,14 @@
 //! Handlers that take a decoded body.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
+use crate::handler::decode::json;
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
@@ -22,7 +24,7 @@ impl<T, F> std::fmt::Debug for Typed<T, F> {
     }
 }
 
-/// Creates a handler from a closure that takes the JSON body decoded as `T`.
+/// Creates a handler from a closure that takes the [JSON body](json) decoded as `T`.
 ///
 /// A body that does not decode is poison: the message is dead-lettered before it is claimed, and the closure is not
 /// called.
@@ -51,19 +53,6 @@ where
     Typed { handle, body: PhantomData }
 }
 
-/// Decodes a JSON body.
-///
-/// # Errors
-/// A poison [`Failure`] if the body is absent, empty or not a `T`. A parse error gives its position in the body.
-pub fn json<T: DeserializeOwned>(message: &Message) -> Result<T, Failure> {
-    let body = message.body.as_deref().ok_or_else(|| Failure::poison("the message has no body"))?;
-    if body.is_empty() {
-        return Err(Failure::poison("the body is empty"));
-    }
-    serde_json::from_slice(body)
-        .map_err(|error| Failure::poison("the body does not decode").with_source(error))
-}
-
 #[async_trait]
 impl<S, T, F> Handler<S> for Typed<T, F>
 where
@@ -80,6 +69,89 @@ where
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let body = message.decode_once(json::<T>)?;
+        (self.handle)(db, &body, message).await
+    }
+}
+
+/// A handler with its own decoder; see [`typed_with`].
+#[non_exhaustive]
+pub struct TypedWith<D, F> {
+    decode: D,
+    handle: F,
+}
+
+impl<D, F> std::fmt::Debug for TypedWith<D, F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TypedWith").finish_non_exhaustive()
+    }
+}
+
+/// Like [`typed`], with your own decoder, for example for Protobuf or Avro.
+///
+/// The decoder runs once, before the message is claimed. Its errors are poison, unless it returns a [`Failure`] with
+/// another class, such as [`Failure::transient`].
+///
+/// ```
+/// # struct PgConnection;
+/// # async fn insert_invoice(db: &mut PgConnection, cents: i64) -> std::io::Result<()> { Ok(()) }
+/// use aftercommit_inbox::{Handled, typed_with};
+/// use prost::Message as _;
+///
+/// #[derive(prost::Message)]
+/// struct Order {
+///     #[prost(int64, tag = "1")]
+///     cents: i64,
+/// }
+///
+/// let handler = typed_with(
+///     |message| Ok(Order::decode(message.body.clone().unwrap_or_default())?),
+///     |db: &mut PgConnection, order: &Order, _message| {
+///         Box::pin(async move {
+///             insert_invoice(db, order.cents).await?;
+///             Ok(Handled::Applied)
+///         })
+///     },
+/// );
+/// ```
+pub const fn typed_with<C, T, D, F>(decode: D, handle: F) -> TypedWith<D, F>
+where
+    D: Fn(&Message) -> Result<T, Failure>,
+    F: for<'a> Fn(&'a mut C, &'a T, &'a Message) -> BoxFuture<'a, Result<Handled, Failure>>,
+{
+    TypedWith { decode, handle }
+}
+
+impl<T, D, F> TypedWith<D, F>
+where
+    T: Send + Sync + 'static,
+    D: Fn(&Message) -> Result<T, Failure>,
+{
+    fn body(&self, message: &Message) -> Result<Arc<T>, Failure> {
+        // `?` in a decoder would otherwise retry a body that can never decode.
+        message.decode_once(&self.decode).map_err(|failure| match failure.is_stated() {
+            true => failure,
+            false => Failure::poison(format!("the body does not decode: {}", failure.chain())),
+        })
+    }
+}
+
+#[async_trait]
+impl<S, T, D, F> Handler<S> for TypedWith<D, F>
+where
+    S: InboxStore,
+    T: Send + Sync + 'static,
+    D: Fn(&Message) -> Result<T, Failure> + Send + Sync + 'static,
+    F: for<'a> Fn(&'a mut S::Connection, &'a T, &'a Message) -> BoxFuture<'a, Result<Handled, Failure>>
+        + Send
+        + Sync
+        + 'static,
+{
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        self.body(message).map(drop)
+    }
+
+    async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
+        let body = self.body(message)?;
         (self.handle)(db, &body, message).await
     }
 }

@@ -90,6 +90,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
+        self.settings.check_size(&job.message).map_err(|reason| Failed::new(FailureClass::Poison, reason))?;
         decode_caught(&job.message, |message| self.mode.decode(message))
     }
 

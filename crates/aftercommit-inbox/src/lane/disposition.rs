@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, Next, Redelivery};
+use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, IdSource, Next, Redelivery};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -201,6 +201,8 @@ impl<S: InboxStore> Lane<S> {
     fn diagnostics(&self, job: &Job, failed: Failed, failures: Failures) -> Box<Diagnostics> {
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), failed.class, failed.error);
         diagnostics.message_id = Some(job.counter_key().as_str().to_owned());
+        diagnostics.position_id = (self.settings.ids.source == IdSource::Position).then(|| job.id.clone());
+        diagnostics.event_type.clone_from(&job.message.event_type);
         diagnostics.attempts = failures.count;
         diagnostics.first_failed_at = Some(failures.first_at);
         diagnostics.last_failed_at = Some(failures.last_at);

@@ -5,13 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::identity::{IdError, Resolved};
-use aftercommit_core::{
-    ConsumerName, Delivery, Failure, FailureClass, HeaderValue, IdPolicy, Message, MessageId, origin,
-};
+use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
 
-use super::generated_id;
+use super::identify::{for_handler, identify};
+use crate::consumer::settings::Settings;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
 #[derive(Debug)]
@@ -19,7 +16,7 @@ pub(crate) struct Job {
     pub(crate) id: MessageId,
     pub(crate) message: Arc<Message>,
     pub(crate) deliveries: Vec<Delivery>,
-    /// For a message without an id: see [`generated_id::counter_key`].
+    /// For a message without an id: see [`counter_key`](super::generated_id::counter_key).
     pub(crate) generated_key: Option<MessageId>,
     /// Whether its lease handler has succeeded, so that it must be committed even if its deliveries are lost.
     pub(crate) has_effect: bool,
@@ -95,7 +92,7 @@ pub(crate) struct PreparedBatch {
 /// Resolves the ids of a batch, and merges deliveries of the same id into one job.
 pub(crate) fn prepare(
     deliveries: Vec<Delivery>,
-    policy: &IdPolicy,
+    settings: &Settings,
     consumer: &ConsumerName,
 ) -> PreparedBatch {
     let mut batch = PreparedBatch { jobs: Vec::with_capacity(deliveries.len()), ..PreparedBatch::default() };
@@ -105,10 +102,10 @@ pub(crate) fn prepare(
             batch.lost += 1;
             continue;
         }
-        let (id, generated_key) = match identify(&delivery, policy) {
+        let (id, generated_key) = match identify(&delivery, settings) {
             Ok(ids) => ids,
             Err(error) => {
-                let failed = Failed::new(FailureClass::Poison, error.to_string());
+                let failed = Failed::new(FailureClass::Poison, error);
                 batch.unidentified.push((delivery, failed));
                 continue;
             }
@@ -118,35 +115,11 @@ pub(crate) fn prepare(
             job.deliveries.push(delivery);
             continue;
         }
-        let message = with_first_origin(&delivery.message, consumer);
+        let message = for_handler(&delivery.message, (&id, generated_key.is_some()), settings, consumer);
         batch.generated_ids += usize::from(generated_key.is_some());
         batch.jobs.push(Job { id, message, deliveries: vec![delivery], generated_key, has_effect: false });
     }
     batch
-}
-
-/// Returns the id to claim and, if that is generated, the key of the message's counters.
-fn identify(delivery: &Delivery, policy: &IdPolicy) -> Result<(MessageId, Option<MessageId>), IdError> {
-    Ok(match policy.resolve(&delivery.message)? {
-        Resolved::Own(id) => (id, None),
-        Resolved::MakeUp => (
-            generated_id::random_id()?,
-            Some(generated_id::counter_key(&delivery.message, delivery.redelivered)?),
-        ),
-    })
-}
-
-/// Restores the origin of the first delivery to this consumer, so that the handler does not see a retry tier's.
-fn with_first_origin(message: &Arc<Message>, consumer: &ConsumerName) -> Arc<Message> {
-    // Another consumer's diagnostics, which its handler forwarded, describe another publish.
-    let is_own_header =
-        message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
-    let Some(first) = is_own_header.then(|| origin::recorded(&message.headers)).flatten() else {
-        return Arc::clone(message);
-    };
-    let mut copy = Message::clone(message);
-    copy.origin = first;
-    Arc::new(copy)
 }
 
 /// Decodes a message, and treats a panic as poison.

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::Lease;
 use crate::handler::Handled;
-use crate::handler::typed::json;
+use crate::handler::decode::json;
 use crate::store::InboxStore;
 
 /// Handles one message under a [`Lease`]. [`leased`] and [`lease_fn`] create one from a function.

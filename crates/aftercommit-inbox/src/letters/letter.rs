@@ -1,4 +1,5 @@
 use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, header, readable};
+use aftercommit_core::identity::position;
 use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin, origin};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -90,7 +91,10 @@ fn message_id(message: &Message) -> Option<MessageId> {
         (Some(noted), _) => own.filter(|own| readable(own, MAX_FIELD) == noted).unwrap_or(noted),
         // A consumer dead-lettered it for having no id.
         (None, Some(_)) => return None,
-        (None, None) => own?,
+        (None, None) => {
+            return text(position::HEADER)
+                .map_or_else(|| message.resolved_id(), |id| MessageId::new(id).ok());
+        }
     };
     MessageId::new(id).ok()
 }

@@ -3,7 +3,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::HEADER_PREFIX;
+use aftercommit_core::dead_letter::remove_diagnostics;
 use aftercommit_core::{Delivery, Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
 
 use super::DeadLetters;
@@ -213,7 +213,7 @@ impl DeadLetters {
     /// Builds the message to replay, without the dead-letter headers.
     fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();
-        message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
+        remove_diagnostics(&mut message.headers);
         if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
             aftercommit_core::origin::carry(&first, &mut message.headers);
         }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, chain};
+use aftercommit_core::{Capabilities, ConsumerName, Settlement, chain};
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{Prune, Report, Retention, RetentionStore};
-use crate::health::Health;
+use crate::health::SubscriptionHealth;
 use crate::metrics::Metrics;
 
 /// Samples per report.
@@ -34,13 +34,14 @@ pub(crate) struct Pruner {
 }
 
 impl Pruner {
-    /// `has_offsets`: whether one unsettled delivery makes the broker redeliver those after it.
-    pub(crate) fn spawn(self, health: Health, prefetch: usize, has_offsets: bool) {
+    pub(crate) fn spawn(self, health: SubscriptionHealth, capabilities: Capabilities) {
+        // One unsettled delivery then makes the broker redeliver those after it.
+        let has_offsets = capabilities.settlement == Settlement::UpTo;
         let (stop, metrics) = (health.stop.clone(), self.metrics.clone());
         let sample = move |window| {
-            if !health.is_ready() {
+            if !health.not_ready().is_empty() {
                 Sample::NotReady
-            } else if metrics.unsettled() * 2 >= prefetch || has_offsets && health.has_slow_delivery(window) {
+            } else if metrics.is_saturated(&capabilities) || has_offsets && health.has_slow_delivery(window) {
                 Sample::Saturated
             } else {
                 Sample::KeepingUp

@@ -1,4 +1,4 @@
-//! Tracks the retries that wait in the client, where each occupies a prefetch slot.
+//! Tracks the retries that wait in the client, where each occupies a prefetch slot and part of the memory budget.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,9 +15,11 @@ pub(crate) struct Waiting(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     prefetch: usize,
+    memory_budget: Option<usize>,
     /// Whether the source holds delayed redeliveries in the client. Those that the broker holds occupy no slot.
     is_held_in_client: bool,
-    due: Mutex<Vec<Instant>>,
+    /// With the size of each message.
+    due: Mutex<Vec<(Instant, usize)>>,
     /// Holds the deliveries of blocked keys, which occupy slots too.
     dispatch: Arc<Dispatch>,
 }
@@ -27,18 +29,19 @@ impl Waiting {
         let is_held_in_client = matches!(capabilities.delay, Delay::Held { .. });
         Self(Arc::new(Shared {
             prefetch: capabilities.prefetch,
+            memory_budget: capabilities.memory_budget,
             is_held_in_client,
             due: Mutex::default(),
             dispatch,
         }))
     }
 
-    pub(crate) fn released(&self, delay: Duration) {
+    pub(crate) fn released(&self, delay: Duration, bytes: usize) {
         if self.0.is_held_in_client {
             let (mut due, now) = (self.due(), Instant::now());
             // Bounds the list when health is never polled and the source does not flag redeliveries.
-            due.retain(|due| *due > now);
-            due.push(now + delay);
+            due.retain(|(due, _)| *due > now);
+            due.push((now + delay, bytes));
         }
     }
 
@@ -53,30 +56,35 @@ impl Waiting {
     /// Whether a key is blocked, or a message will wait in the client for longer than `time`.
     pub(crate) fn is_long(&self, time: Duration) -> bool {
         let limit = Instant::now() + time;
-        self.0.dispatch.blocked_deliveries().0 > 0 || self.due().iter().any(|due| *due > limit)
+        self.0.dispatch.blocked_deliveries().0 > 0 || self.due().iter().any(|(due, _)| *due > limit)
     }
 
-    /// Returns the health reason if waiting messages occupy every prefetch slot.
+    /// Returns the health reason if waiting messages occupy every prefetch slot, or the memory budget's half for deliveries.
     pub(crate) fn full_reason(&self) -> Option<String> {
         let (prefetch, now) = (self.0.prefetch, Instant::now());
         let (blocked_deliveries, next_key) = self.0.dispatch.blocked_deliveries();
+        let blocked_bytes = self.0.dispatch.blocked_bytes();
         let mut due = self.due();
-        due.retain(|due| *due > now);
-        if due.len() + blocked_deliveries < prefetch {
-            return None;
-        }
+        due.retain(|(due, _)| *due > now);
+        let bytes = blocked_bytes + due.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        let full = if due.len() + blocked_deliveries >= prefetch {
+            format!("all {prefetch} prefetch slots hold")
+        } else {
+            format!(
+                "the memory budget of {} bytes is used by",
+                self.0.memory_budget.filter(|budget| bytes >= budget / 2)?
+            )
+        };
         let behind = if blocked_deliveries > 0 { " or behind a blocked key" } else { "" };
-        let next = due.iter().copied().chain(next_key).min().map(|next| {
+        let next = due.iter().map(|(due, _)| *due).chain(next_key).min().map(|next| {
             let seconds = next.saturating_duration_since(now).as_secs() + 1;
             format!("; the next retry is due in {seconds} s")
         });
         let next = next.unwrap_or_default();
-        Some(format!(
-            "no message can be received: all {prefetch} prefetch slots hold messages waiting for a retry{behind}{next}"
-        ))
+        Some(format!("no message can be received: {full} messages waiting for a retry{behind}{next}"))
     }
 
-    fn due(&self) -> MutexGuard<'_, Vec<Instant>> {
+    fn due(&self) -> MutexGuard<'_, Vec<(Instant, usize)>> {
         self.0.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -89,29 +97,36 @@ mod tests {
 
     fn waiting(delay: Delay) -> Waiting {
         let mut capabilities = Capabilities::new("any", 2);
-        capabilities.delay = delay;
+        (capabilities.delay, capabilities.memory_budget) = (delay, Some(100));
         Waiting::new(&capabilities, Arc::new(Dispatch::new(1)))
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_prefetch_full_of_retries_is_reported() {
         let waiting = waiting(Delay::Held { longest: MINUTE });
-        waiting.released(MINUTE);
+        waiting.released(MINUTE, 1);
         assert_eq!(waiting.full_reason(), None);
-        waiting.released(MINUTE / 2);
+        waiting.released(MINUTE / 2, 1);
         let reason = waiting.full_reason().unwrap();
         assert!(reason.contains("all 2 prefetch slots") && reason.contains("31 s"), "{reason}");
         waiting.redelivered();
         assert_eq!(waiting.full_reason(), None, "one of them is back");
-        waiting.released(MINUTE / 2);
+        waiting.released(MINUTE / 2, 1);
         tokio::time::advance(MINUTE / 2).await;
         assert_eq!(waiting.full_reason(), None, "one of them is due");
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_memory_budget_full_of_retries_is_reported() {
+        let waiting = waiting(Delay::Held { longest: MINUTE });
+        waiting.released(MINUTE, 50);
+        assert!(waiting.full_reason().unwrap().contains("memory budget of 100 bytes"));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn retries_held_by_the_broker_occupy_no_slot() {
         let waiting = waiting(Delay::Native { longest: MINUTE });
-        (0..5).for_each(|_| waiting.released(MINUTE));
+        (0..5).for_each(|_| waiting.released(MINUTE, 1));
         waiting.redelivered();
         assert_eq!(waiting.full_reason(), None);
     }

@@ -41,7 +41,7 @@ impl Fetch {
     }
 
     /// Reads before claiming, so that polling an idle queue takes no write lock.
-    pub(super) async fn run(self: Arc<Self>, limit: usize) -> Fetched {
+    pub(super) async fn run(self: Arc<Self>, limit: usize, bytes: Option<usize>) -> Fetched {
         let status = match self.status().await {
             Ok(Some(status)) if status.has_ready => status,
             Ok(Some(_)) => return Fetched::Nothing,
@@ -50,7 +50,7 @@ impl Fetch {
         };
         let token = Uuid::new_v4().into_bytes();
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let claim = Claim { queue: status.queue, token, limit, visibility: millis(self.visibility) };
+        let claim = Claim { queue: status.queue, token, limit, bytes, visibility: millis(self.visibility) };
         match self.file.write(claim).await {
             // Another process claimed them first.
             Ok(claimed) if claimed.is_empty() => Fetched::Nothing,

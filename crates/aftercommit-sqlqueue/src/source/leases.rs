@@ -62,6 +62,11 @@ impl Leases {
         self.free_slots.notified().await;
     }
 
+    /// Ends a [`wait_for_slot`](Self::wait_for_slot), because the memory budget has room again.
+    pub(super) fn wake(&self) {
+        self.free_slots.notify_one();
+    }
+
     /// Adds claimed messages. An earlier lease on the same message is marked as lost.
     pub(super) fn put(&self, claims: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
         let mut in_flight = self.lock();

@@ -17,7 +17,27 @@ fn native_takes_the_native_place_and_nothing_else() {
     assert_eq!(own(&policy, &Message::new("").with_id("evt-1")), Ok("evt-1".into()));
     assert_eq!(own(&policy, &Message::new("").with_id("")), Err(IdError::Missing));
     assert_eq!(own(&policy, &Message::new("").with_id("   ")), Err(IdError::Missing));
-    assert_eq!(own(&policy, &Message::new("").with_id(&b"\xff\xfe"[..])), Err(IdError::NotText));
+    assert_eq!(own(&policy, &Message::new("").with_id(&b"\xff\xfe"[..])), Ok("hex:fffe".into()));
+}
+
+#[test]
+fn keys_and_headers_may_be_binary() {
+    let mut message = Message::new("").with_key(258_u64.to_be_bytes().to_vec());
+    message.headers.append("uuid", HeaderValue::Bytes(vec![0xff, 1].into()));
+    let fields = |fields| IdPolicy::new(IdSource::Fields(fields));
+    assert_eq!(own(&fields(vec![Field::Key]), &message), Ok("hex:0000000000000102".into()));
+    let both = fields(vec![Field::Header("uuid".into()), Field::Key]);
+    assert_eq!(own(&both, &message), Ok(r"hex\:ff01:hex\:0000000000000102".into()));
+}
+
+#[test]
+fn a_function_returns_text_or_bytes() {
+    let policy = IdPolicy::from_fn(|message| message.body.clone());
+    assert_eq!(own(&policy, &Message::new("o-1")), Ok("o-1".into()));
+    assert_eq!(own(&policy, &Message::new(&b"\0"[..])), Ok("hex:00".into()));
+    assert_eq!(own(&policy, &Message::default()), Err(IdError::Missing));
+    assert_eq!(policy, policy.clone());
+    assert_ne!(policy, IdPolicy::from_fn(|message| message.key.clone()));
 }
 
 #[test]
@@ -36,6 +56,13 @@ fn a_json_field_is_a_string_or_a_whole_number() {
     assert_eq!(own(&policy, &Message::new(r#"{"order":{"id":1.5}}"#)), Err(IdError::NotText));
     assert_eq!(own(&policy, &Message::new(r#"{"order":{}}"#)), Err(IdError::Missing));
     assert_eq!(own(&policy, &Message::new("{")), Err(IdError::NotJson));
+    assert_eq!(own(&policy, &Message::new("[".repeat(100_000))), Err(IdError::TooDeep));
+    for prefix in ["\u{feff}", "\0\0\0\0\u{1}"] {
+        assert_eq!(
+            own(&policy, &Message::new(format!(r#"{prefix}{{"order":{{"id":17}}}}"#))),
+            Ok("17".into())
+        );
+    }
 }
 
 #[test]
@@ -46,8 +73,11 @@ fn cloud_events_are_found_in_both_modes() {
     binary.headers.append("cloudEvents:id", "1");
     assert_eq!(own(&policy, &binary), Ok("/orders:1".into()));
 
-    let mut structured = Message::new(r#"{"specversion":"1.0","source":"/orders","id":"1"}"#);
-    assert_eq!(own(&policy, &structured), Err(IdError::Missing), "not without its content type");
+    let undeclared = Message::new(r#"{"specversion":"1.0","source":"/orders","id":"1"}"#);
+    assert_eq!(own(&policy, &undeclared), Ok("/orders:1".into()));
+
+    let mut structured = Message::new(r#"{"source":"/orders","id":"1"}"#);
+    assert_eq!(own(&policy, &structured), Err(IdError::Missing), "neither a version nor the content type");
     structured.native = Headers::from_iter([(
         "content_type".to_owned(),
         HeaderValue::text("application/cloudevents+json; charset=utf-8"),
@@ -56,6 +86,33 @@ fn cloud_events_are_found_in_both_modes() {
 }
 
 proptest! {
+    #[test]
+    fn no_header_or_body_makes_a_parser_panic(
+        headers in prop::collection::vec(
+            (
+                "(ce_|ce-|cloudEvents:)(id|source|type|time|specversion)|traceparent|occurredAt|schemaVersion|aftercommit-(position-id|original-(destination|position))",
+                prop_oneof![
+                    "[-0-9a-fTZ:+.é]{0,60}".prop_map(HeaderValue::text),
+                    any::<Vec<u8>>().prop_map(|bytes| HeaderValue::Text(bytes.into())),
+                    any::<i64>().prop_map(HeaderValue::I64),
+                    any::<u64>().prop_map(HeaderValue::Timestamp),
+                ],
+            ),
+            0..8,
+        ),
+        body in prop::collection::vec(prop_oneof![prop::sample::select(&b"\0\xff\xfe\xef\xbb\xbf{}[]\":"[..]), any::<u8>()], 0..30),
+    ) {
+        let mut message = Message::new(body);
+        message.headers = Headers::from_iter(headers);
+        crate::envelope::read(&mut message);
+        let _ = (crate::origin::recorded(&message.headers), cloud_events::Attributes::from_headers(&message));
+        let fields = IdSource::Fields(vec![Field::Header("ce_id".into()), Field::Json("/id".into())]);
+        for source in [IdSource::CloudEvents, IdSource::Position, fields] {
+            let id = own(&IdPolicy::new(source), &message);
+            prop_assert!(id.ok().is_none_or(|id| id.len() <= 255 && !id.contains('\0')));
+        }
+    }
+
     #[test]
     fn joined_parts_are_never_merged(
         a in prop::collection::vec("[ab:\\\\]{1,6}", 2..4),

@@ -17,6 +17,8 @@ pub(crate) struct Claim {
     pub(crate) queue: i64,
     pub(crate) token: Token,
     pub(crate) limit: i64,
+    /// No further message is claimed once the bodies have this many bytes.
+    pub(crate) bytes: Option<usize>,
     /// Milliseconds.
     pub(crate) visibility: i64,
 }
@@ -50,8 +52,30 @@ pub(super) const CLAIM: &str = "UPDATE aftercommit_queue_messages \
     WHERE position IN (SELECT position FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at = 0 ORDER BY position LIMIT ?5) RETURNING position, deliveries";
 
+/// `length` does not read a blob.
+pub(super) const SIZES: &str = "SELECT coalesce(length(c.body), 0) FROM aftercommit_queue_messages AS m \
+    JOIN aftercommit_queue_contents AS c ON c.position = m.position \
+    WHERE m.queue = ?1 AND m.visible_at = 0 ORDER BY m.position LIMIT ?2";
+
 const CONTENTS: &str = "SELECT c.* FROM json_each(?1) AS claimed \
     JOIN aftercommit_queue_contents AS c ON c.position = claimed.value ORDER BY c.position";
+
+impl Claim {
+    /// How many of the ready messages to claim.
+    async fn count(&self, conn: &mut SqliteConnection) -> Result<i64, sqlx::Error> {
+        let Some(mut room) = self.bytes else { return Ok(self.limit) };
+        let sizes: Vec<u32> =
+            sqlx::query_scalar(SIZES).bind(self.queue).bind(self.limit).fetch_all(conn).await?;
+        let mut count = 0;
+        for size in sizes {
+            if room == 0 {
+                break;
+            }
+            (room, count) = (room.saturating_sub(size as usize), count + 1);
+        }
+        Ok(count)
+    }
+}
 
 #[async_trait]
 impl Write for Claim {
@@ -61,12 +85,13 @@ impl Write for Claim {
         // Read under the write lock, so that a claim never uses an earlier time than its predecessor.
         let now = clock::now();
         sqlx::query(DUE).bind(self.queue).bind(now).execute(&mut *conn).await?;
+        let limit = self.count(conn).await?;
         let claimed = sqlx::query_as(CLAIM)
             .bind(self.queue)
             .bind(now)
             .bind(self.visibility)
             .bind(&self.token[..])
-            .bind(self.limit)
+            .bind(limit)
             .fetch_all(&mut *conn)
             .await?;
         let deliveries: HashMap<i64, i64> = claimed.into_iter().collect();

@@ -17,6 +17,7 @@ async fn every_statement_that_repeats_uses_an_index() {
         inspect::STATUS,
         inspect::STARTS_IN_FUTURE,
         claim::DUE,
+        claim::SIZES,
         claim::CLAIM,
         claim::RENEW,
         settle::ACK,

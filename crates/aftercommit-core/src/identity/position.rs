@@ -1,0 +1,91 @@
+//! Ids from a message's position at the broker; see [`IdSource::Position`](crate::IdSource::Position).
+
+use sha2::{Digest as _, Sha256};
+
+use super::{IdError, MessageId};
+use crate::headers::{HeaderValue, Headers};
+use crate::message::Message;
+
+/// The header in which a retry, dead letter or replay carries the id of its original, because a copy has another position.
+pub const HEADER: &str = "aftercommit-position-id";
+
+/// Makes a source's own copy of a message keep the original's position id, in case the consumer uses it.
+pub fn carry(original: &Message, copy: &mut Headers) {
+    if let Ok(id) = id(original) {
+        copy.set(HEADER, id.as_str());
+    }
+}
+
+/// Returns `position:<position>:<digest>`. Inboxes store this form, so it must not change.
+///
+/// A recreated topic reuses its positions, and clients cannot tell it from its predecessor. The digest therefore covers the
+/// topic, the publish time and the content.
+pub(super) fn id(message: &Message) -> Result<MessageId, IdError> {
+    if let Some(carried) = message.headers.get(HEADER).and_then(HeaderValue::as_str) {
+        return MessageId::checked(carried);
+    }
+    let position = message.origin.position.as_deref().ok_or(IdError::Missing)?;
+    let time = message.published_at.map(|at| at.unix_timestamp_nanos().to_be_bytes());
+    let topic = message.origin.destination.as_bytes();
+    let mut hasher = Sha256::new();
+    for part in
+        [Some(topic), time.as_ref().map(|time| &time[..]), message.key.as_deref(), message.body.as_deref()]
+    {
+        hasher.update(part.map_or(u64::MAX, |part| part.len() as u64).to_be_bytes());
+        hasher.update(part.unwrap_or_default());
+    }
+    MessageId::checked(&format!("position:{position}:{}", hex::encode(&hasher.finalize()[..16])))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use time::OffsetDateTime;
+
+    use super::*;
+    use crate::{ConsumerName, Detail, Diagnostics, FailureClass, Origin};
+
+    fn record() -> Message {
+        let mut record = Message::new("body").with_key("key");
+        record.origin = Origin { position: Some("3/17".into()), ..Origin::new("orders") };
+        record.published_at = OffsetDateTime::from_unix_timestamp(1).ok();
+        record
+    }
+
+    #[test]
+    fn the_stored_form_is_stable() {
+        assert_eq!(id(&record()).unwrap().as_str(), "position:3/17:a91e3a194470b8333a3cc30216853180");
+        assert_eq!(id(&Message::new("body")), Err(IdError::Missing));
+    }
+
+    #[test]
+    fn another_record_at_the_same_position_has_another_id() {
+        let changes: [fn(&mut Message); 7] = [
+            |_| {},
+            |record| record.origin.destination = "refunds".into(),
+            |record| record.published_at = OffsetDateTime::from_unix_timestamp(2).ok(),
+            |record| record.key = None,
+            |record| record.key = Some("".into()),
+            |record| record.body = Some("other".into()),
+            |record| (record.key, record.body) = (Some("keyb".into()), Some("ody".into())),
+        ];
+        let changed = changes.map(|change| {
+            let mut record = record();
+            change(&mut record);
+            id(&record).unwrap()
+        });
+        assert_eq!(HashSet::from(changed).len(), changes.len());
+    }
+
+    #[test]
+    fn a_copy_keeps_the_id_even_without_room_for_diagnostics() {
+        let original = id(&record()).unwrap();
+        let mut diagnostics =
+            Diagnostics::new(ConsumerName::new("c").unwrap(), FailureClass::Transient, "failed");
+        (diagnostics.position_id, diagnostics.detail) = (Some(original.clone()), Detail::Bare);
+        let mut copy = diagnostics.mark(&record());
+        copy.origin = Origin { position: Some("3/0".into()), ..Origin::new("orders.c.retry") };
+        assert_eq!(id(&copy), Ok(original));
+    }
+}

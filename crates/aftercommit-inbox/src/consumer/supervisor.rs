@@ -1,0 +1,147 @@
+//! One subscription's receive loop and graceful shutdown.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use aftercommit_core::{Delivery, Redelivered, Redelivery, Source, SourceError};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::dispatch::Dispatch;
+use crate::error::ConsumerError;
+use crate::health::gate::Gate;
+use crate::metrics::Metrics;
+use crate::settle::waiting::Waiting;
+use crate::settle::{Action, Settler};
+
+/// The state of the task that receives deliveries and performs the shutdown.
+pub(crate) struct Supervisor {
+    pub(crate) source: Box<dyn Source>,
+    pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) lanes: TaskTracker,
+    pub(crate) settler: Settler,
+    pub(crate) gate: Gate,
+    pub(crate) metrics: Metrics,
+    pub(crate) lane_failure: LaneFailure,
+    pub(crate) waiting: Waiting,
+    pub(crate) stop: CancellationToken,
+    pub(crate) ended: CancellationToken,
+    pub(crate) shutdown: Duration,
+}
+
+impl Supervisor {
+    pub(crate) fn spawn(self, prefetch: usize) -> JoinHandle<Result<(), ConsumerError>> {
+        tokio::spawn(async move {
+            let _ended = self.ended.clone().drop_guard();
+            self.supervise(prefetch).await
+        })
+    }
+
+    async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
+        // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
+        let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
+        let taken = self.receive(prefetch).await;
+        self.stop.cancel();
+        let limit = Instant::now() + self.shutdown;
+        let left = self.dispatch.close();
+        tracing::info!(not_started = left.len(), "shutting down; finishing messages in flight");
+        self.settler.submit(released(left));
+        let open = async {
+            self.lanes.wait().await;
+            self.settler.submit(released(self.dispatch.close()));
+            self.settler.finished().await;
+        };
+        // The timeout only ends the wait; it does not abort the tasks.
+        let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
+        // Closing releases all unsettled deliveries. If the broker does not respond, dropping the connection does.
+        let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
+        let closed = tokio::time::timeout_at(limit, self.source.close()).await;
+        taken?;
+        if self.lane_failure.has_failed() {
+            return Err(ConsumerError::LaneEnded);
+        }
+        match closed {
+            Ok(closed) if in_time => closed?,
+            _ => return Err(ConsumerError::ShutdownTimedOut(self.shutdown)),
+        }
+        tracing::info!("the consumer has stopped; all finished messages are settled");
+        Ok(())
+    }
+
+    async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {
+        loop {
+            if self.stop.run_until_cancelled(self.gate.opened()).await.is_none() {
+                return Ok(());
+            }
+            let Some(received) = self.stop.run_until_cancelled(self.source.recv(prefetch)).await else {
+                return Ok(());
+            };
+            let deliveries = received?.into_vec();
+            for delivery in &deliveries {
+                self.metrics.received(delivery);
+                if delivery.redelivered == Redelivered::Yes {
+                    self.waiting.redelivered();
+                }
+            }
+            self.metrics.lost(self.dispatch.push(deliveries));
+        }
+    }
+}
+
+fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
+    deliveries.into_iter().map(|delivery| (delivery, Action::Release(Redelivery::Now))).collect()
+}
+
+/// The time allowed for closing the source even after the shutdown timeout has expired.
+const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Stops the lanes when the receive loop ends for any reason.
+struct IntakeGuard(Arc<Dispatch>, CancellationToken);
+
+impl Drop for IntakeGuard {
+    fn drop(&mut self) {
+        self.1.cancel();
+        drop(self.0.close());
+    }
+}
+
+/// Stops the consumer when a lane panics, so that it does not silently continue with fewer lanes.
+#[derive(Clone, Debug)]
+pub(crate) struct LaneFailure {
+    failed: Arc<AtomicBool>,
+    stop: CancellationToken,
+}
+
+impl LaneFailure {
+    pub(crate) fn new(stop: CancellationToken) -> Self {
+        Self { failed: Arc::new(AtomicBool::new(false)), stop }
+    }
+
+    pub(crate) fn guard(&self) -> LaneGuard {
+        LaneGuard(Some(self.clone()))
+    }
+
+    fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::SeqCst)
+    }
+}
+
+pub(crate) struct LaneGuard(Option<LaneFailure>);
+
+impl LaneGuard {
+    pub(crate) fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for LaneGuard {
+    fn drop(&mut self) {
+        if let Some(lane_failure) = &self.0 {
+            lane_failure.failed.store(true, Ordering::SeqCst);
+            lane_failure.stop.cancel();
+        }
+    }
+}
