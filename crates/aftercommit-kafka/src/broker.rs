@@ -67,7 +67,8 @@ impl Broker for Kafka {
         let retries = topology::require_all(&self.config, subscription).await?;
         let (topics, group) =
             (Topics::new(&*subscription.source, retries), topology::group(&self.config, subscription));
-        Ok(Box::new(KafkaSource::open(&self.config, topics, &group, subscription.prefetch)?))
+        let (prefetch, budget) = (subscription.prefetch, subscription.memory_budget);
+        Ok(Box::new(KafkaSource::open(&self.config, topics, &group, prefetch, budget)?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -90,6 +91,6 @@ impl Broker for Kafka {
         let config = Config { start: Start::Earliest, ..(*self.config).clone() };
         let topics = Topics::new(&*topic, Vec::new());
         let snapshot = Snapshot::take(&config, &topic).await?;
-        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription.prefetch)?))
+        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription.prefetch, None)?))
     }
 }

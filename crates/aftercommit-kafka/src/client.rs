@@ -41,6 +41,9 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
             .set("sasl.username", user)
             .set("sasl.password", password.expose());
     }
+    if config.oauth.is_some() {
+        client.set("sasl.mechanism", "OAUTHBEARER");
+    }
     if config.tls {
         client.set("ssl.endpoint.identification.algorithm", "https");
     }
@@ -51,6 +54,10 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
     if let Some((certificate, key)) = &config.client_certificate {
         client.set("ssl.certificate.location", path(certificate)).set("ssl.key.location", path(key));
     }
+    if let Some(password) = &config.key_password {
+        client.set("ssl.key.password", password.expose());
+    }
+    config.properties.apply(&mut client);
     client
 }
 
@@ -58,7 +65,7 @@ pub(crate) fn base(config: &Config) -> ClientConfig {
 const MIN_SETUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const fn protocol(config: &Config) -> &'static str {
-    match (config.tls, config.user.is_some()) {
+    match (config.tls, config.user.is_some() || config.oauth.is_some()) {
         (false, false) => "plaintext",
         (false, true) => "sasl_plaintext",
         (true, false) => "ssl",

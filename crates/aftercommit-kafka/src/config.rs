@@ -1,6 +1,8 @@
 //! Connection, consumer, producer and topic settings.
 
+pub(crate) mod oauth;
 mod options;
+mod properties;
 mod url;
 
 use std::path::PathBuf;
@@ -9,7 +11,9 @@ use std::time::Duration;
 use aftercommit_core::settings::{between, most};
 use aftercommit_core::{ConfigError, Secret};
 
+use oauth::Tokens;
 pub use options::{Assignor, Compression, Sasl, Start};
+use properties::Properties;
 
 /// Kafka connection settings. Secrets never appear in `Debug` output or errors.
 #[derive(Clone, Debug)]
@@ -23,6 +27,9 @@ pub struct Config {
     pub(crate) sasl: Option<Sasl>,
     pub(crate) authority: Option<PathBuf>,
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
+    pub(crate) key_password: Option<Secret>,
+    pub(crate) oauth: Option<Tokens>,
+    pub(crate) properties: Properties,
     pub(crate) name: String,
     pub(crate) group: Option<String>,
     pub(crate) instance: Option<String>,
@@ -52,11 +59,12 @@ impl Config {
     /// client does not authenticate. In the user and password, percent-encode `/` as `%2F`, `@` as `%40`, `:` as `%3A`,
     /// `#` as `%23`, `?` as `%3F` and `%` as `%25`.
     ///
-    /// Each query key corresponds to a `with_…` method. Unknown keys and paths are rejected.
+    /// Each query key corresponds to a `with_…` method. Any other must be one of librdkafka's
+    /// [properties](Self::with_property). Unknown keys and paths are rejected.
     ///
     /// - Authentication: `sasl` (`plain`, `scram-sha-256`, `scram-sha-512`), `cacertfile`
     ///   ([`with_authority`](Self::with_authority)), `certfile` and `keyfile`
-    ///   ([`with_client_certificate`](Self::with_client_certificate)).
+    ///   ([`with_client_certificate`](Self::with_client_certificate)), `keypassword`, and `tokenfile` with the feature `oauth`.
     /// - Names: `client_id`, `group`, `group_instance_id`.
     /// - Choices: `assignor` (`cooperative-sticky`, `range`), `start` (`earliest`, `latest`), `compression` (`none`,
     ///   `gzip`, `snappy`, `lz4`, `zstd`).
@@ -79,6 +87,9 @@ impl Config {
             sasl: None,
             authority: None,
             client_certificate: None,
+            key_password: None,
+            oauth: None,
+            properties: Properties::default(),
             name: "aftercommit".to_owned(),
             group: None,
             instance: None,
@@ -132,6 +143,13 @@ impl Config {
         key: impl Into<PathBuf>,
     ) -> Self {
         self.client_certificate = Some((certificate.into(), key.into()));
+        self
+    }
+
+    /// Sets the password of the client certificate's key.
+    #[must_use]
+    pub fn with_key_password(mut self, password: impl Into<String>) -> Self {
+        self.key_password = Some(Secret::new(password));
         self
     }
 
@@ -255,7 +273,8 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets how many bytes the client prefetches per partition, including retry tier partitions (default 16 MiB).
+    /// Sets how many bytes of one partition are read ahead before it is paused (default 16 MiB). All partitions together
+    /// stay within half of the consumer's memory budget.
     ///
     /// # Errors
     /// [`ConfigError`] below 1 KiB, or at 2 GiB and above.
@@ -362,6 +381,17 @@ fn check_timeouts(config: &Config) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// The TLS and SASL properties that administrative requests honour when they authenticate with a token.
+const OAUTH_PROPERTIES: [&str; 7] = [
+    "sasl.mechanism",
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.certificate.location",
+    "ssl.key.location",
+    "ssl.key.password",
+    "ssl.endpoint.identification.algorithm",
+];
+
 fn check_access(config: &Config) -> Result<(), ConfigError> {
     let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
     if config.user.is_none() && config.sasl.is_some() {
@@ -369,6 +399,20 @@ fn check_access(config: &Config) -> Result<(), ConfigError> {
     }
     if config.user.is_some() && config.password.is_none() {
         return invalid("the user", "a user requires a password");
+    }
+    if config.oauth.is_some() {
+        if config.user.is_some() {
+            return invalid("the user", "OAUTHBEARER takes no user and password; remove them");
+        }
+        let is_unsupported = |name: &&str| {
+            (name.starts_with("ssl.") || name.starts_with("sasl.")) && !OAUTH_PROPERTIES.contains(name)
+        };
+        if let Some(name) = config.properties.names().find(is_unsupported) {
+            return invalid(
+                "a librdkafka property",
+                &format!("{name} cannot be combined with an OAuth token; remove it"),
+            );
+        }
     }
     if !config.tls && (config.authority.is_some() || config.client_certificate.is_some()) {
         return invalid("the TLS configuration", "certificates require a URL that starts with kafkas://");

@@ -12,4 +12,6 @@ mod source;
 mod topology;
 
 pub use broker::{Kafka, connect};
+#[cfg(feature = "oauth")]
+pub use config::oauth::OAuthToken;
 pub use config::{Assignor, Compression, Config, Sasl, Start};

@@ -4,7 +4,7 @@ mod envelope;
 mod incoming;
 mod outgoing;
 
-pub(crate) use incoming::incoming;
+pub(crate) use incoming::Packed;
 pub(crate) use outgoing::{Prepared, prepare};
 
 /// Keys of `Message::native`.

@@ -55,9 +55,10 @@ impl KafkaSource {
         topics: Topics,
         group: &str,
         prefetch: Option<u16>,
+        memory_budget: Option<usize>,
     ) -> Result<Self, BrokerError> {
         let (config, prefetch) = (config.clone(), prefetch.unwrap_or(PREFETCH));
-        let settings = SourceSettings { config, topics, group: group.to_owned(), prefetch };
+        let settings = SourceSettings { config, topics, group: group.to_owned(), prefetch, memory_budget };
         let signal = Signal::new("source", "joining the group");
         let state = State::Member(Membership::open(&settings, signal.clone())?);
         Ok(Self { settings, signal, state })
@@ -123,6 +124,8 @@ impl Source for KafkaSource {
         capabilities.order = Order::PerKey;
         capabilities.hint = Hint::FirstTime;
         capabilities.delay = Delay::Held { longest: self.settings.config.longest_hold };
+        capabilities.memory_budget = self.settings.memory_budget;
+        capabilities.has_positions = true;
         capabilities
     }
 

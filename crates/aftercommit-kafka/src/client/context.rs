@@ -1,10 +1,10 @@
 //! Collects librdkafka's log lines, errors and statistics.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rdkafka::client::ClientContext;
+use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::KafkaError;
@@ -14,6 +14,8 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::Notify;
 use tracing::{debug, trace, warn};
 
+use crate::config::Config;
+use crate::config::oauth::{self, Tokens};
 use crate::error::{self, Kind};
 
 /// Forwards librdkafka's log, mostly below `info`: what matters is already reported through health, errors and
@@ -35,6 +37,8 @@ pub(crate) fn log(level: RDKafkaLogLevel, fac: &str, message: &str) {
 pub(crate) struct ClientEvents {
     errors: Arc<Mutex<ConnectionErrors>>,
     known_brokers: Arc<KnownBrokers>,
+    oauth: Option<Tokens>,
+    was_token_requested: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -93,6 +97,19 @@ impl KnownBrokers {
 }
 
 impl ClientEvents {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self { oauth: config.oauth.clone(), ..Self::default() }
+    }
+
+    /// Serves a new client's request for an OAuth token, for a client that no thread polls. Blocks.
+    pub(crate) fn authenticate(&self, poll: impl Fn(Duration)) {
+        // The request is queued when the client is created, at most behind some log lines.
+        const MAX_POLLS: usize = 200;
+        let is_pending =
+            |_: &usize| self.oauth.is_some() && !self.was_token_requested.load(Ordering::Relaxed);
+        (0..MAX_POLLS).take_while(is_pending).for_each(|_| poll(Duration::from_millis(1)));
+    }
+
     pub(crate) fn errors(&self) -> ConnectionErrors {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -132,6 +149,13 @@ impl ClientEvents {
 }
 
 impl ClientContext for ClientEvents {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.was_token_requested.store(true, Ordering::Relaxed);
+        oauth::for_client(self.oauth.as_ref())
+    }
+
     fn log(&self, level: RDKafkaLogLevel, fac: &str, message: &str) {
         log(level, fac, message);
     }

@@ -32,9 +32,10 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn open(config: &Config) -> Result<Self, BrokerError> {
         check(config)?;
-        let events = ClientEvents::default();
-        let client =
+        let events = ClientEvents::new(config);
+        let client: BaseProducer<_> =
             base(config).create_with_context(events.clone()).map_err(|error| config_error(&error))?;
+        events.authenticate(|timeout| client.poll(timeout));
         Ok(Self { config: config.clone(), client, events })
     }
 

@@ -96,10 +96,15 @@ fn apply_query(mut config: Config, query: &str) -> Result<Config, ConfigError> {
     }
 }
 
-fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
+pub(super) fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
     Ok(match name {
         "sasl" => config.with_sasl(sasl(value)?),
         "cacertfile" => config.with_authority(value),
+        "keypassword" => config.with_key_password(value),
+        #[cfg(feature = "oauth")]
+        "tokenfile" => config.with_token_file(value),
+        #[cfg(not(feature = "oauth"))]
+        "tokenfile" => return Err(invalid("tokenfile needs the feature kafka-oauth; enable it and rebuild")),
         "client_id" => config.with_client_id(value),
         "group" => config.with_group(value),
         "group_instance_id" => config.with_group_instance_id(value),
@@ -120,6 +125,14 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         "partitions" => config.with_partitions(number("partitions", value)?)?,
         "replication" => config.with_replication(number("replication", value)?)?,
+        // Without a value, it may be the end of a password with an unencoded `&`.
+        _ if value.is_empty() => {
+            return Err(invalid("a query key is unknown or has no value; in a value, write & as %26"));
+        }
+        "acks" | "retries" | "debug" | "partitioner" | "log_level" | "enabled_events" => {
+            config.with_property(name, value)?
+        }
+        _ if name.contains('.') => config.with_property(name, value)?,
         // Only the key is shown: a value might contain a password.
         other => return Err(invalid(format!("unknown query key {other:?}"))),
     })

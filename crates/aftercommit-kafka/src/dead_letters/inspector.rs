@@ -46,7 +46,7 @@ impl Inspector {
             Isolation::Committed => "read_committed",
             Isolation::Uncommitted => "read_uncommitted",
         };
-        let client = base(config)
+        let client: BaseConsumer<_> = base(config)
             .set("group.id", topic)
             .set("enable.auto.commit", "false")
             .set("auto.offset.reset", "earliest")
@@ -56,8 +56,9 @@ impl Inspector {
             .set("max.partition.fetch.bytes", "1")
             .set("queued.min.messages", "1")
             .set("fetch.wait.max.ms", "10")
-            .create_with_context(ClientEvents::default())
+            .create_with_context(ClientEvents::new(config))
             .map_err(|error| config_error(&error))?;
+        client.context().authenticate(|timeout| drop(client.poll(timeout)));
         let (topic, address) = (topic.to_owned(), config.bootstrap.clone());
         Ok(Self { client: Some(client), topic, address, timeout: config.request_timeout })
     }

@@ -3,43 +3,104 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use rdkafka::message::Message as Record;
+use time::OffsetDateTime;
 use tracing::warn;
 
 use super::{FIRST_TIMESTAMP, UNREADABLE, envelope, native};
 
-pub(crate) fn incoming<R: Record>(record: &R) -> Message {
-    let mut message = Message::default();
-    message.key = record.key().map(Bytes::copy_from_slice);
-    message.body = record.payload().map(Bytes::copy_from_slice);
-    message.headers = record.headers().map(headers).unwrap_or_default();
-    let first = message.headers.remove(FIRST_TIMESTAMP).and_then(|value| value.as_str()?.parse().ok());
-    if let Some(millis) = first.or_else(|| record.timestamp().to_millis()) {
-        message.native = Headers::from_iter([(native::TIMESTAMP.to_owned(), HeaderValue::I64(millis))]);
+/// The length that marks a null field. No field is that long: Kafka's lengths are signed.
+const NULL: u32 = u32::MAX;
+
+/// Room for the lengths and a typical set of headers.
+const HEADER_ROOM: usize = 96;
+
+/// A record in one allocation, as it waits for delivery. A [`Message`] has about ten, and tens of thousands of those
+/// fragment the heap, which slows every thread.
+#[derive(Debug)]
+pub(crate) struct Packed {
+    /// The key, each header's name and value, and the body. All but the body are preceded by their length.
+    fields: Vec<u8>,
+    /// Where the body starts; `None` for a tombstone.
+    body: Option<usize>,
+    timestamp: Option<i64>,
+}
+
+impl Packed {
+    pub(crate) fn new<R: Record>(record: &R) -> Self {
+        let (key, body) = (record.key(), record.payload());
+        let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+        let mut fields = Vec::with_capacity(HEADER_ROOM + length(key) + length(body));
+        write(&mut fields, key);
+        if let Some(headers) = record.headers() {
+            write_headers(&mut fields, headers);
+        }
+        let start = body.map(|_| fields.len());
+        fields.reserve_exact(length(body));
+        fields.extend_from_slice(body.unwrap_or_default());
+        Self { fields, body: start, timestamp: record.timestamp().to_millis() }
     }
-    message.origin = Origin {
-        destination: record.topic().to_owned(),
-        routing_key: None,
-        position: Some(format!("{}/{}", record.partition(), record.offset())),
+
+    /// The size of its allocation.
+    pub(crate) const fn size(&self) -> usize {
+        self.fields.capacity()
+    }
+
+    pub(crate) fn into_message(self, topic: &str, partition: i32, offset: i64) -> Message {
+        let mut message = Message::default();
+        // These are copied, because a slice that outlived the delivery would keep the body in memory.
+        let mut rest = &self.fields[..self.body.unwrap_or(self.fields.len())];
+        message.key = read(&mut rest).map(Bytes::copy_from_slice);
+        message.headers = read_headers(rest);
+        message.body = self.body.map(|start| Bytes::from(self.fields).split_off(start));
+
+        let first = message.headers.remove(FIRST_TIMESTAMP).and_then(|value| value.as_str()?.parse().ok());
+        if let Some(millis) = first.or(self.timestamp) {
+            message.native = Headers::from_iter([(native::TIMESTAMP.to_owned(), HeaderValue::I64(millis))]);
+            message.published_at =
+                OffsetDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000).ok();
+        }
+        message.origin = Origin {
+            destination: topic.to_owned(),
+            routing_key: None,
+            position: Some(format!("{partition}/{offset}")),
+        };
+        envelope::read(&mut message);
+        message
+    }
+}
+
+pub(super) fn write_headers<H: rdkafka::message::Headers>(fields: &mut Vec<u8>, record: &H) {
+    for index in 0..record.count() {
+        // Brokers accept names that are not UTF-8, but rdkafka panics on them, which also loses the value.
+        let header = catch_unwind(AssertUnwindSafe(|| record.try_get(index))).ok().flatten();
+        let (name, value) = header.map(|header| (header.key, header.value)).unwrap_or_else(|| {
+            warn!(index, "header name is not UTF-8; dropping its value");
+            (UNREADABLE, None)
+        });
+        write(fields, Some(name.as_bytes()));
+        write(fields, value);
+    }
+}
+
+pub(super) fn read_headers(mut fields: &[u8]) -> Headers {
+    let header = || {
+        let name = String::from_utf8_lossy(read(&mut fields)?).into_owned();
+        let value = read(&mut fields).map(Bytes::copy_from_slice);
+        Some((name, value.map_or(HeaderValue::Null, HeaderValue::Text)))
     };
-    envelope::read(&mut message);
-    message
+    std::iter::from_fn(header).collect()
 }
 
-pub(super) fn headers<H: rdkafka::message::Headers>(record: &H) -> Headers {
-    (0..record.count())
-        .map(|index| {
-            // Brokers accept names that are not UTF-8, but rdkafka panics on them, which also loses the value.
-            let read = AssertUnwindSafe(|| {
-                record.try_get(index).map(|header| (header.key.to_owned(), value(header.value)))
-            });
-            catch_unwind(read).ok().flatten().unwrap_or_else(|| {
-                warn!(index, "header name is not UTF-8; dropping its value");
-                (UNREADABLE.to_owned(), HeaderValue::Null)
-            })
-        })
-        .collect()
+fn write(fields: &mut Vec<u8>, field: Option<&[u8]>) {
+    let length = field.and_then(|field| u32::try_from(field.len()).ok()).unwrap_or(NULL);
+    fields.extend_from_slice(&length.to_ne_bytes());
+    fields.extend_from_slice(field.unwrap_or_default());
 }
 
-fn value(bytes: Option<&[u8]>) -> HeaderValue {
-    bytes.map_or(HeaderValue::Null, |bytes| HeaderValue::Text(Bytes::copy_from_slice(bytes)))
+/// Takes the next field. Returns `None` if it is null, and at the end.
+fn read<'a>(fields: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = fields.split_first_chunk()?;
+    *fields = rest;
+    let length = Some(u32::from_ne_bytes(*length)).filter(|length| *length != NULL)?;
+    fields.split_off(..usize::try_from(length).ok()?)
 }

@@ -306,9 +306,16 @@ impl rdkafka::message::Headers for Strange {
 
 #[test]
 fn a_header_with_a_name_that_is_not_text_stops_nothing() {
-    let headers = super::incoming::headers(&Strange);
+    let mut fields = Vec::new();
+    super::incoming::write_headers(&mut fields, &Strange);
+    let headers = super::incoming::read_headers(&fields);
     let expected =
         [("h", HeaderValue::text("x")), ("\u{fffd}", HeaderValue::Null), ("h", HeaderValue::text("x"))];
     let expected: Vec<_> = expected.iter().map(|(name, value)| (*name, value)).collect();
     assert_eq!(headers.iter().collect::<Vec<_>>(), expected);
+}
+
+fn incoming(record: &OwnedMessage) -> Message {
+    use rdkafka::Message as _;
+    Packed::new(record).into_message(record.topic(), record.partition(), record.offset())
 }

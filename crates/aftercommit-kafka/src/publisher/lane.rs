@@ -14,6 +14,7 @@ use tracing::warn;
 
 use super::outcome::Failure;
 use super::producer::Producer;
+use crate::client::context::ClientEvents;
 use crate::client::{STATISTICS, base};
 use crate::config::{Compression, Config};
 use crate::error::code;
@@ -40,15 +41,14 @@ pub(super) enum Batching {
 }
 
 pub(super) struct Lane {
-    settings: ClientConfig,
-    request_timeout: Duration,
+    config: Config,
+    batching: Batching,
     producer: Mutex<Option<Arc<Producer>>>,
 }
 
 impl Lane {
     pub(super) fn new(config: &Config, batching: Batching) -> Self {
-        let settings = settings(config, batching);
-        Self { settings, request_timeout: config.request_timeout, producer: Mutex::new(None) }
+        Self { config: config.clone(), batching, producer: Mutex::new(None) }
     }
 
     /// Sends one record and waits for its delivery report.
@@ -84,7 +84,7 @@ impl Lane {
                 Some(Code::QueueFull) if Instant::now() < deadline => sleep(QUEUE_FULL_BACKOFF).await,
                 Some(code) if is_from_cached_metadata(code) && !refreshed => {
                     refreshed = true;
-                    let (topic, timeout) = (record.topic.clone(), self.request_timeout);
+                    let (topic, timeout) = (record.topic.clone(), self.config.request_timeout);
                     let refresh = spawn_blocking(move || producer.refresh_metadata(&topic, timeout));
                     // Whatever the result, the next attempt either succeeds or reports the same error.
                     let _ = timeout_at(deadline, refresh).await;
@@ -103,8 +103,8 @@ impl Lane {
         if let Some(producer) = current.as_ref().filter(|producer| !producer.events.has_lost_brokers()) {
             return Ok(Arc::clone(producer));
         }
-        let settings = self.settings.clone();
-        let created = spawn_blocking(move || Producer::open(&settings)).await;
+        let (settings, events) = (settings(&self.config, self.batching), ClientEvents::new(&self.config));
+        let created = spawn_blocking(move || Producer::open(&settings, events)).await;
         let created = created.unwrap_or(Err(KafkaError::Canceled)).map_err(Failure::NotSent)?;
         Ok(Arc::clone(current.insert(Arc::new(created))))
     }
@@ -156,6 +156,7 @@ fn settings(config: &Config, batching: Batching) -> ClientConfig {
         .set("queue.buffering.max.kbytes", queue.min(2_147_483_647).to_string())
         .set("topic.metadata.propagation.max.ms", PROPAGATION.as_millis().to_string())
         .set("compression.type", config.compression.as_str());
+    config.properties.apply(&mut client);
     if batching == Batching::Single {
         client.set("batch.num.messages", "1");
         if config.compression == Compression::None {

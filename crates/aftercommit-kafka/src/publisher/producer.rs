@@ -19,8 +19,7 @@ pub(super) struct Producer {
 
 impl Producer {
     /// Blocks for a few milliseconds while the client starts its threads.
-    pub(super) fn open(config: &ClientConfig) -> KafkaResult<Self> {
-        let events = ClientEvents::default();
+    pub(super) fn open(config: &ClientConfig, events: ClientEvents) -> KafkaResult<Self> {
         let client = config.create_with_context(events.clone())?;
         Ok(Self { client: Some(client), events })
     }

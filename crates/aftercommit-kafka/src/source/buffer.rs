@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use aftercommit_core::budget::Budget;
 use aftercommit_core::{Message, Redelivery, SettleError, Settled};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -18,12 +19,13 @@ use crate::source::partition::offsets::Settling;
 
 const LOST: &str = "the partition is no longer assigned to this member";
 
-/// All unsettled records of one client: never more than the prefetch.
+/// All unsettled records of one client: never more than the prefetch and the memory budget allow.
 #[derive(Debug)]
 pub(crate) struct DeliveryBuffer {
     prefetch: usize,
     longest_hold: Duration,
     run_ahead: usize,
+    budget: Budget,
     state: Mutex<State>,
     /// Wakes `recv`.
     filled: Notify,
@@ -70,7 +72,18 @@ impl DeliveryBuffer {
     ) -> Self {
         // Below the prefetch, lanes would starve behind one slow message.
         let run_ahead = run_ahead.max(prefetch);
-        Self { prefetch, longest_hold, run_ahead, state: Mutex::default(), filled: Notify::new(), unparkers }
+        let (budget, state) = (Budget::new(None, || {}), Mutex::default());
+        Self { prefetch, longest_hold, run_ahead, budget, state, filled: Notify::new(), unparkers }
+    }
+
+    pub(crate) fn with_budget(self, bytes: Option<usize>) -> Self {
+        let poller = self.unparkers.poller.clone();
+        Self { budget: Budget::new(bytes, move || poller.unpark()), ..self }
+    }
+
+    /// Whether the memory budget admits another record. If not, the polling thread is woken once it does.
+    pub(crate) fn has_room(&self) -> bool {
+        self.budget.room() > 0
     }
 
     /// The maximum redelivery delay.
@@ -159,7 +172,8 @@ impl DeliveryBuffer {
             self.begin(partition, rewound);
             return self.put(partition, offset, message);
         }
-        let item = tracked.push(offset, message);
+        let charge = self.budget.charge(message.size());
+        let item = tracked.push(offset, message, charge);
         let (is_ready, needs_reservation) = (item.is_some(), tracked.needs_reservation());
         ready.extend(item);
         let settled = state.to_free.pop();

@@ -5,4 +5,6 @@ mod gaps;
 pub(super) mod monitor;
 mod observed;
 pub(super) mod queues;
+mod read_ahead;
+mod reader;
 mod state;

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::budget::Charge;
 use aftercommit_core::{Message, Redelivered};
 use tokio::time::Instant;
 
@@ -27,6 +28,7 @@ pub(crate) struct Item {
     offset: i64,
     assignment: Arc<Assignment>,
     redelivered: Redelivered,
+    _charge: Charge,
 }
 
 impl Item {
@@ -125,12 +127,18 @@ impl PartitionState {
     }
 
     /// Adds a fetched record. Returns the next item if it may be delivered now.
-    pub(super) fn push(&mut self, offset: i64, message: Arc<Message>) -> Option<Item> {
+    pub(super) fn push(&mut self, offset: i64, message: Arc<Message>, charge: Charge) -> Option<Item> {
         if self.offsets.open() == 1 && self.assignment.committed() == i64::MIN {
             self.assignment.begin(offset);
         }
         let assignment = Arc::clone(&self.assignment);
-        self.waiting.push_back(Item { message, offset, assignment, redelivered: Redelivered::Unknown });
+        self.waiting.push_back(Item {
+            message,
+            offset,
+            assignment,
+            redelivered: Redelivered::Unknown,
+            _charge: charge,
+        });
         let item = self.release();
         if item.is_none() {
             self.reservation.wait();

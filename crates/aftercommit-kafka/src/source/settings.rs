@@ -13,6 +13,7 @@ pub(crate) struct SourceSettings {
     pub(crate) topics: Topics,
     pub(crate) group: String,
     pub(crate) prefetch: u16,
+    pub(crate) memory_budget: Option<usize>,
 }
 
 pub(super) fn client_config(config: &Config, group: &str) -> ClientConfig {
@@ -26,8 +27,14 @@ pub(super) fn client_config(config: &Config, group: &str) -> ClientConfig {
         .set("session.timeout.ms", millis(config.session_timeout))
         .set("heartbeat.interval.ms", millis(config.session_timeout / 4))
         .set("max.poll.interval.ms", millis(config.max_poll_interval))
-        .set("queued.max.messages.kbytes", (config.fetch_buffer / 1024).max(1).to_string())
-        .set("fetch.wait.max.ms", "500")
+        // The client applies these limits to each partition, so they are small: the read-ahead is kept in `fetch::queues`.
+        // A queue must hold several fetches: once it is full, the partition waits for a fetch of the others, which may be idle.
+        .set("queued.max.messages.kbytes", "2048")
+        .set("queued.min.messages", "10000")
+        .set("max.partition.fetch.bytes", "262144")
+        .set("fetch.queue.backoff.ms", "10")
+        // A resumed partition waits for the pending fetch of the others.
+        .set("fetch.wait.max.ms", "100")
         .set("fetch.error.backoff.ms", "100")
         // Topics are checked before they are read. For this long, the client assumes that a missing one is still being
         // created.
@@ -46,5 +53,6 @@ pub(super) fn client_config(config: &Config, group: &str) -> ClientConfig {
     if let Some(instance) = &config.instance {
         client_config.set("group.instance.id", instance);
     }
+    config.properties.apply(&mut client_config);
     client_config
 }

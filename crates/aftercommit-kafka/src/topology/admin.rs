@@ -1,53 +1,53 @@
 //! The admin client. Every call blocks, for a bounded time.
 
-use std::time::Duration;
+#[cfg(feature = "oauth")]
+mod connection;
+#[cfg(feature = "oauth")]
+mod direct;
+mod library;
 
 use aftercommit_core::BrokerError;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier};
-use rdkafka::error::KafkaError;
+use rdkafka::admin::{NewTopic, ResourceSpecifier};
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::types::RDKafkaErrorCode as Code;
-use rdkafka::{Offset, TopicPartitionList};
-use tokio::runtime::Handle;
 use tracing::debug;
 
 use super::inspect::place;
 use super::settings::Settings;
-use crate::client::base;
-use crate::client::context::ClientEvents;
 use crate::config::Config;
-use crate::error::{Kind, broker_error, config_error, kind};
+use crate::error::{Kind, broker_error, kind};
+
+/// The administrative requests that this crate makes. The broker's refusal is [`KafkaError::AdminOp`].
+trait Requests {
+    /// Returns the topics that were not created, with the reasons.
+    fn create_topics(&self, topics: &[NewTopic<'_>]) -> KafkaResult<Vec<(String, Code)>>;
+
+    fn delete_records(&self, topic: &str, partition: i32, below: i64) -> KafkaResult<()>;
+
+    fn describe(&self, of: ResourceSpecifier<'_>) -> KafkaResult<Settings>;
+}
 
 pub(crate) struct Admin {
-    client: AdminClient<ClientEvents>,
+    client: Box<dyn Requests>,
     address: String,
-    timeout: Duration,
-    runtime: Handle,
 }
 
 impl Admin {
     /// Must be called on a blocking thread of a tokio runtime.
     pub(crate) fn open(config: &Config) -> Result<Self, BrokerError> {
-        let client = base(config)
-            .create_with_context(ClientEvents::default())
-            .map_err(|error| config_error(&error))?;
-        Ok(Self {
-            client,
-            address: config.bootstrap.clone(),
-            timeout: config.request_timeout,
-            runtime: Handle::current(),
-        })
-    }
-
-    fn options(&self) -> AdminOptions {
-        AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
+        let client: Box<dyn Requests> = match &config.oauth {
+            #[cfg(feature = "oauth")]
+            Some(tokens) => Box::new(direct::Direct::new(connection::Connector::new(config, tokens)?)),
+            _ => Box::new(library::Library::open(config)?),
+        };
+        Ok(Self { client, address: config.bootstrap.clone() })
     }
 
     /// Creates the topics that do not exist yet.
     pub(super) fn create(&self, topics: &[NewTopic<'_>]) -> Result<(), BrokerError> {
         let failed = |topic: &str, error| broker_error(&self.address, &place(topic), "create a topic", error);
         let first = topics.first().map_or("", |topic| topic.name);
-        let created = self.runtime.block_on(self.client.create_topics(topics, &self.options()));
-        for refused in created.map_err(|error| failed(first, error))?.into_iter().filter_map(Result::err) {
+        for refused in self.client.create_topics(topics).map_err(|error| failed(first, error))? {
             match refused {
                 // Created concurrently by another process.
                 (_, Code::TopicAlreadyExists) => {}
@@ -59,13 +59,8 @@ impl Admin {
 
     /// Deletes the records of a partition below an offset.
     pub(crate) fn delete_records(&self, topic: &str, partition: i32, below: i64) -> Result<(), BrokerError> {
-        let delete = || {
-            let mut offsets = TopicPartitionList::new();
-            offsets.add_partition_offset(topic, partition, Offset::Offset(below))?;
-            let results = self.runtime.block_on(self.client.delete_records(&offsets, &self.options()))?;
-            results.find_partition(topic, partition).ok_or(KafkaError::Canceled)?.error()
-        };
-        delete().map_err(|error| broker_error(&self.address, &place(topic), "delete records", error))
+        let deleted = self.client.delete_records(topic, partition, below);
+        deleted.map_err(|error| broker_error(&self.address, &place(topic), "delete records", error))
     }
 
     /// A topic's settings, or `None` without the DescribeConfigs permission.
@@ -79,17 +74,13 @@ impl Admin {
     }
 
     fn describe(&self, of: ResourceSpecifier<'_>, place: &str) -> Result<Option<Settings>, BrokerError> {
-        let described = self.runtime.block_on(self.client.describe_configs([&of], &self.options()));
-        let found = described.and_then(|all| all.into_iter().next().ok_or(KafkaError::Canceled));
-        let code = match found {
-            Ok(Ok(resource)) => return Ok(Some(Settings::new(resource))),
-            Ok(Err(code)) | Err(KafkaError::AdminOp(code)) => code,
-            Err(error) => return Err(broker_error(&self.address, place, "describe the settings", error)),
-        };
-        if kind(code) == Kind::Denied {
-            debug!(place, %code, "no permission to describe these settings; skipping their checks");
-            return Ok(None);
+        match self.client.describe(of) {
+            Ok(settings) => Ok(Some(settings)),
+            Err(KafkaError::AdminOp(code)) if kind(code) == Kind::Denied => {
+                debug!(place, %code, "no permission to describe these settings; skipping their checks");
+                Ok(None)
+            }
+            Err(error) => Err(broker_error(&self.address, place, "describe the settings", error)),
         }
-        Err(broker_error(&self.address, place, "describe the settings", KafkaError::AdminOp(code)))
     }
 }

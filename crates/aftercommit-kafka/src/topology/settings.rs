@@ -1,15 +1,12 @@
 use std::collections::BTreeMap;
 
-use rdkafka::admin::ConfigResource;
-
 /// The settings of a topic or broker.
 #[derive(Debug, Default)]
 pub(super) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    pub(super) fn new(resource: ConfigResource) -> Self {
-        let listed = resource.entries.into_iter();
-        Self(listed.filter_map(|entry| entry.value.map(|value| (entry.name, value))).collect())
+    pub(super) fn new(entries: impl Iterator<Item = (String, Option<String>)>) -> Self {
+        Self(entries.filter_map(|(name, value)| Some((name, value?))).collect())
     }
 
     #[cfg(test)]

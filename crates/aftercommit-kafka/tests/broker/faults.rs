@@ -4,4 +4,6 @@ mod access;
 mod acl;
 mod corrupt;
 mod leader;
+#[cfg(feature = "oauth")]
+mod oauth;
 mod secured;

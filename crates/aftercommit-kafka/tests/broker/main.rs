@@ -9,6 +9,7 @@ mod logged;
 mod oddities;
 mod publisher;
 mod raw;
+mod read_ahead;
 mod records;
 mod retention;
 #[path = "../conformance/server.rs"]

@@ -15,7 +15,7 @@ use crate::source::topics::{Partition, Topics};
 const BACKOFF: Duration = Duration::from_secs(3);
 
 /// A seek is local to the client: it waits for the client's main thread only.
-const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the client failed to decode a batch: a CRC mismatch, failed decompression, or an unknown format.
 pub(crate) fn is_corrupt(error: &KafkaError) -> bool {

@@ -36,6 +36,12 @@ impl Gaps {
         }
     }
 
+    /// Notes that the records from this offset on were dropped, and will be read again.
+    pub(super) fn rewind(&mut self, offset: i64) {
+        self.next = Some(offset);
+        self.holes.retain(|hole| hole.end <= offset);
+    }
+
     /// Notes the client's position, which also passes transaction markers.
     pub(super) fn pass(&mut self, position: i64) {
         if self.next < Some(position) {
@@ -119,6 +125,14 @@ mod tests {
         assert_eq!(deleted(&mut gaps, 910, 911, 0), [(10, 910)]);
         gaps.began_at(10);
         assert_eq!(deleted(&mut gaps, 910, 911, 0), []);
+    }
+
+    #[test]
+    fn a_hole_that_is_read_again_counts_once() {
+        let mut gaps = after_reset(&[1, 5, 6, 9]);
+        gaps.rewind(6);
+        [6, 9].into_iter().for_each(|offset| gaps.read(offset));
+        assert_eq!(deleted(&mut gaps, 9, 10, 0), [(2, 5), (7, 9)]);
     }
 
     #[test]

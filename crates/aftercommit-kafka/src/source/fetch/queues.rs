@@ -1,105 +1,57 @@
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+//! Moves records from the client to the delivery buffer, within one limit in bytes for all partitions.
+//!
+//! The client limits each partition's queue separately and does not tell its size. The queues are therefore emptied into a
+//! read-ahead that is counted here, and partitions are paused while it is full.
+
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use aftercommit_core::Message;
-use rdkafka::consumer::base_consumer::PartitionQueue;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::observed::Observed;
-use crate::message::incoming;
+use super::read_ahead::Limits;
+use super::reader::Reader;
 use crate::source::buffer::DeliveryBuffer;
+use crate::source::settings::SourceSettings;
 use crate::source::topics::{Partition, Topics};
 use crate::source::unparker::Unparker;
 
 /// How often queues are polled even without a notification.
 const RESCAN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// One client queue per partition. Backpressure leaves records in the queue, which keeps the client polling and, unlike
-/// pausing, keeps what was fetched.
+/// How often paused partitions are considered for resuming.
+const RESUME_INTERVAL: Duration = Duration::from_millis(20);
+
+/// One client queue per partition.
 pub(crate) struct Queues<C: ConsumerContext>(Mutex<Open<C>>);
 
 struct Open<C: ConsumerContext> {
     queues: BTreeMap<Partition, Reader<C>>,
-    /// The partition read last, for round-robin fairness when only one slot is free at a time.
+    /// The partition delivered from last, for round-robin fairness when only one slot is free at a time.
     last: Option<Partition>,
     last_scan: Option<Instant>,
+    last_resume: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct FillResult {
     pub(crate) errors: Vec<(Partition, KafkaError)>,
-    /// When the next delayed record is due.
+    /// When there is more to do, even without a notification.
     pub(crate) due: Option<Instant>,
 }
 
-struct Reader<C: ConsumerContext> {
-    /// `None` if the partition's records arrive on the client's main queue.
-    queue: Option<PartitionQueue<C>>,
-    /// The queue may be non-empty. Avoids polling retry tier partitions, which are the majority and usually empty.
-    notified: Arc<AtomicBool>,
-    /// Records read before they were due. A tier has one delay, so no later record is due sooner: reading stops at the
-    /// first, which uses no prefetch slot.
-    early: VecDeque<Early>,
-    observed: Observed,
-}
-
-struct Early {
-    offset: i64,
-    message: Arc<Message>,
-    /// `None` if due immediately.
-    due: Option<Instant>,
-}
-
-/// The result of reading from a partition.
-enum Next {
-    Message(i64, Arc<Message>),
-    Early(Instant),
-    Error(KafkaError),
-    Nothing,
-}
-
-impl<C: ConsumerContext> Reader<C> {
-    fn next(&mut self, partition: Partition, topics: &Topics) -> Next {
-        // Cleared before the poll, so that a record that arrives after it sets the flag again.
-        if self.early.is_empty() && !self.observed.is_stopped() && self.notified.swap(false, Ordering::AcqRel)
-        {
-            let found = self.queue.as_ref().and_then(|queue| queue.poll(Duration::ZERO));
-            self.notified.fetch_or(found.is_some(), Ordering::AcqRel);
-            match found {
-                Some(Ok(message)) => {
-                    self.observed.read(message.offset());
-                    self.early.push_back(Early::new(&message, partition, topics));
-                }
-                Some(Err(error)) => {
-                    self.observed.failed(&error);
-                    return Next::Error(error);
-                }
-                None => {}
-            }
-        }
-        let due = self.early.front().and_then(|early| early.due);
-        if let Some(due) = due.filter(|due| *due > Instant::now()) {
-            return Next::Early(due);
-        }
-        self.early.pop_front().map_or(Next::Nothing, |early| Next::Message(early.offset, early.message))
-    }
-}
-
-impl Early {
-    fn new(message: &BorrowedMessage<'_>, partition: Partition, topics: &Topics) -> Self {
-        let wait = topics.wait(partition, message.timestamp().to_millis());
-        let due = (!wait.is_zero()).then(|| Instant::now() + wait);
-        Self { offset: message.offset(), message: Arc::new(incoming(message)), due }
+impl FillResult {
+    fn wake_at(&mut self, due: Instant) {
+        self.due = Some(self.due.map_or(due, |known| known.min(due)));
     }
 }
 
 impl<C: ConsumerContext> Queues<C> {
     pub(crate) const fn new() -> Self {
-        Self(Mutex::new(Open { queues: BTreeMap::new(), last: None, last_scan: None }))
+        Self(Mutex::new(Open { queues: BTreeMap::new(), last: None, last_scan: None, last_resume: None }))
     }
 
     /// Splits a partition off the client's main queue. Must run before the client starts fetching.
@@ -113,19 +65,7 @@ impl<C: ConsumerContext> Queues<C> {
         let queues = &mut self.lock().queues;
         // Dropping the old queue removes the partition's callback, so it must be dropped first.
         queues.remove(&partition);
-        let mut queue = client.split_partition_queue(topics.name(partition), partition.number);
-        let notified = Arc::new(AtomicBool::new(true));
-        if let Some(queue) = &mut queue {
-            let (notified, unparker) = (Arc::clone(&notified), unparker.clone());
-            queue.set_nonempty_callback(move || {
-                notified.store(true, Ordering::Release);
-                unparker.unpark();
-            });
-        }
-        queues.insert(
-            partition,
-            Reader { queue, notified, early: VecDeque::new(), observed: Observed::default() },
-        );
+        queues.insert(partition, Reader::open(client, topics, partition, unparker));
     }
 
     pub(crate) fn close(&self, partitions: &[Partition]) {
@@ -140,18 +80,22 @@ impl<C: ConsumerContext> Queues<C> {
     /// Adds a record that arrived on the main queue.
     pub(crate) fn push(&self, topics: &Topics, message: &BorrowedMessage<'_>) {
         let Some(partition) = topics.find(message.topic(), message.partition()) else { return };
-        if let Some(reader) = self.lock().queues.get_mut(&partition) {
-            reader.observed.read(message.offset());
-            reader.early.push_back(Early::new(message, partition, topics));
+        // One that follows a dropped record is fetched again.
+        if let Some(reader) =
+            self.lock().queues.get_mut(&partition).filter(|reader| reader.ahead.dropped().is_none())
+        {
+            reader.push(topics, message);
         }
     }
 
-    /// Notes the client's position. Returns it, or the offset of an earlier message that was read and is not due.
+    /// Notes the client's position. Returns it, or the offset of an earlier record that was read and not delivered.
     pub(crate) fn pass(&self, partition: Partition, position: i64) -> i64 {
         let mut open = self.lock();
         let Some(reader) = open.queues.get_mut(&partition) else { return position };
-        reader.observed.gaps.pass(position);
-        reader.early.front().map_or(position, |early| early.offset.min(position))
+        if reader.ahead.dropped().is_none() {
+            reader.observed.gaps.pass(position);
+        }
+        reader.ahead.next_offset().map_or(position, |next| next.min(position))
     }
 
     /// Notes that the client found a position out of range. It does not report the partition.
@@ -159,52 +103,90 @@ impl<C: ConsumerContext> Queues<C> {
         self.observe(|_, observed, _| observed.gaps.reset());
     }
 
-    /// Those of the partitions that are paused at a corrupt batch.
+    /// Those of the partitions that are paused, for backpressure or at a corrupt batch.
     pub(crate) fn stopped(&self, partitions: &[Partition]) -> Vec<Partition> {
         let open = self.lock();
-        let is_stopped =
-            |partition: &_| open.queues.get(partition).is_some_and(|reader| reader.observed.is_stopped());
-        partitions.iter().copied().filter(is_stopped).collect()
+        let is_paused = |reader: &Reader<C>| reader.paused_at().is_some() || reader.observed.is_stopped();
+        partitions
+            .iter()
+            .copied()
+            .filter(|partition| open.queues.get(partition).is_some_and(is_paused))
+            .collect()
     }
 
-    /// Visits every partition, with the offset of its first message that was read and is not due.
+    /// Visits every partition, with the offset of its first record that was read and not delivered.
     pub(super) fn observe(&self, mut visit: impl FnMut(Partition, &mut Observed, Option<i64>)) {
         for (partition, reader) in &mut self.lock().queues {
-            visit(*partition, &mut reader.observed, reader.early.front().map(|early| early.offset));
+            visit(*partition, &mut reader.observed, reader.ahead.next_offset());
+        }
+    }
+
+    /// Reads what the client has fetched, fills the buffer, and resumes partitions for which there is room.
+    pub(crate) fn fill(
+        &self,
+        client: &BaseConsumer<C>,
+        buffer: &DeliveryBuffer,
+        settings: &SourceSettings,
+    ) -> FillResult {
+        let (mut open, mut found) = (self.lock(), FillResult::default());
+        let partitions = open.queues.keys().filter(|partition| partition.is_source()).count();
+        let limits = Limits::new(settings.memory_budget, settings.config.fetch_buffer, partitions);
+        open.drain(client, &settings.topics, limits, &mut found);
+        open.deliver(buffer, &settings.topics, &mut found);
+        if open.queues.values().any(|reader| reader.paused_at().is_some()) {
+            if is_time(&mut open.last_resume, RESUME_INTERVAL) {
+                open.resume(client, &settings.topics, limits, buffer);
+            }
+            found.wake_at(Instant::now() + RESUME_INTERVAL);
+        }
+        found
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Open<C>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: ConsumerContext> Open<C> {
+    fn drain(&mut self, client: &BaseConsumer<C>, topics: &Topics, limits: Limits, found: &mut FillResult) {
+        if is_time(&mut self.last_scan, RESCAN_INTERVAL) {
+            self.queues.values().for_each(Reader::notify);
+        }
+        let mut total: usize = self.queues.values().map(|reader| reader.ahead.bytes()).sum();
+        for (partition, reader) in self.queues.iter_mut().filter(|(_, reader)| reader.has_more()) {
+            let before = reader.ahead.bytes();
+            let error = reader.drain(client, topics, limits, limits.total.saturating_sub(total));
+            found.errors.extend(error.map(|error| (*partition, error)));
+            total += reader.ahead.bytes() - before;
+            if reader.has_more() {
+                found.wake_at(Instant::now());
+            }
         }
     }
 
     /// Fills the buffer round-robin, one record per partition at a time.
-    pub(crate) fn fill(&self, buffer: &DeliveryBuffer, topics: &Topics) -> FillResult {
-        let mut open = self.lock();
-        let Open { queues, last, last_scan } = &mut *open;
-        if last_scan.is_none_or(|last_scan| last_scan.elapsed() > RESCAN_INTERVAL) {
-            *last_scan = Some(Instant::now());
-            queues.values().for_each(|reader| reader.notified.store(true, Ordering::Release));
-        }
-        let mut found = FillResult::default();
+    fn deliver(&mut self, buffer: &DeliveryBuffer, topics: &Topics, found: &mut FillResult) {
+        let Self { queues, last, .. } = self;
         let mut free_slots = buffer.free_slots();
-        let (done, next): (Vec<_>, Vec<_>) = queues.iter_mut().partition(|(one, _)| Some(**one) <= *last);
+        let filled = queues.iter_mut().filter(|(_, reader)| reader.ahead.bytes() > 0);
+        let (done, next): (Vec<_>, Vec<_>) = filled.partition(|(one, _)| Some(**one) <= *last);
         let mut running: Vec<_> = next.into_iter().chain(done).collect();
         while free_slots > 0 && !running.is_empty() {
             running.retain_mut(|(partition, reader)| {
-                if free_slots == 0 || !buffer.may_read(**partition) {
+                if free_slots == 0 || !buffer.has_room() || !buffer.may_read(**partition) {
                     return false;
                 }
-                match reader.next(**partition, topics) {
-                    Next::Message(offset, message) => {
-                        buffer.put(**partition, offset, message);
-                        (free_slots, *last) = (free_slots - 1, Some(**partition));
-                        return true;
+                let Some(record) = reader.ahead.pop() else {
+                    if let Some(due) = reader.ahead.due() {
+                        found.wake_at(due);
                     }
-                    Next::Error(error) => {
-                        found.errors.push((**partition, error));
-                        return true;
-                    }
-                    Next::Early(due) => found.due = Some(found.due.map_or(due, |known| known.min(due))),
-                    Next::Nothing => {}
-                }
-                false
+                    return false;
+                };
+                let message =
+                    record.content.into_message(topics.name(**partition), partition.number, record.offset);
+                buffer.put(**partition, record.offset, Arc::new(message));
+                (free_slots, *last) = (free_slots - 1, Some(**partition));
+                true
             });
             if free_slots == 0 {
                 // Settlements may have freed slots. If not, the next one wakes this thread.
@@ -212,10 +194,47 @@ impl<C: ConsumerContext> Queues<C> {
             }
         }
         buffer.free_settled();
-        found
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open<C>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Resumes partitions in the order in which they were paused, as far as their shares fit.
+    fn resume(&mut self, client: &BaseConsumer<C>, topics: &Topics, limits: Limits, buffer: &DeliveryBuffer) {
+        let now = Instant::now();
+        let in_use = self
+            .queues
+            .iter_mut()
+            .filter(|(_, reader)| reader.reserved(limits) > 0 || reader.paused_at().is_some());
+        let (mut blocked, mut others): (Vec<_>, Vec<_>) = in_use
+            .partition(|(partition, reader)| reader.ahead.due() > Some(now) || !buffer.may_read(**partition));
+        if blocked.iter().map(|(_, reader)| reader.ahead.bytes()).sum::<usize>() > limits.blocked() {
+            let each = limits.blocked() / blocked.len();
+            blocked.iter_mut().for_each(|(_, reader)| reader.truncate(client, topics, each));
+        }
+        let mut reserved: usize =
+            blocked.iter().chain(&others).map(|(_, reader)| reader.reserved(limits)).sum();
+        others.retain(|(_, reader)| {
+            reader.paused_at().is_some()
+                && !reader.observed.is_stopped()
+                && reader.ahead.bytes() <= limits.share / 2
+        });
+        others.sort_by_key(|(_, reader)| reader.paused_at());
+        for (partition, reader) in others {
+            reserved += limits.share - reader.ahead.bytes();
+            if reserved > limits.total {
+                break;
+            }
+            if let Err(error) = reader.resume(client, topics) {
+                tracing::debug!(?partition, %error, "failed to resume a partition; retrying");
+                reserved -= limits.share - reader.ahead.bytes();
+            }
+        }
     }
+}
+
+/// Whether `interval` has elapsed since this last returned `true`.
+fn is_time(last: &mut Option<Instant>, interval: Duration) -> bool {
+    let is_time = last.is_none_or(|last| last.elapsed() >= interval);
+    if is_time {
+        *last = Some(Instant::now());
+    }
+    is_time
 }

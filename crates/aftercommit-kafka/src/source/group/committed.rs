@@ -82,7 +82,8 @@ fn fetch(
     let client: BaseConsumer<ClientEvents> = base(&settings.config)
         .set("group.id", &settings.group)
         .set("enable.auto.commit", "false")
-        .create_with_context(ClientEvents::default())?;
+        .create_with_context(ClientEvents::new(&settings.config))?;
+    client.context().authenticate(|timeout| drop(client.poll(timeout)));
     on_result(client.committed_offsets(settings.topics.list(partitions), timeout));
     Ok(())
 }

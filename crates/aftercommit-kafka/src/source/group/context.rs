@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use rdkafka::Offset;
-use rdkafka::client::ClientContext;
+use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -17,6 +17,7 @@ use super::deleted_tiers::DeletedTiers;
 use super::start::Starts;
 use super::unflushed::Unflushed;
 use crate::client::context::{KnownBrokers, log};
+use crate::config::oauth;
 use crate::error::{is_missing, reason};
 use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::fetch::corrupt::is_corrupt;
@@ -100,7 +101,7 @@ impl Context {
         self.settings.topics.source()
     }
 
-    /// Serves the client's events and fills the buffer, without blocking. Returns when the next delayed message is due.
+    /// Serves the client's events and fills the buffer, without blocking. Returns when it must be called again.
     pub(crate) fn poll_once(&self, client: &BaseConsumer<Self>) -> Option<Instant> {
         loop {
             self.served.store(false, Ordering::Relaxed);
@@ -113,7 +114,7 @@ impl Context {
                 None => break,
             }
         }
-        let found = self.queues.fill(&self.buffer, &self.settings.topics);
+        let found = self.queues.fill(client, &self.buffer, &self.settings);
         let (missing, others): (Vec<_>, Vec<_>) =
             found.errors.into_iter().partition(|(_, error)| is_missing(error));
         for (partition, error) in &others {
@@ -216,8 +217,7 @@ impl Context {
     }
 
     /// Advances past trailing transaction markers, which are never delivered. The client's position passes them as this
-    /// thread drains its queues, so nothing below it is still to come, except a record that was read early and is not
-    /// yet due.
+    /// thread drains its queues, so nothing below it is still to come, except the read-ahead.
     fn pass(&self, client: &BaseConsumer<Self>) {
         let Ok(positions) = client.position() else { return };
         for element in positions.elements() {
@@ -305,6 +305,13 @@ fn fatal(code: Code, text: String) -> End {
 }
 
 impl ClientContext for Context {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.served.store(true, Ordering::Relaxed);
+        oauth::for_client(self.settings.config.oauth.as_ref())
+    }
+
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         self.served.store(true, Ordering::Relaxed);
         // The only notice that the client gives of a reset after an out-of-range position.

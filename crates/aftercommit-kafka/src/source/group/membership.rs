@@ -44,13 +44,13 @@ impl Drop for Stop {
 impl Membership {
     /// Creates the client, subscribes and starts the threads.
     pub(crate) fn open(settings: &SourceSettings, signal: Signal) -> Result<Self, BrokerError> {
-        let SourceSettings { config, topics, group, prefetch } = settings;
+        let SourceSettings { config, topics, group, prefetch, memory_budget } = settings;
         let topic = topics.source();
         let unparkers = Unparkers::default();
         let unparker = unparkers.poller.clone();
         let buffer =
             DeliveryBuffer::new((*prefetch).into(), config.longest_hold, config.run_ahead, unparkers.clone());
-        let buffer = Arc::new(buffer);
+        let buffer = Arc::new(buffer.with_budget(*memory_budget));
         let stop_signal = StopSignal::default();
         let health = SourceHealth::new(signal);
         let context = Context::new(
@@ -61,8 +61,8 @@ impl Membership {
             stop_signal.clone(),
         );
         let failed = |error| error::broker_error(&config.bootstrap, topic, "subscribe", error);
-        let mut client =
-            BaseConsumer::from_config_and_context(&client_config(config, group), context).map_err(failed)?;
+        let mut client = BaseConsumer::from_config_and_context(&client_config(config, group), context)
+            .map_err(|error| error::config_error(&error))?;
         let on_event = unparker.clone();
         client.set_nonempty_callback(move || on_event.unpark());
         let client = Arc::new(client);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Destination, Message, PublishError, Subscription};
 use aftercommit_kafka::{Config, Sasl, connect};
 use tokio::task::spawn_blocking;
+use xtask::services::Certificates;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use crate::server::with_time;
@@ -65,6 +66,10 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     round_trip(trusting()).await;
     round_trip(Config::new(&format!("{tls}?cacertfile={}", files.authority().display())).unwrap()).await;
     round_trip(trusting().with_client_certificate(files.client_certificate(), files.client_key())).await;
+    let encrypted =
+        || trusting().with_client_certificate(files.client_certificate(), files.encrypted_client_key());
+    round_trip(encrypted().with_key_password(Certificates::KEY_PASSWORD)).await;
+    assert!(matches!(failed(encrypted().with_key_password("hunter3")).await, BrokerError::Config(_)));
     let untrusted = failed(Config::new(&tls).unwrap()).await;
     assert!(matches!(untrusted, BrokerError::Unreachable { .. }), "{untrusted:?}");
     assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
@@ -90,6 +95,13 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     let both = Config::new(&both).unwrap().with_authority(files.authority()).with_sasl(Sasl::ScramSha256);
     round_trip(both.clone().with_credentials("alice", PASSWORD)).await;
     denied(&failed(both.with_credentials("alice", "hunter3")).await);
+
+    // As in the client configuration that a provider hands out.
+    let properties = format!(
+        "security.protocol=SASL_SSL&sasl.mechanisms=PLAIN&sasl.username=alice&sasl.password={PASSWORD}&ssl.ca.location={}&linger.ms=5",
+        files.authority().display()
+    );
+    round_trip(Config::new(&format!("{}?{properties}", url("kafka", Security::SaslTls))).unwrap()).await;
 
     assert_no_auto_creation(&node).await;
     drop(spawn_blocking(move || drop(node)).await);

@@ -74,11 +74,15 @@ impl Server {
             ("cacertfile", "ssl.ca.location"),
             ("certfile", "ssl.certificate.location"),
             ("keyfile", "ssl.key.location"),
+            ("keypassword", "ssl.key.password"),
         ] {
             if let Some(path) = self.value(name) {
                 config.set(key, path);
             }
         }
+        let is_access =
+            |name: &str| ["security.", "sasl.", "ssl."].iter().any(|prefix| name.starts_with(prefix));
+        config.extend(self.query.iter().filter(|(name, _)| is_access(name)).cloned());
         config
     }
 

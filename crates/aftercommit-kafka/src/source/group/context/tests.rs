@@ -15,6 +15,7 @@ fn client_with_queued_events() -> BaseConsumer<Context> {
         topics: Topics::new("t", Vec::new()),
         group: "g".to_owned(),
         prefetch: 1,
+        memory_budget: None,
     };
     let health = SourceHealth::new(aftercommit_core::Signal::new("source", "new"));
     let context = Context::new(settings, buffer, unparkers.poller, health, StopSignal::default());
