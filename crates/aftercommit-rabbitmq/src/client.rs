@@ -13,7 +13,7 @@ use lapin::{Channel, Connection, ConnectionProperties};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::config::{Config, Sasl};
+use crate::config::{Config, Host, Sasl};
 use crate::error::{self, PRODUCT};
 use wire::Captured;
 
@@ -22,6 +22,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection that is aborted on drop. lapin alone would keep its thread and socket while the peer is unresponsive.
 pub(crate) struct Client {
+    host: Host,
     connection: Connection,
     captured: Arc<Captured>,
     abort: CancellationToken,
@@ -29,14 +30,38 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Opens a connection. `purpose` becomes part of its name at the broker.
+    /// Connects to the first host that responds. `purpose` becomes part of the connection's name at the broker.
     pub(crate) async fn open(config: &Config, purpose: &str) -> Result<Self, BrokerError> {
+        let (hosts, mut failures) = (config.hosts.in_order(), Vec::new());
+        for host in &hosts {
+            match Self::open_at(config, host, purpose).await {
+                Err(BrokerError::Unreachable { reason, .. }) if hosts.len() > 1 => {
+                    config.hosts.avoid(host);
+                    failures.push(format!("{host}: {reason}"));
+                }
+                // The nodes of a cluster have the same users, so the others would deny access too.
+                opened => {
+                    if opened.is_ok() && !failures.is_empty() {
+                        tracing::warn!(%host, unavailable = failures.join("; "), "connected to another RabbitMQ node");
+                    }
+                    return opened;
+                }
+            }
+        }
+        Err(BrokerError::Unreachable {
+            product: PRODUCT,
+            address: config.address(),
+            reason: failures.join("; "),
+            source: None,
+        })
+    }
+
+    async fn open_at(config: &Config, host: &Host, purpose: &str) -> Result<Self, BrokerError> {
         let tls = tls(config).await?.map(Arc::new);
         let abort = CancellationToken::new();
         let (end, guard) = (abort.clone(), abort.clone().drop_guard());
         let captured = Arc::new(Captured::default());
-        let host = config.host.clone();
-        let port = config.port;
+        let Host { name, port } = host.clone();
         let properties = ConnectionProperties::default()
             .with_connection_name(format!("{} ({purpose})", config.name).into())
             .with_client_property("product".into(), "aftercommit".into())
@@ -48,16 +73,18 @@ impl Client {
         let connector = async move |_: AMQPUri, _| {
             let opening = async {
                 is_queued.cancelled().await;
-                wire::open((&host, port), tls.as_deref(), abort.clone(), Arc::clone(&sink)).await
+                wire::open((&name, port), tls.as_deref(), abort.clone(), Arc::clone(&sink)).await
             };
             let aborted = || Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted));
             Ok(AsyncTcpStream::Plain(abort.run_until_cancelled(opening).await.unwrap_or_else(aborted)?))
         };
-        let opening = Connection::connector(uri(config), wire::runtime(), connector, properties);
+        let opening = Connection::connector(uri(config, host), wire::runtime(), connector, properties);
         // The first poll of `opening` queues the handshake.
         let (opened, ()) = join(timeout(config.connect_timeout, opening), async { queued.cancel() }).await;
         match opened {
-            Ok(Ok(connection)) => Ok(Self { connection, captured, abort: end, _abort_on_drop: guard }),
+            Ok(Ok(connection)) => {
+                Ok(Self { host: host.clone(), connection, captured, abort: end, _abort_on_drop: guard })
+            }
             Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
             Err(_) => Err(timed_out(config)),
         }
@@ -71,6 +98,10 @@ impl Client {
             Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
             Err(_) => Err(timed_out(config)),
         }
+    }
+
+    pub(crate) const fn host(&self) -> &Host {
+        &self.host
     }
 
     pub(crate) const fn connection(&self) -> &Connection {
@@ -125,7 +156,7 @@ fn timed_out(config: &Config) -> BrokerError {
     }
 }
 
-fn uri(config: &Config) -> AMQPUri {
+fn uri(config: &Config, host: &Host) -> AMQPUri {
     AMQPUri {
         scheme: if config.tls { AMQPScheme::AMQPS } else { AMQPScheme::AMQP },
         authority: AMQPAuthority {
@@ -133,8 +164,8 @@ fn uri(config: &Config) -> AMQPUri {
                 username: config.user.clone(),
                 password: config.password.expose().to_owned(),
             },
-            host: config.host.clone(),
-            port: config.port,
+            host: host.name.clone(),
+            port: host.port,
         },
         vhost: config.vhost.clone(),
         query: AMQPQueryString {

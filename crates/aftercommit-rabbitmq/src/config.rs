@@ -1,5 +1,6 @@
 //! Connection and client settings.
 
+mod hosts;
 mod url;
 
 use std::fmt;
@@ -7,6 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit_core::{ConfigError, Secret};
+
+pub(crate) use hosts::{Host, Hosts};
 
 /// The type of the source queues that [`Broker::declare`](aftercommit_core::Broker::declare) creates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,8 +43,7 @@ pub enum Sasl {
 /// Settings for a RabbitMQ connection. Secrets appear neither in `Debug` output nor in errors.
 #[derive(Clone)]
 pub struct Config {
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub(crate) hosts: Hosts,
     pub(crate) tls: bool,
     pub(crate) vhost: String,
     pub(crate) user: String,
@@ -71,11 +73,11 @@ pub(crate) struct Management {
 }
 
 impl Config {
-    /// Parses a URL: `amqp://user:password@host:port/vhost`, or `amqps://` for TLS.
+    /// Parses a URL: `amqp://user:password@host:port,host2:port/vhost`, or `amqps://` for TLS.
     ///
-    /// User and password default to `guest`, the host to `localhost`, and the port to 5672 (5671 with TLS). As in
-    /// RabbitMQ's URI specification, no path selects the virtual host `/`, and the path `/` selects the virtual host
-    /// with the empty name. A `/` in the name is written `%2f`.
+    /// User and password default to `guest`, the host to `localhost`, and the port to 5672 (5671 with TLS). Several hosts
+    /// are nodes of one cluster: each connection goes to the first that accepts it. The virtual host defaults to `/`. A `/`
+    /// in its name is written `%2f`.
     ///
     /// Query keys: `heartbeat` (seconds), `connection_timeout` (milliseconds), `auth_mechanism` (`plain`, `external`),
     /// `cacertfile`, `certfile`, `keyfile`, `connection_name`, `queue_type` (`quorum`, `classic`), `management` (a
@@ -88,10 +90,9 @@ impl Config {
         url::parse(amqp_url)
     }
 
-    fn at(host: String, port: u16, tls: bool) -> Self {
+    fn at(hosts: Hosts, tls: bool) -> Self {
         Self {
-            host,
-            port,
+            hosts,
             tls,
             vhost: "/".to_owned(),
             user: "guest".to_owned(),
@@ -253,13 +254,9 @@ impl Config {
         Ok(self)
     }
 
-    /// Host and port, for error messages.
+    /// All hosts with their ports, for error messages.
     pub(crate) fn address(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+        self.hosts.to_string()
     }
 }
 

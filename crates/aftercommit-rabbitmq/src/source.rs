@@ -44,7 +44,7 @@ pub(crate) struct RabbitSource {
 impl RabbitSource {
     /// Subscribes to the source queue. The first attempt is not retried.
     pub(crate) async fn open(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
-        Self::start(SubscriptionSpec::source(config, subscription)?).await
+        Self::start(SubscriptionSpec::source(config, subscription)?, subscription.memory_budget).await
     }
 
     /// Subscribes to the dead-letter queue. Also fails if reading could destroy dead letters.
@@ -52,15 +52,15 @@ impl RabbitSource {
         config: Arc<Config>,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        Self::start(SubscriptionSpec::dead_letters(config, subscription)?).await
+        Self::start(SubscriptionSpec::dead_letters(config, subscription)?, None).await
     }
 
-    async fn start(spec: SubscriptionSpec) -> Result<Self, BrokerError> {
+    async fn start(spec: SubscriptionSpec, memory_budget: Option<usize>) -> Result<Self, BrokerError> {
         let prefetch = spec.prefetch;
-        let buffer = Arc::new(DeliveryBuffer::new(spec.longest_hold()));
+        let buffer = Arc::new(DeliveryBuffer::new(spec.longest_hold(), memory_budget));
         let signal = Signal::new("source", "subscribing");
         let stop = CancellationToken::new();
-        let first = Session::open(&spec).await?;
+        let first = Session::open(&spec, buffer.budget()).await?;
         signal.set_up();
         let (backlog_queries, queries) = mpsc::channel(1);
         let supervisor =
@@ -79,6 +79,7 @@ impl Source for RabbitSource {
         capabilities.order = Order::PerSource;
         capabilities.hint = Hint::Always;
         capabilities.delay = Delay::Held { longest: self.buffer.longest() };
+        capabilities.memory_budget = self.buffer.budget().bytes();
         capabilities
     }
 
@@ -88,7 +89,8 @@ impl Source for RabbitSource {
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         let items = self.buffer.take(max.max(1)).await;
-        let deliveries = items.into_iter().map(|item| item.into_delivery(&self.buffer)).collect();
+        let deliveries =
+            items.into_iter().map(|item| item.into_delivery(&self.buffer)).collect::<Result<_, _>>()?;
         // `take` returns at least one item.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }

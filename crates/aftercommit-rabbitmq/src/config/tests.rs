@@ -1,15 +1,25 @@
 use super::*;
 
 #[test]
-fn defaults_follow_the_uri_specification() {
+fn omitted_parts_have_defaults() {
     let config = Config::new("amqp://").unwrap();
     assert_eq!((config.address().as_str(), config.vhost.as_str()), ("localhost:5672", "/"));
     assert_eq!((config.user.as_str(), config.password.expose()), ("guest", "guest"));
-    assert_eq!(Config::new("amqps://h").unwrap().port, 5671);
-    assert_eq!(Config::new("amqp://h/").unwrap().vhost, "");
+    assert_eq!(Config::new("amqps://h").unwrap().address(), "h:5671");
+    assert_eq!(Config::new("amqp://h/").unwrap().vhost, "/");
     assert_eq!(Config::new("amqp://h/%2f").unwrap().vhost, "/");
     assert_eq!(Config::new("amqp://[::1]:7").unwrap().address(), "[::1]:7");
     assert_eq!(Config::new("amqp://127.0.0.1:7/a%20b").unwrap().vhost, "a b");
+}
+
+#[test]
+fn hosts_are_tried_in_turn_from_the_preferred_one() {
+    let config = Config::new("amqp://u:p@a,[::1]:7,c:8/v?heartbeat=1").unwrap();
+    let order = |config: &Config| config.hosts.in_order().iter().map(Host::to_string).collect::<Vec<_>>();
+    assert_eq!(order(&config), ["a:5672", "[::1]:7", "c:8"]);
+    config.clone().hosts.avoid(&config.hosts.in_order()[0]);
+    assert_eq!(order(&config), ["[::1]:7", "c:8", "a:5672"]);
+    assert!(Config::new("amqp://a,").is_err() && Config::new("amqp://a,b:x").is_err());
 }
 
 #[test]

@@ -3,18 +3,24 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::settings::{unknown_key, url_per_host};
 use percent_encoding::percent_decode_str;
-use url::{Host, Url};
+use url::Url;
 
-use super::{Config, Management, QueueType, Sasl, Secret};
+use super::{Config, Host, Hosts, Management, QueueType, Sasl, Secret};
 
 fn invalid(what: &'static str, reason: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { what, reason: reason.into() }
 }
 
+const WHAT: &str = "the RabbitMQ URL";
+const ENCODE: &str =
+    "in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
+
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
-    const WHAT: &str = "the RabbitMQ URL";
-    let url = Url::parse(text).map_err(|error| invalid(WHAT, error.to_string()))?;
+    let urls: Result<Vec<_>, _> = url_per_host(text).iter().map(|url| Url::parse(url)).collect();
+    let urls = urls.map_err(|error| invalid(WHAT, format!("{error}; {ENCODE}")))?;
+    let url = urls.first().ok_or(ConfigError::Empty { what: WHAT })?;
     let tls = match url.scheme() {
         "amqp" => false,
         "amqps" => true,
@@ -23,15 +29,19 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     if url.cannot_be_a_base() || url.fragment().is_some() {
         return Err(invalid(WHAT, "expected amqp://user:password@host:port/vhost"));
     }
-    let port = url.port().unwrap_or(if tls { 5671 } else { 5672 });
-    let mut config = Config::at(host(&url, WHAT)?, port, tls);
+    if urls.len() > 1 && urls.iter().any(|url| url.host_str().is_none_or(str::is_empty)) {
+        return Err(invalid(WHAT, "the list of hosts has an empty entry; remove the extra comma"));
+    }
+    let hosts = urls.iter().map(|url| host(url, tls)).collect::<Result<_, _>>()?;
+    let mut config = Config::at(Hosts::new(hosts), tls);
     if !url.username().is_empty() {
         config.user = decoded(url.username(), WHAT)?;
     }
     if let Some(password) = url.password() {
         config.password = Secret::new(decoded(password, WHAT)?);
     }
-    if let Some(vhost) = url.path().strip_prefix('/') {
+    // By RabbitMQ's URI specification, the path `/` is a virtual host with an empty name. No one means that.
+    if let Some(vhost) = url.path().strip_prefix('/').filter(|vhost| !vhost.is_empty()) {
         if vhost.contains('/') {
             return Err(invalid(WHAT, "a / in the virtual host must be written as %2f"));
         }
@@ -44,16 +54,17 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
             most: 255,
         });
     }
-    query(&url, config)
+    query(url, config)
 }
 
-fn host(url: &Url, what: &'static str) -> Result<String, ConfigError> {
-    match url.host() {
-        None | Some(Host::Domain("")) => Ok("localhost".to_owned()),
-        Some(Host::Domain(name)) => decoded(name, what),
-        Some(Host::Ipv4(address)) => Ok(address.to_string()),
-        Some(Host::Ipv6(address)) => Ok(address.to_string()),
-    }
+fn host(url: &Url, tls: bool) -> Result<Host, ConfigError> {
+    let name = match url.host() {
+        None | Some(url::Host::Domain("")) => "localhost".to_owned(),
+        Some(url::Host::Domain(name)) => decoded(name, WHAT)?,
+        Some(url::Host::Ipv4(address)) => address.to_string(),
+        Some(url::Host::Ipv6(address)) => address.to_string(),
+    };
+    Ok(Host { name, port: url.port().unwrap_or(if tls { 5671 } else { 5672 }) })
 }
 
 fn decoded(text: &str, what: &'static str) -> Result<String, ConfigError> {
@@ -83,14 +94,13 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
                 let not_boolean = |_| invalid("assume_no_delivery_limit", "it must be true or false");
                 config.assume_no_delivery_limit = value.parse().map_err(not_boolean)?;
             }
-            // Report only the key: the value may be a misplaced password.
-            other => return Err(invalid("the RabbitMQ URL", format!("unknown query key {other:?}"))),
+            other => return Err(invalid(WHAT, unknown_key(url.as_str(), other))),
         }
     }
     match (certificate, key) {
         (Some(certificate), Some(key)) => Ok(config.with_client_certificate(certificate, key)),
         (None, None) => Ok(config),
-        _ => Err(invalid("the RabbitMQ URL", "certfile and keyfile must be set together")),
+        _ => Err(invalid(WHAT, "certfile and keyfile must be set together")),
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, Waiting};
+use aftercommit_core::budget::{Budget, Buffered};
+use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
 use tokio::sync::Notify;
@@ -20,8 +21,8 @@ pub(crate) struct Generation {
     ended: AtomicBool,
     has_acked: AtomicBool,
     received: AtomicU64,
-    /// Received and not acknowledged, by delivery tag.
-    unacked: Mutex<BTreeMap<u64, Arc<Message>>>,
+    /// Received and not acknowledged, by delivery tag. Only dead letters are kept here, for their rotation.
+    unacked: Mutex<BTreeMap<u64, Option<Arc<Message>>>>,
 }
 
 impl Generation {
@@ -53,7 +54,7 @@ impl Generation {
         self.has_acked.load(Ordering::Acquire)
     }
 
-    pub(super) fn unacked(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Message>>> {
+    pub(super) fn unacked(&self) -> MutexGuard<'_, BTreeMap<u64, Option<Arc<Message>>>> {
         self.unacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -69,23 +70,27 @@ impl Generation {
 /// A delivery with the tag and generation needed to settle it.
 #[derive(Debug)]
 pub(crate) struct Item {
-    message: Arc<Message>,
+    message: Buffered,
     redelivered: Redelivered,
     tag: u64,
     generation: Arc<Generation>,
 }
 
 impl Item {
-    pub(super) fn new(message: Message, redelivered: bool, tag: u64, generation: Arc<Generation>) -> Self {
+    pub(super) fn new(message: Buffered, redelivered: bool, tag: u64, generation: Arc<Generation>) -> Self {
         let redelivered = if redelivered { Redelivered::Yes } else { Redelivered::No };
-        let message = Arc::new(message);
         generation.received.fetch_add(1, Ordering::Relaxed);
-        generation.unacked().insert(tag, Arc::clone(&message));
+        generation.unacked().insert(tag, None);
         Self { message, redelivered, tag, generation }
     }
 
-    pub(super) fn message(&self) -> &Message {
-        &self.message
+    /// The message, possibly without its body.
+    pub(super) fn envelope(&self) -> &Message {
+        self.message.envelope()
+    }
+
+    pub(super) fn load(&mut self) -> Result<Arc<Message>, SourceError> {
+        self.message.load()
     }
 
     pub(super) const fn redelivered(&self) -> Redelivered {
@@ -100,9 +105,9 @@ impl Item {
         self.tag
     }
 
-    pub(super) fn into_delivery(self, buffer: &Arc<DeliveryBuffer>) -> Delivery {
-        let (message, redelivered) = (Arc::clone(&self.message), self.redelivered);
-        Delivery::new(message, redelivered, Box::new(RabbitAcker::new(self, Arc::clone(buffer))))
+    pub(super) fn into_delivery(mut self, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
+        let (message, redelivered) = (self.load()?, self.redelivered);
+        Ok(Delivery::new(message, redelivered, Box::new(RabbitAcker::new(self, Arc::clone(buffer)))))
     }
 }
 
@@ -111,12 +116,20 @@ impl Item {
 pub(crate) struct DeliveryBuffer {
     longest: Duration,
     waiting: Mutex<Waiting<Item, Instant>>,
-    changed: Notify,
+    changed: Arc<Notify>,
+    budget: Budget,
 }
 
 impl DeliveryBuffer {
-    pub(crate) fn new(longest: Duration) -> Self {
-        Self { longest, waiting: Mutex::default(), changed: Notify::new() }
+    pub(crate) fn new(longest: Duration, memory_budget: Option<usize>) -> Self {
+        let changed = Arc::new(Notify::new());
+        let on_room = Arc::clone(&changed);
+        let budget = Budget::new(memory_budget, move || on_room.notify_one());
+        Self { longest, waiting: Mutex::default(), changed, budget }
+    }
+
+    pub(super) const fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// The maximum delay for which a released delivery is held.
@@ -163,7 +176,7 @@ impl DeliveryBuffer {
     /// Waits for deliveries. Cancel safe: nothing is removed before it returns.
     pub(super) async fn take(&self, max: usize) -> Vec<Item> {
         loop {
-            let due = match self.lock().take(max, Instant::now()) {
+            let due = match self.lock().take_admitted(max, max, Instant::now(), |item| item.message.admit()) {
                 Ok(items) => return items,
                 Err(due) => due,
             };

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::BoxError;
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
@@ -17,18 +18,18 @@ const IDLE: Duration = Duration::from_millis(25);
 /// How many such periods count as an empty queue where its depth is unknown.
 const IDLE_PERIODS: u32 = 20;
 
-pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), lapin::Error> {
+pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), BoxError> {
     // A delivery that is at risk must be republished before this close counts against it.
     let has_work = session.generation().has_acked() || session.republisher.is_enabled();
     if !has_work || fill(session).await? || !session.generation().has_acked() {
         return Ok(());
     }
-    barrier(session.generation().channel(), &session.spec.queue).await
+    Ok(barrier(session.generation().channel(), &session.spec.queue).await?)
 }
 
 /// Receives until the prefetch window is full (`true`) or the queue is empty (`false`). The queue refills the window only for
 /// acknowledgements that it has applied, so a full window proves all of them.
-pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
+pub(super) async fn fill(session: &mut Session) -> Result<bool, BoxError> {
     let mut idle = 0;
     loop {
         if session.generation().unacked().len() >= usize::from(session.spec.prefetch) {
@@ -40,7 +41,7 @@ pub(super) async fn fill(session: &mut Session) -> Result<bool, lapin::Error> {
         }
         match timeout(IDLE, session.consumer.next()).await {
             Ok(Some(delivery)) => {
-                session.accept(delivery?, drop).await;
+                session.accept(delivery?, drop).await?;
                 idle = 0;
             }
             Ok(None) => return Ok(false),

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Backlog, BrokerError, Subscription};
+use aftercommit_core::budget::Budget;
+use aftercommit_core::{Backlog, BrokerError, SourceError, Subscription};
 use futures_util::StreamExt;
 use lapin::message::Delivery;
 use lapin::options::{BasicCancelOptions, BasicConsumeOptions, BasicQosOptions};
@@ -87,12 +88,24 @@ pub(super) struct Session {
     generation: Arc<Generation>,
     pub(super) republisher: Republisher,
     rotation: Option<Rotation>,
+    budget: Budget,
 }
 
 impl Session {
-    pub(super) async fn open(spec: &SubscriptionSpec) -> Result<Self, BrokerError> {
+    pub(super) async fn open(spec: &SubscriptionSpec, budget: &Budget) -> Result<Self, BrokerError> {
+        let client = Client::open(&spec.config, &format!("source {}", spec.queue)).await?;
+        let host = client.host().clone();
+        // A node that is cut off from its cluster accepts connections, but cannot serve the queue.
+        Self::subscribe(spec, client, budget).await.inspect_err(|_| spec.config.hosts.avoid(&host))
+    }
+
+    async fn subscribe(
+        spec: &SubscriptionSpec,
+        client: Client,
+        budget: &Budget,
+    ) -> Result<Self, BrokerError> {
         let SubscriptionSpec { config, queue, prefetch, .. } = spec;
-        let client = Client::open(config, &format!("source {queue}")).await?;
+        client.captured().set_budget(budget);
         let rotation = match spec.is_dead_letters {
             true => Rotation::open(spec, client.captured().server_major()).await?,
             false => None,
@@ -118,6 +131,7 @@ impl Session {
             generation: Arc::new(Generation::new(channel)),
             republisher,
             rotation,
+            budget: budget.clone(),
         })
     }
 
@@ -166,7 +180,11 @@ impl Session {
                 }
             };
             match next {
-                Some(Ok(delivery)) => self.accept(delivery, |item| buffer.put(item)).await,
+                Some(Ok(delivery)) => {
+                    if let Err(error) = self.accept(delivery, |item| buffer.put(item)).await {
+                        return End::Lost(aftercommit_core::chain(&error));
+                    }
+                }
                 Some(Err(error)) => return End::Lost(error::reason(&error)),
                 None => {
                     let queue = self.consumer.queue();
@@ -177,30 +195,48 @@ impl Session {
     }
 
     /// Republishes a delivery or passes it to `keep`, after any earlier ones that could not be republished.
-    pub(super) async fn accept(&mut self, delivery: Delivery, mut keep: impl FnMut(Item)) {
+    pub(super) async fn accept(
+        &mut self,
+        delivery: Delivery,
+        mut keep: impl FnMut(Item),
+    ) -> Result<(), SourceError> {
         let is_redelivered = delivery.redelivered;
-        let (item, mark) = self.receive(delivery);
-        let kept = self.republisher.offer(item, mark, is_redelivered, (&self.client, &self.spec)).await;
+        let (item, mark) = self.receive(delivery)?;
+        let kept = self.republisher.offer(item, mark, is_redelivered, (&self.client, &self.spec)).await?;
         // A handler can kill the process, so none gets a message while an original and its copy both exist.
         if kept.is_some() || self.republisher.is_full() {
             self.republisher.publish().await.into_iter().chain(kept).for_each(&mut keep);
         }
+        Ok(())
     }
 
     /// Converts a delivery and records it as unacknowledged.
-    pub(super) fn receive(&self, mut delivery: Delivery) -> (Item, Option<CopyMark>) {
+    pub(super) fn receive(&self, mut delivery: Delivery) -> Result<(Item, Option<CopyMark>), SourceError> {
         let tag = delivery.delivery_tag;
-        let raw = self.client.captured().take_raw(self.generation.channel().id(), tag);
+        let mut raw = self.client.captured().take_raw(self.generation.channel().id(), tag);
         // The filter has validated the table.
         if let Some(Ok((_, table))) = raw.table.as_deref().map(parse_field_table) {
             delivery.properties = delivery.properties.with_headers(table);
+        }
+        let is_packed =
+            delivery.properties.headers().as_ref().is_some_and(|table| table.contains_key(own::PACKED));
+        if let Some(body) = raw.body.take_if(|_| is_packed) {
+            delivery.data = body.load()?.into();
         }
         unpack(&mut delivery);
         let headers = delivery.properties.headers().as_ref();
         let mark = headers.and_then(CopyMark::read);
         let redelivered =
             delivery.redelivered || headers.is_some_and(|table| table.contains_key(own::REDELIVERED));
-        (Item::new(incoming(delivery, raw.id), redelivered, tag, Arc::clone(&self.generation)), mark)
+        let message = match (incoming(delivery, raw.id), raw.body) {
+            (message, None) => self.budget.buffer(message),
+            (message, body) => self.budget.buffer_parts(message, body),
+        };
+        let mut item = Item::new(message, redelivered, tag, Arc::clone(&self.generation));
+        if self.spec.is_dead_letters {
+            self.generation.unacked().insert(tag, Some(item.load()?));
+        }
+        Ok((item, mark))
     }
 
     /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.

@@ -62,7 +62,7 @@ impl Supervisor {
         let attempts = async {
             loop {
                 sleep(backoff.next_delay()).await;
-                match Session::open(&self.spec).await {
+                match Session::open(&self.spec, self.buffer.budget()).await {
                     Ok(session) => return session,
                     Err(error) => self.signal.set_down(error.to_string()),
                 }

@@ -4,10 +4,11 @@ use aftercommit_core::{Binding, BrokerError, ConfigError, Subscription};
 use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, ExchangeKind};
+use tracing::warn;
 
 use super::replicas::{GROUP_SIZES, group_size};
 use super::tier::{Tier, return_route, tiers};
-use super::{check_settings, dead_letter_queue, name};
+use super::{check_settings, dead_letter_queue, declare_passive, name};
 use crate::client::Client;
 use crate::config::{Config, QueueType};
 use crate::error::{code, operation_failed, reply_code};
@@ -42,7 +43,26 @@ async fn declare_all(
     Ok(())
 }
 
+/// Creates a missing source queue. An existing one is used as it is, because it may belong to another team.
 async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<(), BrokerError> {
+    let error = match create_source_queue(config, client, source).await {
+        Err(error @ (BrokerError::Topology { .. } | BrokerError::Denied { .. })) => error,
+        declared => return declared,
+    };
+    let name = name(source, "the queue's name")?;
+    let found = client.on_channel(config, async |channel| declare_passive(channel, &name).await).await?;
+    // RabbitMQ 4.2.6 denies a passive declare without the configure permission. Subscribing fails if it is missing.
+    if found.is_err_and(|passive| reply_code(&passive) != Some(code::ACCESS_REFUSED)) {
+        return Err(error);
+    }
+    warn!(
+        queue = source, %error,
+        "using the existing queue as it is; with a management URL, the startup check verifies its settings"
+    );
+    Ok(())
+}
+
+async fn create_source_queue(config: &Config, client: &Client, source: &str) -> Result<(), BrokerError> {
     let Some(limit) = config.delivery_limit else {
         return first_accepted(config, client, source, unlimited(client, config.queue_type)).await;
     };

@@ -65,7 +65,8 @@ async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
         let message = |n: usize| &deliveries[n].message;
         assert_eq!(message(0).id.as_deref(), Some(&b"\xff\xfe-1"[..]));
         assert_eq!(message(1).id.as_deref(), Some(&b"\xff\xfd-1"[..]), "non-UTF-8 ids should stay distinct");
-        assert!(IdPolicy::default().resolve(message(0)).is_err());
+        let resolved = |n| IdPolicy::default().resolve(message(n)).unwrap();
+        assert_ne!(resolved(0), resolved(1));
         assert_eq!(message(2).event_type.as_deref(), Some("?"));
         assert_eq!(message(3).headers.get("na?me"), Some(&HeaderValue::Bool(true)));
         assert_eq!(message(4).headers.get("text"), Some(&HeaderValue::Text((&b"\xff\xfe"[..]).into())));

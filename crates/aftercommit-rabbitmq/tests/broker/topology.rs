@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use aftercommit_core::{Broker, BrokerError, Finding, Message, Severity, Subscription};
 use aftercommit_rabbitmq::{Config, QueueType};
 use serde_json::json;
@@ -131,17 +133,23 @@ async fn a_management_api_that_is_down_is_said_and_stops_nobody() {
 }
 
 #[tokio::test]
-async fn a_queue_that_exists_with_other_settings_is_an_error_with_the_brokers_words() {
-    let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", unique("other")).unwrap();
-    let _queue = Queue::of(broker.clone(), subscription.clone());
-    management::queue(&subscription.source, &json!({ "x-queue-type": "quorum", "x-max-length": 5 }));
-    match broker.declare(&subscription).await.unwrap_err() {
-        BrokerError::Topology { place, reason, .. } => {
-            assert!(place.contains(&subscription.source));
-            assert!(reason.contains("x-max-length"), "{reason}");
-        }
-        error => panic!("{error:?}"),
+async fn an_existing_source_queue_is_used_as_it_is() {
+    for arguments in [
+        json!({ "x-queue-type": "classic", "x-dead-letter-exchange": "amq.fanout" }),
+        json!({ "x-queue-type": "classic", "x-max-priority": 5 }),
+        json!({ "x-queue-type": "quorum", "x-delivery-limit": -1, "x-single-active-consumer": true }),
+    ] {
+        let broker = broker(config()).await;
+        let subscription = Subscription::new("tester", unique("other")).unwrap();
+        let _queue = Queue::of(broker.clone(), subscription.clone());
+        management::queue(&subscription.source, &arguments);
+        broker.declare(&subscription).await.unwrap();
+        let findings = broker.check(&subscription).await.unwrap();
+        assert!(findings.iter().all(|finding| finding.severity != Severity::Refuse), "{findings:?}");
+        let sent = broker.again(&subscription, Message::new("body"), Duration::ZERO).unwrap();
+        broker.publisher().await.unwrap().publish(sent).await.unwrap();
+        let received = broker.source(&subscription).await.unwrap().recv(1).await.unwrap().into_vec();
+        assert_eq!(received[0].message.body.as_deref(), Some(&b"body"[..]));
     }
 }
 

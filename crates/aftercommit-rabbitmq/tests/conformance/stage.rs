@@ -251,7 +251,8 @@ impl Stage for RabbitStage {
         let mut arguments = FieldTable::default();
         arguments.insert("x-max-length".into(), AMQPValue::LongInt(1000));
         let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
-        channel.queue_declare(subscription.source.as_str().into(), options, arguments).await?;
+        let dead = format!("{}.{}.dead", subscription.source, subscription.consumer);
+        channel.queue_declare(dead.into(), options, arguments).await?;
         Ok(())
     }
 

@@ -16,7 +16,9 @@ impl Server {
     pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
         // The parsers' errors could quote the URL.
         let invalid = || LabError::Usage("the RabbitMQ URL is not valid".to_owned());
-        let url = Url::parse(text).map_err(|_| invalid())?;
+        // An experiment runs on one node.
+        let text = aftercommit::core::settings::url_per_host(text).into_iter().next().ok_or_else(invalid)?;
+        let url = Url::parse(&text).map_err(|_| invalid())?;
         let mut uri: AMQPUri = text.parse().map_err(|_| invalid())?;
         // lapin would treat an IPv6 address as localhost.
         if let Some(Host::Ipv6(address)) = url.host() {
@@ -24,6 +26,9 @@ impl Server {
         }
         if uri.authority.host.is_empty() {
             "localhost".clone_into(&mut uri.authority.host);
+        }
+        if uri.vhost.is_empty() {
+            "/".clone_into(&mut uri.vhost);
         }
         let value = |key: &str| url.query_pairs().find(|(found, _)| found == key).map(|(_, value)| value);
         let read = |path: &str| {
@@ -74,6 +79,7 @@ mod tests {
             ("amqp://u:secret@127.0.0.1:25472", "127.0.0.1:25472", "/"),
             ("amqp://u:secret@h/%2f?queue_type=classic", "h:5672", "/"),
             ("amqps://[::1]/v", "[::1]:5671", "v"),
+            ("amqp://a:1,b:2/", "a:1", "/"),
             ("amqp:///v", "localhost:5672", "v"),
         ] {
             let server = Server::of_url(url).unwrap();

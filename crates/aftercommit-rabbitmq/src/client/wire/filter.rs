@@ -7,9 +7,11 @@
 //! - Invalid UTF-8 in a short string, which makes lapin close the connection, is replaced with `?`.
 //! - Deeply nested tables, which overflow the stack of lapin's recursive parser, become byte arrays.
 //!
-//! Lengths change in one case. RabbitMQ adds headers such as `x-death` without regard to `frame_max`, and lapin closes
+//! Lengths change in two cases. lapin buffers every delivery that the prefetch allows, so with a memory budget, large bodies
+//! are taken out and kept in [`Captured`]. And RabbitMQ adds headers such as `x-death` without regard to `frame_max`, and lapin closes
 //! the connection on a frame above it. The header table of such a frame is removed and kept in [`Captured`].
 
+mod body;
 mod captured;
 mod content;
 mod cursor;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{HeaderValue, Message, PublishError, Redelivered, origin};
+use aftercommit_core::{HeaderValue, Message, PublishError, Redelivered, SourceError, origin};
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
@@ -18,6 +18,8 @@ use crate::source::session::SubscriptionSpec;
 /// The delivery count at which a message is republished, which is also the lowest limit that loses nothing. At 1, every
 /// restart would republish the backlog.
 const AT_RISK: i64 = 2;
+/// A group is published early once its copies, which are outside the memory budget, have this many bytes.
+const GROUP_BYTES: usize = 4 << 20;
 /// Progress is logged after this many copies.
 const PROGRESS: u64 = 10_000;
 
@@ -55,8 +57,9 @@ impl Republisher {
         !self.group.is_empty() || self.in_flight.is_some()
     }
 
-    pub(in crate::source) const fn is_full(&self) -> bool {
+    pub(in crate::source) fn is_full(&self) -> bool {
         self.group.len() >= GROUP
+            || self.group.iter().map(|(_, copy)| copy.size()).sum::<usize>() >= GROUP_BYTES
     }
 
     pub(in crate::source) fn expects_copies(&self) -> bool {
@@ -66,25 +69,25 @@ impl Republisher {
     /// Takes a delivery if it is to be republished, and returns it otherwise. `is_redelivered`: the broker's flag.
     pub(in crate::source) async fn offer(
         &mut self,
-        item: Item,
+        mut item: Item,
         mark: Option<CopyMark>,
         is_redelivered: bool,
         (client, spec): (&Client, &SubscriptionSpec),
-    ) -> Option<Item> {
+    ) -> Result<Option<Item>, SourceError> {
         if !self.is_enabled() {
-            return Some(item);
+            return Ok(Some(item));
         }
-        let is_at_risk = is_redelivered && delivery_count(item.message()) >= AT_RISK;
+        let is_at_risk = is_redelivered && delivery_count(item.envelope()) >= AT_RISK;
         if !(self.order.is_early(mark, is_redelivered) || is_at_risk) {
-            return Some(item);
+            return Ok(Some(item));
         }
         if matches!(self.state, State::Unused) {
             self.activate(client, spec).await;
         }
         if !self.is_enabled() {
-            return Some(item);
+            return Ok(Some(item));
         }
-        let mut copy = item.message().clone();
+        let mut copy = Message::clone(&*item.load()?);
         // A copy of a copy carries its first origin already.
         if copy.headers.get(origin::header::DESTINATION).is_none() {
             origin::carry(&copy.origin, &mut copy.headers);
@@ -103,7 +106,7 @@ impl Republisher {
         if self.count.is_multiple_of(PROGRESS) {
             info!(queue = %spec.queue, count = self.count, "republishing messages to keep their order");
         }
-        None
+        Ok(None)
     }
 
     async fn activate(&mut self, client: &Client, spec: &SubscriptionSpec) {

@@ -69,7 +69,7 @@ impl Rotation {
             timeout(within, channel.basic_cancel(session.consumer.tag(), BasicCancelOptions::default()))
                 .await??;
             while let Some(delivery) = timeout(within, session.consumer.next()).await? {
-                session.receive(delivery?);
+                session.receive(delivery?)?;
             }
             self.replace_unacked(session).await?;
             if unread == 0 {
@@ -86,7 +86,7 @@ impl Rotation {
                     unread = 0;
                     break;
                 };
-                session.receive(delivery?);
+                session.receive(delivery?)?;
             }
         }
         Ok(())
@@ -94,7 +94,8 @@ impl Rotation {
 
     async fn replace_unacked(&self, session: &Session) -> Result<(), BoxError> {
         let generation = session.generation();
-        let unacked: Vec<_> = generation.unacked().clone().into_iter().collect();
+        let unacked: Vec<_> =
+            generation.unacked().iter().filter_map(|(tag, kept)| Some((*tag, kept.clone()?))).collect();
         for group in unacked.chunks(GROUP) {
             let mut copies = Vec::new();
             for (tag, message) in group {

@@ -1,15 +1,18 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use aftercommit_core::budget::{Budget, Stored};
 use bytes::Bytes;
 
-/// The parts of a delivery that lapin cannot represent.
+/// The parts of a delivery that lapin does not get.
 #[derive(Debug, Default)]
 pub(crate) struct Raw {
     /// The id, if it is not text.
     pub(crate) id: Option<Bytes>,
     /// The encoded header table, if it does not fit in a frame.
     pub(crate) table: Option<Vec<u8>>,
+    /// The body, if it is large.
+    pub(crate) body: Option<Stored>,
 }
 
 /// The values that the filter has captured from one connection's frames.
@@ -18,6 +21,7 @@ pub(crate) struct Captured {
     returned: Mutex<HashSet<Vec<u8>>>,
     raw: Mutex<HashMap<(u16, u64), Raw>>,
     server_version: OnceLock<String>,
+    budget: OnceLock<Budget>,
 }
 
 impl Captured {
@@ -29,6 +33,18 @@ impl Captured {
 
     pub(crate) fn take_raw(&self, channel: u16, tag: u64) -> Raw {
         lock(&self.raw).remove(&(channel, tag)).unwrap_or_default()
+    }
+
+    /// Stores large bodies in this budget from now on, unless it is unlimited.
+    pub(crate) fn set_budget(&self, budget: &Budget) {
+        if budget.bytes().is_some() {
+            // A connection has one subscription.
+            let _ = self.budget.set(budget.clone());
+        }
+    }
+
+    pub(super) fn budget(&self) -> Option<&Budget> {
+        self.budget.get()
     }
 
     /// The server's major version, from `connection.start`.

@@ -3,6 +3,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::body::{Withheld, large_size};
 use super::captured::{Captured, Raw};
 use super::content;
 use super::cursor::{Cursor, sanitise_text};
@@ -14,6 +15,7 @@ const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
 const HEARTBEAT: u8 = 8;
+const HEARTBEAT_FRAME: [u8; 8] = [HEARTBEAT, 0, 0, 0, 0, 0, 0, 0xce];
 
 /// What the next content header on a channel belongs to.
 #[derive(Clone, Copy)]
@@ -34,6 +36,7 @@ pub(crate) struct Filter {
     /// The largest frame that lapin accepts.
     frame_max: usize,
     expected: HashMap<u16, Expected>,
+    withheld: HashMap<u16, Withheld>,
     out: Vec<u8>,
     taken: usize,
 }
@@ -47,6 +50,7 @@ impl Filter {
             foreign: false,
             frame_max: usize::MAX,
             expected: HashMap::new(),
+            withheld: HashMap::new(),
             out: Vec::new(),
             taken: 0,
         }
@@ -100,8 +104,14 @@ impl Filter {
 
     fn step(&mut self) -> io::Result<()> {
         let whole = self.partial.len() > PREFIX;
+        let is_withheld = self.withheld.contains_key(&channel(&self.partial));
         match self.partial[0] {
+            METHOD | HEADER if is_withheld => {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "a message body is incomplete"));
+            }
             METHOD | HEADER if !whole => return Ok(()),
+            BODY if is_withheld && !whole => return Ok(()),
+            BODY if is_withheld => self.body(),
             METHOD => self.method(),
             HEADER => self.header()?,
             BODY | HEARTBEAT => self.passing = payload_len(&self.partial) + 1,
@@ -136,12 +146,32 @@ impl Filter {
             (Some(Expected::Return), None) => {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a returned message has no nonce"));
             }
-            (Some(Expected::Delivery { tag }), _) if content.raw_id.is_some() || table.is_some() => {
-                self.captured.record_raw(channel, tag, Raw { id: content.raw_id.map(Into::into), table });
+            (Some(Expected::Delivery { tag }), _) => {
+                let raw = Raw { id: content.raw_id.map(Into::into), table, body: None };
+                if let Some((budget, size)) = self.captured.budget().zip(large_size(&self.partial)) {
+                    let header = std::mem::take(&mut self.partial);
+                    self.withheld.insert(channel, Withheld::new(tag, header, raw, size, budget.clone()));
+                } else if raw.id.is_some() || raw.table.is_some() {
+                    self.captured.record_raw(channel, tag, raw);
+                }
             }
-            _ => {}
+            (None, _) => {}
         }
         Ok(())
+    }
+
+    fn body(&mut self) {
+        let (channel, payload) = (channel(&self.partial), &self.partial[PREFIX..self.partial.len() - 1]);
+        let is_complete = self.withheld.get_mut(&channel).is_some_and(|withheld| withheld.append(payload));
+        self.partial.clear();
+        // Otherwise lapin would take a slow transfer for a dead connection.
+        self.out.extend(HEARTBEAT_FRAME);
+        if is_complete && let Some(withheld) = self.withheld.remove(&channel) {
+            let tag = withheld.tag;
+            let (header, raw) = withheld.finish();
+            self.captured.record_raw(channel, tag, raw);
+            self.out.extend(header);
+        }
     }
 
     /// Replaces the header table of the current frame with an empty one and returns it.

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use aftercommit_core::budget::Budget;
 use proptest::prelude::*;
 
 use super::*;
@@ -42,6 +43,7 @@ const MESSAGE_ID: u16 = 1 << 7;
 /// The filter's output when the input is fed in chunks of this size.
 fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Captured>) {
     let captured = Arc::new(Captured::default());
+    captured.set_budget(&Budget::new(Some(2), || {}));
     let mut filter = Filter::new(Arc::clone(&captured));
     let mut out = Vec::new();
     let mut buf = [0; 7];
@@ -192,7 +194,37 @@ fn a_nested_value_that_cannot_be_read_becomes_bytes() {
     }
 }
 
+fn header_of_size(size: u64) -> Vec<u8> {
+    frame(2, 1, &[&[0, 60, 0, 0][..], &size.to_be_bytes(), &[0, 0]].concat())
+}
+
 proptest! {
+    #[test]
+    fn a_large_body_is_captured_whole_and_lapin_gets_an_empty_one(size in 16_384_usize..40_000, part in 1000_usize..50_000, piece in 1_usize..9000) {
+        let body: Vec<u8> = (0..=250).cycle().take(size).collect();
+        let (method, other) = (frame(1, 1, &deliver(7, b"rk")), frame(3, 2, b"another channel"));
+        let mut bytes = [method.clone(), header_of_size(size as u64)].concat();
+        let mut expected = method;
+        for part in body.chunks(part) {
+            bytes.extend([other.clone(), frame(3, 1, part)].concat());
+            expected.extend([other.clone(), frame(8, 0, b"")].concat());
+        }
+        let (out, captured) = through(&bytes, piece);
+        prop_assert_eq!(out, [expected, header_of_size(0)].concat());
+        prop_assert_eq!(captured.take_raw(1, 7).body.unwrap().load().unwrap(), body);
+    }
+
+    #[test]
+    fn no_bytes_make_it_panic(size in any::<u64>(), start in 0_usize..3, noise in prop::collection::vec(prop_oneof![0_u8..4, any::<u8>()], 0..200)) {
+        let captured = Arc::new(Captured::default());
+        captured.set_budget(&Budget::new(Some(2), || {}));
+        let valid = [frame(1, 1, &deliver(1, b"rk")), header_of_size(size)];
+        let bytes = [valid[..start].concat(), noise].concat();
+        let fed = Filter::new(captured).feed(&bytes);
+        prop_assert!(fed.err().is_none_or(|error| error.kind() == std::io::ErrorKind::InvalidData));
+        prop_assert!(parse_headers(&bytes).is_none_or(|(_, length)| length <= bytes.len()));
+    }
+
     #[test]
     fn nothing_makes_it_panic_or_lose_a_byte(
         frames in prop::collection::vec(
