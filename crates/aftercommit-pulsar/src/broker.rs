@@ -45,7 +45,7 @@ impl Pulsar {
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
         config.check()?;
-        config.current_token()?;
+        config.bearer_token().await?;
         let connected = client::open(&config, TokioExecutor, client::NEVER).await.map(drop);
         // The client library does not report why a broker refuses a connection; the REST API does.
         match (connected, topology::authenticate(&config).await) {
@@ -76,7 +76,10 @@ impl Broker for Pulsar {
         // Always Shared, because Failover and Exclusive subscriptions ignore delayed delivery.
         let retry = TopicSpec { place: retry, kind: SubscriptionType::Shared };
         let config = Arc::clone(&self.config);
-        Ok(Box::new(PulsarSource::open(config, topic, Some(retry), subscription.prefetch).await?))
+        Ok(Box::new(
+            PulsarSource::open(config, topic, Some(retry), subscription.prefetch, subscription.memory_budget)
+                .await?,
+        ))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -97,7 +100,8 @@ impl Broker for Pulsar {
         // Dead letters need no ordering, and several readers may be connected.
         let dead_letters = TopicSpec { place: dead, kind: SubscriptionType::Shared };
         Ok(Box::new(
-            PulsarSource::open(Arc::clone(&self.config), dead_letters, None, subscription.prefetch).await?,
+            PulsarSource::open(Arc::clone(&self.config), dead_letters, None, subscription.prefetch, None)
+                .await?,
         ))
     }
 }

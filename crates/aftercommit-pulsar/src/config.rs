@@ -1,6 +1,8 @@
 //! Connection and client settings.
 
 mod consuming;
+#[cfg(feature = "oauth")]
+pub(crate) mod oauth;
 mod options;
 mod publishing;
 mod token;
@@ -27,6 +29,8 @@ pub struct Config {
     pub(crate) admin: Option<String>,
     pub(crate) token: Option<Secret>,
     pub(crate) token_file: Option<PathBuf>,
+    #[cfg(feature = "oauth")]
+    pub(crate) oauth: Option<oauth::Tokens>,
     pub(crate) authority: Option<PathBuf>,
     pub(crate) name: String,
     pub(crate) subscription_type: SubscriptionType,
@@ -55,6 +59,7 @@ impl Config {
     /// - `admin`, `name`, `subscription`, `partitions`
     /// - `tokenfile` ([`with_token_file`](Self::with_token_file)), `token` (prefer a file, because URLs are often
     ///   displayed), `cacertfile` ([`with_authority`](Self::with_authority))
+    /// - with the feature `oauth`: `oauth2_issuer`, `oauth2_credentials`, `oauth2_audience`, `oauth2_scope`
     /// - `subscription_type` (`shared`, `key_shared`, `failover`, `exclusive`), `compression` (`none`, `lz4`, `zlib`,
     ///   `zstd`)
     /// - in milliseconds: `request_timeout`, `connect_timeout`, `publish_deadline`, `longest_hold`, `close_within`,
@@ -76,6 +81,8 @@ impl Config {
             admin: None,
             token: None,
             token_file: None,
+            #[cfg(feature = "oauth")]
+            oauth: None,
             authority: None,
             name: "aftercommit".to_owned(),
             subscription_type: SubscriptionType::Shared,
@@ -144,8 +151,8 @@ impl Config {
     /// Fails if settings conflict. Individual values are validated by their setters.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
-        if self.token.is_some() && self.token_file.is_some() {
-            return invalid("the token", "a token file is also set; use only one of them");
+        if self.token_sources() > 1 {
+            return invalid("the token", "use only one of a token, a token file and OAuth 2");
         }
         if !self.tls && self.authority.is_some() && !self.admin_base().starts_with("https://") {
             return invalid(

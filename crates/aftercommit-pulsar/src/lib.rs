@@ -11,4 +11,6 @@ mod source;
 mod topology;
 
 pub use broker::{Pulsar, connect};
+#[cfg(feature = "oauth")]
+pub use config::oauth::OAuth2;
 pub use config::{Compression, Config, SubscriptionType};

@@ -12,6 +12,7 @@ mod session;
 mod supervisor;
 mod unreadable;
 mod watermark;
+mod window;
 
 use std::sync::Arc;
 
@@ -61,9 +62,10 @@ impl PulsarSource {
         topic: TopicSpec,
         secondary: Option<TopicSpec>,
         prefetch: Option<u16>,
+        memory_budget: Option<usize>,
     ) -> Result<Self, BrokerError> {
         let prefetch = usize::from(prefetch.unwrap_or(PREFETCH));
-        let buffer = Arc::new(DeliveryBuffer::new(prefetch, config.longest_hold));
+        let buffer = Arc::new(DeliveryBuffer::new(prefetch, config.longest_hold).with_budget(memory_budget));
         let signal = Signal::new("source", "subscribing");
         let health = Arc::new(SourceHealth::new(signal.clone()));
         let stop = CancellationToken::new();
@@ -77,6 +79,7 @@ impl PulsarSource {
             kind: topic_spec.kind,
             consumer: consumer.clone(),
             permits: 1,
+            partitions: 1,
         };
         let kind = topic.kind;
         let sole_topic = secondary.is_none().then(|| topic.place.clone());
@@ -108,6 +111,8 @@ impl Source for PulsarSource {
             }
         };
         capabilities.delay = Delay::Held { longest: self.buffer.longest() };
+        capabilities.memory_budget = self.buffer.budget().bytes();
+        capabilities.has_positions = true;
         capabilities
     }
 
@@ -116,7 +121,7 @@ impl Source for PulsarSource {
     }
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
-        let deliveries = self.buffer.take(max.max(1)).await;
+        let deliveries = self.buffer.take(max.max(1)).await?;
         // `take` returns at least one delivery.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Acker, Delivery, Message, Redelivered, Redelivery, SettleError, Settled};
+use aftercommit_core::budget::Buffered;
+use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled, SourceError};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
@@ -12,19 +13,15 @@ use crate::source::{Buffer, LONGEST_HOLD, LeaseHandle};
 /// A received message whose lease is being renewed.
 #[derive(Debug)]
 pub(crate) struct Leased {
-    pub(crate) message: Arc<Message>,
+    pub(crate) message: Buffered,
     pub(crate) is_redelivery: bool,
     pub(crate) lease: LeaseHandle,
 }
 
 impl Leased {
-    pub(crate) fn into_delivery(self, buffer: Arc<Buffer>) -> Delivery {
+    pub(crate) fn into_delivery(mut self, buffer: Arc<Buffer>) -> Result<Delivery, SourceError> {
         let redelivered = if self.is_redelivery { Redelivered::Yes } else { Redelivered::No };
-        Delivery::new(
-            Arc::clone(&self.message),
-            redelivered,
-            Box::new(RocketMqAcker { leased: self, buffer }),
-        )
+        Ok(Delivery::new(self.message.load()?, redelivered, Box::new(RocketMqAcker { leased: self, buffer })))
     }
 }
 

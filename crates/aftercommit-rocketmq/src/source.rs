@@ -108,12 +108,13 @@ impl RocketMqSource {
 
     fn new(client: Arc<Client>, subscription: &Subscription, reads_dead_letters: bool) -> Self {
         let dropped = CancellationToken::new();
+        let memory_budget = subscription.memory_budget.filter(|_| !reads_dead_letters);
         let shared = Shared {
             publisher: RocketMqPublisher::new(Arc::clone(&client)),
             client,
             subscription: subscription.clone(),
             reads_dead_letters,
-            buffer: Arc::new(Buffer::new(subscription.prefetch.unwrap_or(PREFETCH).into())),
+            buffer: Arc::new(Buffer::new(subscription.prefetch.unwrap_or(PREFETCH).into(), memory_budget)),
             health: Health::new(),
             closing: CancellationToken::new(),
             dropped: dropped.clone(),
@@ -149,6 +150,8 @@ impl Source for RocketMqSource {
         capabilities.order = self.order;
         capabilities.hint = Hint::Always;
         capabilities.delay = Delay::Held { longest: LONGEST_HOLD };
+        capabilities.memory_budget = self.shared.buffer.budget.bytes();
+        capabilities.has_positions = true;
         capabilities
     }
 
@@ -160,7 +163,7 @@ impl Source for RocketMqSource {
         let buffer = &self.shared.buffer;
         let deliveries =
             buffer.take(max.max(1)).await.into_iter().map(|leased| leased.into_delivery(Arc::clone(buffer)));
-        Batch::new(deliveries.collect()).ok_or(SourceError::Closed)
+        Batch::new(deliveries.collect::<Result<_, _>>()?).ok_or(SourceError::Closed)
     }
 
     async fn backlog(&mut self) -> Result<Backlog, SourceError> {

@@ -4,7 +4,7 @@ use pulsar::error::AuthenticationError;
 
 use crate::config::Config;
 
-/// Token authentication. A token file is reread for each connection and each authentication challenge.
+/// Token authentication. The current token is looked up for each connection and each authentication challenge.
 pub(super) struct Token {
     config: Config,
 }
@@ -12,8 +12,7 @@ pub(super) struct Token {
 impl Token {
     /// Returns `None` if no token is configured.
     pub(super) fn of(config: &Config) -> Option<Self> {
-        let has_one = config.token.is_some() || config.token_file.is_some();
-        has_one.then(|| Self { config: config.clone() })
+        (config.token_sources() > 0).then(|| Self { config: config.clone() })
     }
 }
 
@@ -28,8 +27,10 @@ impl Authentication for Token {
     }
 
     async fn auth_data(&mut self) -> Result<Vec<u8>, AuthenticationError> {
-        let token = self.config.current_token();
-        let token = token.map_err(|error| AuthenticationError::Custom(error.to_string()))?;
+        let token = self.config.bearer_token().await.map_err(|error| match error.is_retryable() {
+            true => AuthenticationError::Retriable(error.to_string()),
+            false => AuthenticationError::Custom(error.to_string()),
+        })?;
         Ok(token.map(|token| token.expose().as_bytes().to_vec()).unwrap_or_default())
     }
 }

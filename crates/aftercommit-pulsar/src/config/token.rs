@@ -1,12 +1,31 @@
-use aftercommit_core::{ConfigError, Secret};
+use aftercommit_core::{BrokerError, ConfigError, Secret};
 
 use super::Config;
 
 const WHAT: &str = "the token";
 
 impl Config {
-    /// The current token, if one is configured. Reads the token file on every call.
-    pub(crate) fn current_token(&self) -> Result<Option<Secret>, ConfigError> {
+    /// The token to authenticate with now, if any. Cancel safe.
+    pub(crate) async fn bearer_token(&self) -> Result<Option<Secret>, BrokerError> {
+        #[cfg(feature = "oauth")]
+        if let Some(tokens) = &self.oauth {
+            return tokens.current(self).await.map(Some);
+        }
+        Ok(self.current_token()?)
+    }
+
+    /// How many ways to get a token are configured.
+    pub(crate) fn token_sources(&self) -> usize {
+        let fixed = usize::from(self.token.is_some()) + usize::from(self.token_file.is_some());
+        #[cfg(feature = "oauth")]
+        if self.oauth.is_some() {
+            return fixed + 1;
+        }
+        fixed
+    }
+
+    /// The configured token or the token file's. Reads the token file on every call.
+    pub(super) fn current_token(&self) -> Result<Option<Secret>, ConfigError> {
         let Some(file) = &self.token_file else {
             return self.token.clone().map(|token| trimmed(token.expose())).transpose();
         };
@@ -19,7 +38,7 @@ impl Config {
 }
 
 /// Strips the trailing newline that editors add, and checks that the token is valid in an HTTP header.
-fn trimmed(text: &str) -> Result<Secret, ConfigError> {
+pub(super) fn trimmed(text: &str) -> Result<Secret, ConfigError> {
     let text = text.trim();
     if text.is_empty() {
         return Err(ConfigError::Empty { what: WHAT });

@@ -1,9 +1,10 @@
 //! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a token.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{self, millis, number};
+use aftercommit_core::settings::{self, millis, number, unknown_key};
 use url::Url;
 
 use super::{Compression, Config, SubscriptionType};
@@ -40,7 +41,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     if let Some((tenant, namespace)) = namespace(path)? {
         (config.tenant, config.namespace) = (tenant, namespace);
     }
-    let config = apply_query(config, query)?;
+    let config = apply_query(config, text, query)?;
     config.check()?;
     Ok(config)
 }
@@ -83,15 +84,38 @@ pub(super) fn default_admin(host: Option<&String>, tls: bool) -> String {
     if tls { format!("https://{host}:8443") } else { format!("http://{host}:8080") }
 }
 
-fn apply_query(mut config: Config, query: &str) -> Result<Config, ConfigError> {
+fn apply_query(mut config: Config, url: &str, query: &str) -> Result<Config, ConfigError> {
+    let mut oauth = HashMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        config = set(config, name, &decoded(value)?)?;
+        match name.strip_prefix("oauth2_") {
+            Some(key @ ("issuer" | "credentials" | "audience" | "scope")) => {
+                drop(oauth.insert(key, decoded(value)?))
+            }
+            _ => config = set(config, url, name, &decoded(value)?)?,
+        }
     }
-    Ok(config)
+    if oauth.is_empty() { Ok(config) } else { with_oauth(config, &oauth) }
 }
 
-fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
+#[cfg(feature = "oauth")]
+fn with_oauth(config: Config, keys: &HashMap<&str, String>) -> Result<Config, ConfigError> {
+    use super::oauth::OAuth2;
+
+    let required = keys.get("issuer").zip(keys.get("credentials"));
+    let (issuer, credentials) =
+        required.ok_or_else(|| invalid("OAuth 2 needs both oauth2_issuer and oauth2_credentials"))?;
+    let settings =
+        keys.get("audience").into_iter().fold(OAuth2::new(issuer, credentials)?, OAuth2::with_audience);
+    Ok(config.with_oauth2(keys.get("scope").into_iter().fold(settings, OAuth2::with_scope)))
+}
+
+#[cfg(not(feature = "oauth"))]
+fn with_oauth(_: Config, _: &HashMap<&str, String>) -> Result<Config, ConfigError> {
+    Err(invalid("the oauth2_ keys need the feature pulsar-oauth; enable it and rebuild"))
+}
+
+fn set(config: Config, url: &str, name: &str, value: &str) -> Result<Config, ConfigError> {
     Ok(match name {
         "admin" => config.with_admin(value)?,
         "token" => config.with_token(value),
@@ -111,8 +135,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         "probe" => config.with_probe(millis("probe", value)?)?,
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
-        // Report only the key: the value may be a misplaced token.
-        other => return Err(invalid(format!("unknown query key {other:?}"))),
+        other => return Err(invalid(unknown_key(url, other))),
     })
 }
 

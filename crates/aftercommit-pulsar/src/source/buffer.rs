@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, Waiting};
+use aftercommit_core::budget::{Budget, Buffered};
+use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -27,7 +28,7 @@ pub(super) struct Arrival {
 /// A delivery with the state needed to settle it.
 #[derive(Debug)]
 pub(crate) struct Item {
-    message: Arc<Message>,
+    message: Buffered,
     member: Member,
     generation: Arc<Generation>,
     /// Whether it counts against the prefetch.
@@ -43,9 +44,9 @@ impl Item {
         &self.generation
     }
 
-    fn into_delivery(self, buffer: &Arc<DeliveryBuffer>) -> Delivery {
-        let (message, redelivered) = (Arc::clone(&self.message), self.redelivered);
-        Delivery::new(message, redelivered, Box::new(PulsarAcker::new(self, Arc::clone(buffer))))
+    fn into_delivery(mut self, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
+        let (message, redelivered) = (self.message.load()?, self.redelivered);
+        Ok(Delivery::new(message, redelivered, Box::new(PulsarAcker::new(self, Arc::clone(buffer)))))
     }
 }
 
@@ -90,7 +91,8 @@ pub(crate) struct DeliveryBuffer {
     prefetch: usize,
     longest: Duration,
     state: Mutex<State>,
-    filled: Notify,
+    filled: Arc<Notify>,
+    budget: Budget,
 }
 
 #[derive(Debug, Default)]
@@ -115,7 +117,22 @@ struct GenerationState {
 
 impl DeliveryBuffer {
     pub(crate) fn new(prefetch: usize, longest: Duration) -> Self {
-        Self { prefetch, longest, state: Mutex::default(), filled: Notify::new() }
+        Self {
+            prefetch,
+            longest,
+            state: Mutex::default(),
+            filled: Arc::default(),
+            budget: Budget::new(None, || {}),
+        }
+    }
+
+    pub(super) fn with_budget(self, bytes: Option<usize>) -> Self {
+        let filled = Arc::clone(&self.filled);
+        Self { budget: Budget::new(bytes, move || filled.notify_one()), ..self }
+    }
+
+    pub(super) const fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// The maximum delay for which a released delivery is held.
@@ -147,6 +164,7 @@ impl DeliveryBuffer {
     /// Adds a message, unless it is a duplicate of one that is already tracked.
     pub(super) fn put(&self, generation: &Arc<Generation>, arrival: Arrival) {
         let Arrival { member, size, message, due, redelivered } = arrival;
+        let message = self.budget.buffer(message);
         let mut state = self.lock();
         let Some(tracked) = state.generations.get_mut(&generation.number()) else { return };
         if !tracked.entries.arrive(member, size) {
@@ -154,7 +172,7 @@ impl DeliveryBuffer {
             return;
         }
         tracked.unreturned += 1;
-        let (message, generation) = (Arc::new(message), Arc::clone(generation));
+        let generation = Arc::clone(generation);
         let item = Item {
             message,
             member,
@@ -170,7 +188,7 @@ impl DeliveryBuffer {
     }
 
     /// Waits for deliveries. Cancel safe: nothing is removed before it returns.
-    pub(super) async fn take(self: &Arc<Self>, max: usize) -> Vec<Delivery> {
+    pub(super) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, SourceError> {
         loop {
             let due = {
                 let mut state = self.lock();
@@ -318,7 +336,7 @@ impl State {
         loop {
             let room = prefetch.saturating_sub(self.outstanding());
             let mut taken = Vec::new();
-            for mut item in self.waiting.take_fresh(max, room, now)? {
+            for mut item in self.waiting.take_admitted(max, room, now, |item| item.message.admit())? {
                 if !item.is_outstanding {
                     item.is_outstanding = true;
                     if let Some(tracked) = self.generations.get_mut(&item.generation.number()) {

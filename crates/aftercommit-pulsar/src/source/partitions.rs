@@ -14,6 +14,7 @@ use super::health::SourceHealth;
 use super::session::{Session, SubscriptionSpec};
 use super::supervisor::Supervisor;
 use super::watermark::Watermark;
+use super::window::max_permits;
 use crate::topology::{self, Topic};
 
 pub(super) struct PartitionSupervisors {
@@ -87,8 +88,8 @@ impl PartitionSupervisors {
 
     /// The subscriptions for a topic with `count` partitions.
     fn partitions(&self, count: u32) -> Vec<SubscriptionSpec> {
-        let permits = permits(self.buffer.prefetch(), count);
-        let spec = |topic: Topic| SubscriptionSpec { topic, permits, ..self.spec.clone() };
+        let permits = max_permits(self.buffer.prefetch(), count);
+        let spec = |topic: Topic| SubscriptionSpec { topic, permits, partitions: count, ..self.spec.clone() };
         match count {
             0 => vec![spec(self.spec.topic.clone())],
             count => (0..count).map(|number| spec(self.spec.topic.partition(number))).collect(),
@@ -97,8 +98,11 @@ impl PartitionSupervisors {
 
     /// The secondary topic, with the permits of one partition.
     fn secondary_specs(&self, count: u32) -> Vec<SubscriptionSpec> {
-        let permits = permits(self.buffer.prefetch(), count);
-        self.secondary.iter().map(|other| SubscriptionSpec { permits, ..other.clone() }).collect()
+        let permits = max_permits(self.buffer.prefetch(), count);
+        self.secondary
+            .iter()
+            .map(|other| SubscriptionSpec { permits, partitions: count, ..other.clone() })
+            .collect()
     }
 
     fn resize(&mut self, count: u32) {
@@ -133,11 +137,4 @@ impl PartitionSupervisors {
         self.tasks.spawn(supervisor.run(first));
         self.running.insert(topic, stop);
     }
-}
-
-/// How many messages the broker may send ahead, per partition. At least this many arrive during a flush even if the
-/// buffer is full, so the number is small, but large enough to cover a round trip.
-fn permits(prefetch: usize, partitions: u32) -> u32 {
-    let share = u32::try_from(prefetch).unwrap_or(u32::MAX) / partitions.max(1);
-    share.min(100).max(share / 2).max(1)
 }

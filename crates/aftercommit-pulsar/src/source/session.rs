@@ -19,6 +19,7 @@ use super::nulls::Nulls;
 use super::permits::Permits;
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
+use super::window::Window;
 use crate::client::{self, ReconnectGuard};
 use crate::config::{Config, SubscriptionType};
 use crate::error::{self, PRODUCT};
@@ -44,6 +45,8 @@ pub(crate) struct SubscriptionSpec {
     pub(super) consumer: String,
     /// How many messages the broker may send ahead.
     pub(super) permits: u32,
+    /// How many partitions share the prefetch and the memory budget.
+    pub(super) partitions: u32,
 }
 
 /// Why a session ended.
@@ -51,6 +54,8 @@ pub(crate) struct SubscriptionSpec {
 pub(super) enum End {
     Stopped,
     Lost(String),
+    /// The messages' size calls for this many permits.
+    Resized(u32),
 }
 
 pub(super) type Client = Consumer<Vec<u8>, ReconnectGuard>;
@@ -73,6 +78,7 @@ pub(super) struct Session {
     undecided: VecDeque<Message<Vec<u8>>>,
     nulls: Nulls,
     permits: Permits,
+    window: Window,
     partition: Option<i32>,
     watermark: Watermark,
 }
@@ -125,6 +131,7 @@ impl Session {
             undecided: VecDeque::new(),
             nulls: Nulls::default(),
             permits: Permits::new(spec.permits),
+            window: Window::new(spec.permits, buffer.prefetch(), spec.partitions, buffer.budget().half()),
             partition: None,
             watermark,
         };
@@ -170,6 +177,10 @@ impl Session {
                 }
                 None => return End::Stopped,
             }
+            // Without a flush, which would first receive all that the permits allow.
+            if let Some(permits) = self.window.resize() {
+                return End::Resized(permits);
+            }
             let load = buffer.load(&self.generation);
             let due = self.schedule.due(&load);
             if load.settled > 0 && self.schedule.is_overloaded(&load) && due > Instant::now() {
@@ -195,7 +206,10 @@ impl Session {
             if let Err(error) = self.put(next, buffer)? {
                 self.on_stream_error(&error, buffer).await?;
             }
-            if !self.undecided.is_empty() || !buffer.load(&self.generation).has_room {
+            if !self.undecided.is_empty()
+                || self.window.resize().is_some()
+                || !buffer.load(&self.generation).has_room
+            {
                 return Ok(());
             }
             match self.consumer.next().now_or_never() {
@@ -220,6 +234,7 @@ impl Session {
             None => return Err("the connection or the subscription was closed".to_owned()),
         };
         self.arrived += 1;
+        self.window.record(message.payload.data.len());
         if member(&message).index == 0 {
             self.permits.spend(Some(size(&message)));
         }

@@ -35,18 +35,18 @@ impl Supervisor {
 
     async fn generations(&self, first: Option<Session>, unreadable: &Unreadable) -> Result<(), String> {
         let mut backoff = ReconnectBackoff::default();
-        let mut session = first;
+        let (mut session, mut spec) = (first, self.spec.clone());
         let mut watermark = Watermark::default();
         loop {
             let mut open = match session.take() {
                 Some(open) => open,
-                None => match self.open(&mut backoff, watermark).await {
+                None => match self.open(&spec, &mut backoff, watermark).await {
                     Some(open) => open,
                     None => return Ok(()),
                 },
             };
             let opened = Instant::now();
-            if let Some(last) = self.generation(&mut open, unreadable).await {
+            if let Some(last) = self.generation(&mut open, &mut spec, unreadable).await {
                 return last;
             }
             backoff.disconnected(opened.elapsed());
@@ -55,12 +55,22 @@ impl Supervisor {
     }
 
     /// Runs one session to its end. Returns `Some` on shutdown, with the result of the last flush.
-    async fn generation(&self, session: &mut Session, unreadable: &Unreadable) -> Option<Result<(), String>> {
+    async fn generation(
+        &self,
+        session: &mut Session,
+        next: &mut SubscriptionSpec,
+        unreadable: &Unreadable,
+    ) -> Option<Result<(), String>> {
         let topic = &self.spec.topic;
         self.health.set_up(topic);
         info!(%topic, "subscribed");
         let last = match session.serve(&self.buffer, unreadable, &self.stop).await {
             End::Stopped => Some(session.flush(&self.buffer, self.spec.config.close_within).await),
+            End::Resized(permits) => {
+                info!(%topic, permits, "resubscribing to fit the message size into the memory budget");
+                next.permits = permits;
+                None
+            }
             End::Lost(reason) => {
                 warn!(%topic, reason, "subscription lost");
                 self.health.set_down(topic, format!("{}: {reason}", topic.place()));
@@ -76,11 +86,16 @@ impl Supervisor {
     }
 
     /// Retries until a session opens. Returns `None` on shutdown.
-    async fn open(&self, backoff: &mut ReconnectBackoff, watermark: Watermark) -> Option<Session> {
+    async fn open(
+        &self,
+        spec: &SubscriptionSpec,
+        backoff: &mut ReconnectBackoff,
+        watermark: Watermark,
+    ) -> Option<Session> {
         let attempts = async {
             loop {
                 sleep(backoff.next_delay()).await;
-                match Session::open(&self.spec, &self.buffer, watermark).await {
+                match Session::open(spec, &self.buffer, watermark).await {
                     Ok(session) => return session,
                     Err(error) => self.health.set_down(&self.spec.topic, error.to_string()),
                 }

@@ -36,14 +36,14 @@ pub(super) async fn with_api<T: Send + 'static>(
     config: &Config,
     act: impl FnOnce(&Api) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
-    let config = config.clone();
-    let result = spawn_blocking(move || act(&Api::new(&config)?)).await;
+    let (config, token) = (config.clone(), config.bearer_token().await?);
+    let result = spawn_blocking(move || act(&Api::new(&config, token)?)).await;
     // The closure panicked, or the runtime is shutting down.
     result.unwrap_or_else(|error| Err(backend(Box::new(error))))
 }
 
 impl Api {
-    fn new(config: &Config) -> Result<Self, BrokerError> {
+    fn new(config: &Config, token: Option<Secret>) -> Result<Self, BrokerError> {
         let mut tls = TlsConfig::builder();
         if let Some(path) = &config.authority {
             let pem = std::fs::read(path).map_err(|error| {
@@ -68,7 +68,7 @@ impl Api {
             .tls_config(tls.build())
             .build()
             .new_agent();
-        Ok(Self { base: config.admin_base(), agent, token: config.current_token()? })
+        Ok(Self { base: config.admin_base(), agent, token })
     }
 
     pub(super) fn get(&self, path: &str) -> Result<ApiResponse, BrokerError> {
@@ -155,7 +155,15 @@ impl Api {
         let request = request.header(header::CONTENT_TYPE, "application/json").body(text);
         let request = request.map_err(|error| backend(Box::new(error)))?;
         let response = self.agent.run(request);
-        response.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))
+        response.map_err(|error| {
+            let reason = match error {
+                ureq::Error::Timeout(_) => {
+                    "the REST API did not respond within connect_timeout or request_timeout".to_owned()
+                }
+                _ => error.to_string(),
+            };
+            self.unreachable(reason, Some(Box::new(error)))
+        })
     }
 
     /// Never follows a redirect from TLS to plain HTTP, because the token is sent along.

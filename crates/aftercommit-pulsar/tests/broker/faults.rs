@@ -3,4 +3,6 @@
 mod access;
 mod expiring;
 mod node;
+#[cfg(feature = "oauth")]
+mod oauth;
 mod secured;

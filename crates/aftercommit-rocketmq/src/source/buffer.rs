@@ -1,10 +1,11 @@
-//! The received messages of a source, and the prefetch that bounds them.
+//! The received messages of a source, and the prefetch and memory budget that bound them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use aftercommit_core::budget::Budget;
 use aftercommit_core::{Backlog, Waiting};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -18,8 +19,9 @@ const POLL_LINGER: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub(crate) struct Buffer {
     pub(super) prefetch: usize,
+    pub(super) budget: Budget,
     state: Mutex<State>,
-    changed: Notify,
+    changed: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +54,11 @@ pub(super) struct Slot {
 struct Demand<'a>(&'a Buffer);
 
 impl Buffer {
-    pub(super) fn new(prefetch: usize) -> Self {
-        Self { prefetch, state: Mutex::default(), changed: Notify::new() }
+    pub(super) fn new(prefetch: usize, memory_budget: Option<usize>) -> Self {
+        let changed = Arc::new(Notify::new());
+        let on_room = Arc::clone(&changed);
+        let budget = Budget::new(memory_budget, move || on_room.notify_waiters());
+        Self { prefetch, budget, state: Mutex::default(), changed }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -90,7 +95,8 @@ impl Buffer {
         self.until(|state| {
             // Concurrent polls can exceed the prefetch. The excess stays here.
             let delivered = state.leases.len().saturating_sub(state.waiting.ready());
-            state.waiting.take_fresh(max, self.prefetch.saturating_sub(delivered), Instant::now())
+            let fresh = self.prefetch.saturating_sub(delivered);
+            state.waiting.take_admitted(max, fresh, Instant::now(), |leased| leased.message.admit())
         })
         .await
     }
@@ -119,7 +125,7 @@ impl Buffer {
                 None => false,
             };
             let free = self.prefetch.saturating_sub(state.leases.len() + requested);
-            if !is_wanted || free == 0 || (requested > 0 && free < batch) {
+            if !is_wanted || free == 0 || self.budget.room() == 0 || (requested > 0 && free < batch) {
                 return Err(None);
             }
             let now = Instant::now();
@@ -191,7 +197,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_polls_stay_within_the_prefetch() {
-        let buffer = Arc::new(Buffer::new(100));
+        let buffer = Arc::new(Buffer::new(100, None));
         let _demand = buffer.demand(Caller::Recv);
         let wanted =
             async |requested| timeout(POLL_LINGER * 2, buffer.until_wanted("feed", 32, requested)).await.ok();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use aftercommit_core::{Diagnostics, FailureClass, Message, Outgoing, origin};
+use aftercommit_core::{Diagnostics, FailureClass, Message, Outgoing, identity, origin};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
@@ -93,10 +93,11 @@ impl Feed {
         }
         let copy = self.replacement(session, &received);
         let Incoming { message, receipt, is_redelivery, unreadable, .. } = received;
-        let (message, (commands, inbox)) = (Arc::new(message), mpsc::unbounded_channel());
-        let leased =
-            Leased { message: Arc::clone(&message), is_redelivery, lease: LeaseHandle(commands.clone()) };
-        let lease = |slot| Lease::new(Arc::clone(self), message, receipt, inbox, slot);
+        let (commands, inbox) = mpsc::unbounded_channel();
+        let dead_letter = shared.reads_dead_letters.then(|| Box::new(message.clone()));
+        let message = shared.buffer.budget.buffer(message);
+        let leased = Leased { message, is_redelivery, lease: LeaseHandle(commands.clone()) };
+        let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot);
         let Some(copy) = copy else {
             return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));
         };
@@ -139,6 +140,7 @@ impl Feed {
         if copy.headers.get(origin::header::DESTINATION).is_none() {
             origin::carry(&message.origin, &mut copy.headers);
         }
+        identity::position::carry(message, &mut copy.headers);
         Some(Outgoing::new(topology::retry(subscription), redelivered(delayed(copy, Duration::ZERO))))
     }
 }

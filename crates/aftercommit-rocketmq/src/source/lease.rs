@@ -68,7 +68,8 @@ pub(super) async fn release(commands: Commands) -> Result<(), ClientError> {
 
 pub(super) struct Lease {
     feed: Arc<Feed>,
-    message: Arc<Message>,
+    /// The message, if it is a dead letter, which is released by copying.
+    dead_letter: Option<Box<Message>>,
     receipt: proto::AckMessageEntry,
     commands: mpsc::UnboundedReceiver<Command>,
     slot: Slot,
@@ -80,13 +81,13 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn new(
         feed: Arc<Feed>,
-        message: Arc<Message>,
+        dead_letter: Option<Box<Message>>,
         receipt: proto::AckMessageEntry,
         commands: mpsc::UnboundedReceiver<Command>,
         slot: Slot,
     ) -> Self {
         let expires = Instant::now() + feed.shared.client.config.invisible_time;
-        Self { feed, message, receipt, commands, slot, expires, may_be_stale: false }
+        Self { feed, dead_letter, receipt, commands, slot, expires, may_be_stale: false }
     }
 
     /// Runs until the message is settled, released or visible again, or its feed is removed.
@@ -103,7 +104,7 @@ impl Lease {
                 () = sleep_until(renewal.min(self.expires)) => None,
             };
             if Instant::now() >= self.expires {
-                let position = self.message.origin.position.as_deref();
+                let position = &self.receipt.message_id;
                 return tracing::debug!(
                     position,
                     "a message's invisible time ended; the broker will redeliver it"
@@ -175,10 +176,9 @@ impl Lease {
         self.commands.close();
         // Nothing reads the buffer of a closing source.
         self.slot.may_be_buffered = false;
-        let shared = &self.feed.shared;
-        let copy =
-            || Outgoing::new(topology::dead_letter(&shared.subscription), Message::clone(&self.message));
-        if shared.reads_dead_letters && self.copy(copy()).await {
+        if let Some(message) = self.dead_letter.take()
+            && self.copy(Outgoing::new(topology::dead_letter(&self.feed.shared.subscription), *message)).await
+        {
             let _ = reply.send(Ok(()));
             return self.ack_original().await;
         }

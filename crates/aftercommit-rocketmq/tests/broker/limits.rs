@@ -1,5 +1,6 @@
 //! The ways in which the broker itself removes messages: its delivery limit and its retention.
 
+use aftercommit_core::identity::position;
 use aftercommit_core::{Message, Redelivered};
 use xtask::services::rocketmq::NodeOptions;
 
@@ -17,7 +18,10 @@ async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_i
         let mut source = broker.source(&subscription).await.unwrap();
         let delivery = take(&mut source).await;
         assert_eq!(delivery.redelivered == Redelivered::Yes, !seen.is_empty());
-        let Message { id, key, headers, native, origin, .. } = Message::clone(&delivery.message);
+        let Message { id, key, mut headers, native, origin, .. } = Message::clone(&delivery.message);
+        // A copy carries its original's position id. Adding it here shows that the two are equal.
+        headers.remove(position::HEADER);
+        position::carry(&delivery.message, &mut headers);
         seen.push((id, key, headers, native, origin.destination));
         source.close().await.unwrap();
     }

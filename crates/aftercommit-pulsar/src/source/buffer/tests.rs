@@ -32,7 +32,7 @@ fn fill(buffer: &DeliveryBuffer, generation: &Arc<Generation>, bodies: std::ops:
 }
 
 fn now(buffer: &Arc<DeliveryBuffer>, max: usize) -> Option<Vec<Delivery>> {
-    buffer.take(max).now_or_never()
+    buffer.take(max).now_or_never().map(Result::unwrap)
 }
 
 fn bodies(deliveries: &[Delivery]) -> Vec<&str> {
@@ -130,7 +130,7 @@ async fn what_is_given_back_for_later_comes_then() {
     assert_eq!(first.redelivered, Redelivered::No);
     first.give_back(Redelivery::After(Duration::from_secs(5))).await.unwrap();
     let began = Instant::now();
-    assert_eq!(buffer.take(1).await[0].redelivered, Redelivered::Yes);
+    assert_eq!(buffer.take(1).await.unwrap()[0].redelivered, Redelivered::Yes);
     assert!(began.elapsed() >= Duration::from_secs(5));
 }
 
@@ -159,10 +159,10 @@ async fn what_comes_before_its_time_waits_with_a_place_of_the_prefetch() {
     fill(&buffer, &generation, 2..4);
     assert!(now(&buffer, 9).is_none(), "both slots are taken");
     assert!(!buffer.load(&generation).has_room);
-    let soon = buffer.take(9).await;
+    let soon = buffer.take(9).await.unwrap();
     assert_eq!((bodies(&soon), began.elapsed().as_secs()), (vec!["soon"], 2));
     let ack = tokio::spawn(soon.into_iter().next().unwrap().into_acker().ack());
-    assert_eq!(bodies(&buffer.take(9).await), ["2"]);
-    assert_eq!((bodies(&buffer.take(9).await), began.elapsed().as_secs()), (vec!["later"], 5));
+    assert_eq!(bodies(&buffer.take(9).await.unwrap()), ["2"]);
+    assert_eq!((bodies(&buffer.take(9).await.unwrap()), began.elapsed().as_secs()), (vec!["later"], 5));
     ack.abort();
 }

@@ -43,6 +43,7 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
         kind: SubscriptionType::Shared,
         consumer: "opening".to_owned(),
         permits: 2,
+        partitions: 1,
     };
     let guard = ReconnectGuard::default();
     let client = client::open(&spec.config, guard.clone(), client::NEVER).await.unwrap();
