@@ -6,6 +6,7 @@ pub(crate) mod inbox;
 mod lab;
 pub(crate) mod outbox;
 mod relay;
+mod store;
 mod url;
 
 use aftercommit_diagnostics::check_database_url;
@@ -18,6 +19,7 @@ pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
 pub(crate) use relay::RelayArgs;
+pub(crate) use store::StoreArgs;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -111,9 +113,8 @@ pub(crate) struct MigrateArgs {
     /// Database URL: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
-    /// PostgreSQL schema for the tables, created if missing (default: from the `search_path`)
-    #[arg(long, value_name = "NAME")]
-    pub(crate) schema: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
 }
 
 impl MigrateArgs {

@@ -8,17 +8,19 @@ use std::time::Duration;
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::outbox::OutboxAdmin;
 #[cfg(feature = "postgres")]
-use aftercommit::sql::{PgInbox, PgInboxOptions};
+use aftercommit::sql::PgInbox;
 #[cfg(feature = "sqlite")]
-use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
+use aftercommit::sql::{SqliteInbox, sqlite_file};
 
+use crate::args::StoreArgs;
 use crate::error::CliError;
 
 /// Generous, because a query may scan millions of rows and the operator can interrupt it.
 #[cfg(feature = "postgres")]
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Opened with `allow_unsafe_commit`: commit durability is checked by the service that owns the database.
+/// Opened with `allow_unsafe_commit`: commit durability is checked by the service that owns the database. And without
+/// named statements, so that the commands work behind any pooler.
 pub(crate) enum Database {
     #[cfg(feature = "postgres")]
     Postgres(PgInbox),
@@ -34,15 +36,11 @@ pub(crate) struct DatabaseLabel {
 }
 
 impl Database {
-    pub(crate) async fn open(
-        url: &str,
-        schema: Option<&str>,
-        label: DatabaseLabel,
-    ) -> Result<Self, CliError> {
+    pub(crate) async fn open(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Self, CliError> {
         if url.starts_with("sqlite:") {
-            sqlite(url, schema, label).await
+            sqlite(url, store, label).await
         } else {
-            postgres(url, schema, label).await
+            postgres(url, store, label).await
         }
     }
 
@@ -83,25 +81,11 @@ pub(crate) fn require_file(path: &Path) -> Result<(), CliError> {
     Err(CliError::failed(format!("file {} does not exist", path.display()), "check the path in the URL"))
 }
 
-#[cfg(feature = "sqlite")]
-pub(crate) fn reject_schema(schema: Option<&str>) -> Result<(), CliError> {
-    match schema {
-        Some(_) => Err(CliError::Usage("SQLite has no schemas; omit --schema".to_owned())),
-        None => Ok(()),
-    }
-}
-
 #[cfg(feature = "postgres")]
-pub(crate) fn postgres_options(schema: Option<&str>) -> Result<PgInboxOptions, CliError> {
-    Ok(match schema {
-        Some(schema) => PgInboxOptions::default().schema(schema)?,
-        None => PgInboxOptions::default(),
-    })
-}
-
-#[cfg(feature = "postgres")]
-async fn postgres(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Result<Database, CliError> {
-    let options = postgres_options(schema)?.allow_unsafe_commit(true).statement_timeout(STATEMENT_TIMEOUT)?;
+async fn postgres(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Database, CliError> {
+    let options =
+        store.postgres()?.statement_timeout(store.statement_timeout.unwrap_or(STATEMENT_TIMEOUT))?;
+    let options = options.allow_unsafe_commit(true).named_statements(false);
     let inbox = PgInbox::connect_with(url, options).await;
     inbox
         .map(Database::Postgres)
@@ -109,22 +93,22 @@ async fn postgres(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Resu
 }
 
 #[cfg(feature = "sqlite")]
-async fn sqlite(url: &str, schema: Option<&str>, label: DatabaseLabel) -> Result<Database, CliError> {
-    reject_schema(schema)?;
+async fn sqlite(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Database, CliError> {
+    let options = store.sqlite()?.allow_unsafe_commit(true);
     let path = sqlite_file(url)?;
     require_file(&path)?;
-    let inbox = SqliteInbox::open(path, SqliteInboxOptions::default().allow_unsafe_commit(true)).await;
+    let inbox = SqliteInbox::open(path, options).await;
     inbox
         .map(Database::Sqlite)
         .map_err(CliError::context_or(format!("failed to open {}", label.name), label.advice))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str, _: Option<&str>, _: DatabaseLabel) -> Result<Database, CliError> {
+async fn postgres(_: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
     Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &str, _: Option<&str>, _: DatabaseLabel) -> Result<Database, CliError> {
+async fn sqlite(_: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
     Err(CliError::NotCompiled(vec!["sqlite"]))
 }

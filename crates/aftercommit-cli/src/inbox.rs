@@ -20,7 +20,7 @@ pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
     stoppable("finishing the current batch", async |stop| {
         let records = command.records();
         let url = records.database()?;
-        let opened = Database::open(&url, records.schema.as_deref(), LABEL);
+        let opened = Database::open(&url, &records.store, LABEL);
         let database = unless_stopped(stop, "the database", opened).await?;
         let inbox = database.inbox();
         let done = match command {

@@ -110,13 +110,12 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     finish(code)
 }
 
-const DEFAULT_FILTER: &str =
-    "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info";
+const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info,aftercommit_sql::url=warn";
 
 /// The log is the only way that a relay's warnings reach the operator.
 const RELAY_FILTER: &str = "aftercommit=warn";
 
-/// Logs errors and stalled destinations, unless `RUST_LOG` is set. By default lapin is off because it logs intentional
+/// Logs errors, stalled destinations and warnings about a database URL, unless `RUST_LOG` is set. By default lapin is off because it logs intentional
 /// disconnects as errors, and so are failed events, which `relay` prints in more detail.
 fn log_to_stderr(command: &Command) {
     use tracing_subscriber::EnvFilter;

@@ -37,22 +37,22 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
     use aftercommit::sql::PgInbox;
     use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 
-    let options = crate::database::postgres_options(args.schema.as_deref())?;
+    let options = args.store.postgres()?.named_statements(false);
+    let prefix = args.store.table_prefix.as_deref().unwrap_or_default();
     let unreachable = |error: StoreError| failed(error, "the database", SCHEMA_ADVICE);
     let store = PgInbox::connect_with(url, options).await.map_err(unreachable)?;
     let schema = store.schema().await.map_err(unreachable)?;
     let failed = |error: StoreError| failed(error, &format!("the schema {schema}"), SCHEMA_ADVICE);
-    let table = format!("\"{}\".inbox_schema_versions", schema.replace('"', "\"\""));
+    // The options have validated the prefix.
+    let table = format!("\"{}\".\"{prefix}inbox_schema_versions\"", schema.replace('"', "\"\""));
     let versions = format!("SELECT max(version) FROM {table}");
     let version = async || -> Result<Option<i32>, sqlx::Error> {
-        if !sqlx::query_scalar("SELECT to_regclass($1) IS NOT NULL")
-            .bind(&table)
-            .fetch_one(store.pool())
-            .await?
-        {
+        // Behind a pooler, a statement's round trips stay on one server connection only in a transaction.
+        let mut tx = store.pool().begin().await?;
+        if !sqlx::query_scalar("SELECT to_regclass($1) IS NOT NULL").bind(&table).fetch_one(&mut *tx).await? {
             return Ok(None);
         }
-        sqlx::query_scalar(AssertSqlSafe(&*versions)).fetch_one(store.pool()).await
+        sqlx::query_scalar(AssertSqlSafe(&*versions)).fetch_one(&mut *tx).await
     };
     let version_error = |error| version_error(error, SCHEMA_ADVICE);
     let migrated = async {
@@ -69,42 +69,50 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
         }
         Ok::<_, CliError>((before, version().await.map_err(version_error)?))
     };
-    let (before, after) = wait::with_notice(migrated, async || wait::holders(url).await).await?;
+    let (before, after) = wait::with_notice(migrated, async || wait::holders(store.pool()).await).await?;
     let checked = async {
         store.check().await?;
         store.outbox().check().await
     };
     report_check(checked.await, &format!("the schema {schema}"))?;
-    report(&format!("the schema {schema}"), before, after);
+    report(&format!("the schema {schema}"), prefix, before, after);
     Ok(())
 }
 
 #[cfg(feature = "sqlite")]
 async fn sqlite(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
-    use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
+    use aftercommit::sql::{SqliteInbox, sqlite_file};
 
-    crate::database::reject_schema(args.schema.as_deref())?;
+    let options = args.store.sqlite()?;
     let path = sqlite_file(url)?;
     let location = path.display().to_string();
-    let opened = SqliteInbox::open(&path, SqliteInboxOptions::default()).await;
+    let opened = SqliteInbox::open(&path, options).await;
     let store = opened.map_err(|error| failed(error, &location, FILE_ADVICE))?;
-    let done = migrate_file(&store, &location).await;
+    let done = migrate_file(&store, &location, args.store.table_prefix.as_deref().unwrap_or_default()).await;
     // Closing the last connection removes the write-ahead log.
     store.pool().close().await;
     done
 }
 
 #[cfg(feature = "sqlite")]
-async fn migrate_file(store: &aftercommit::sql::SqliteInbox, location: &str) -> Result<(), CliError> {
-    use aftercommit::sql::sqlx;
+async fn migrate_file(
+    store: &aftercommit::sql::SqliteInbox,
+    location: &str,
+    prefix: &str,
+) -> Result<(), CliError> {
+    use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 
+    // The options have validated the prefix.
+    let table = format!("{prefix}inbox_schema_versions");
     let version = async || -> Result<Option<i32>, sqlx::Error> {
-        let exists = "SELECT count(*) FROM sqlite_master WHERE name = 'inbox_schema_versions'";
-        let tables: i64 = sqlx::query_scalar(exists).fetch_one(store.pool()).await?;
+        let exists = "SELECT count(*) FROM sqlite_master WHERE name = ?1";
+        let tables: i64 = sqlx::query_scalar(exists).bind(&table).fetch_one(store.pool()).await?;
         if tables == 0 {
             return Ok(None);
         }
-        sqlx::query_scalar("SELECT max(version) FROM inbox_schema_versions").fetch_one(store.pool()).await
+        sqlx::query_scalar(AssertSqlSafe(format!("SELECT max(version) FROM \"{table}\"")))
+            .fetch_one(store.pool())
+            .await
     };
     let version_error = |error| version_error(error, FILE_ADVICE);
     let migrated = async {
@@ -117,7 +125,7 @@ async fn migrate_file(store: &aftercommit::sql::SqliteInbox, location: &str) -> 
         async || format!("another program has a transaction open in {location}; end that transaction");
     let (before, after) = wait::with_notice(migrated, holder).await?;
     report_check(store.check().await, location)?;
-    report(location, before, after);
+    report(location, prefix, before, after);
     Ok(())
 }
 
@@ -141,11 +149,16 @@ fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), C
 }
 
 /// Prints what the migration changed.
-fn report(location: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
-    let (before, after, added) = (before.unwrap_or_default(), after.unwrap_or_default(), added.join(", "));
+fn report(location: &str, prefix: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
+    let (before, after, added) = (
+        before.unwrap_or_default(),
+        after.unwrap_or_default(),
+        added.iter().map(|name| format!("{prefix}{name}")).collect::<Vec<_>>().join(", "),
+    );
     if before == 0 {
         output::out(format!(
-            "created inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in {location}, version {after}"
+            "created {prefix}inbox_messages, {prefix}inbox_attempts, {prefix}inbox_sequences, {prefix}outbox_events and \
+             {prefix}inbox_schema_versions in {location}, version {after}"
         ));
     } else if before != after {
         output::out(format!("upgraded the tables in {location} from version {before} to {after}"));

@@ -24,7 +24,7 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
     stoppable(ON_INTERRUPT, async |stop| {
         let (filter, events) = (command.filter()?, command.events());
         let url = events.database()?;
-        let opened = Database::open(&url, events.schema.as_deref(), LABEL);
+        let opened = Database::open(&url, &events.store, LABEL);
         let database = unless_stopped(stop, opened).await?;
         let outbox = &*database.outbox();
         let done = match command {

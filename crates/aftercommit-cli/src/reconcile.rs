@@ -50,6 +50,6 @@ async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
             () = progress => {}
         }
     }
-    let reasons = outbox::inspect(&first, args.schema.as_deref(), &findings).await;
+    let reasons = outbox::inspect(&first, &args.store, &findings).await;
     Ok(report::print(&findings, &reasons, args))
 }

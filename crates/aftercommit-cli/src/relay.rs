@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::Broker;
-use aftercommit::core::Signal;
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
+use aftercommit::core::{Fault, Signal};
 use aftercommit::outbox::{OutboxStore, Relay, RelayError};
 use aftercommit_diagnostics::shell_quote;
 use tokio_util::sync::CancellationToken;
 
-use crate::args::RelayArgs;
+use crate::args::{RelayArgs, StoreArgs};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::{exit, output, shell};
@@ -19,6 +19,8 @@ const ON_INTERRUPT: &str = "finishing the events in flight";
 /// The store's error names the fix in terms of the library's API; this adds the CLI's equivalent.
 pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are missing, check that this is the producer's \
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
+const UNSAFE_ADVICE: &str =
+    "change the setting named above; if the storage makes it safe, pass --allow-unsafe-commit";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
     let (broker, database) = (args.broker()?, args.database()?);
@@ -42,13 +44,13 @@ async fn relay<S: OutboxStore>(
     broker: Arc<dyn Broker>,
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
-    let schema = args.schema.clone();
+    let store = args.store.clone();
     let mut relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
         output::err(format!(
             "event {} failed and remains in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
             readable(&event.error, MAX_ERROR),
-            retry_advice(&event.event_id, schema.as_deref())
+            retry_advice(&event.event_id, &store)
         ));
     });
     if let Some(consumer) = args.subscription()? {
@@ -67,12 +69,12 @@ async fn relay<S: OutboxStore>(
 }
 
 /// Suggests a command for a failed event. The id is untrusted and the operator pastes the command into a shell.
-fn retry_advice(id: &str, schema: Option<&str>) -> String {
+fn retry_advice(id: &str, store: &StoreArgs) -> String {
     if id.chars().any(char::is_control) {
-        return format!("see {}", shell::outbox(schema, "list --status failed"));
+        return format!("see {}", shell::outbox(store, "list --status failed"));
     }
     let option = if id.starts_with('-') { "--id=" } else { "--id " };
-    let retry = shell::outbox(schema, &format!("retry {option}{}", shell_quote(id)));
+    let retry = shell::outbox(store, &format!("retry {option}{}", shell_quote(id)));
     format!("{retry} retries it once the cause is fixed")
 }
 
@@ -98,6 +100,9 @@ async fn report_health_changes(signals: &[Signal]) {
 fn failed(error: RelayError) -> CliError {
     match error {
         RelayError::Config(error) => error.into(),
+        RelayError::Store(ref store) if store.fault() == Fault::Unsafe => {
+            CliError::new(error, Some(UNSAFE_ADVICE))
+        }
         RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
         _ => CliError::new(error, None),
     }
@@ -111,8 +116,7 @@ async fn postgres(
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
     use aftercommit::sql::PgInbox;
-    let options = crate::database::postgres_options(args.schema.as_deref())?;
-    let inbox = PgInbox::connect_with(url, options).await;
+    let inbox = PgInbox::connect_with(url, args.store.postgres()?).await;
     let inbox = inbox.map_err(CliError::context("failed to connect to the database"))?;
     relay(args, inbox.outbox(), broker, stop).await
 }
@@ -124,13 +128,13 @@ async fn sqlite(
     broker: Arc<dyn Broker>,
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
-    use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
-    crate::database::reject_schema(args.schema.as_deref())?;
+    use aftercommit::sql::{SqliteInbox, sqlite_file};
+    let options = args.store.sqlite()?;
     let path = sqlite_file(url)?;
     if !path.exists() {
         return Err(CliError::failed(format!("file {} does not exist", path.display()), TABLES_ADVICE));
     }
-    let inbox = SqliteInbox::open(path, SqliteInboxOptions::default()).await;
+    let inbox = SqliteInbox::open(path, options).await;
     let inbox = inbox.map_err(CliError::context("failed to open the database"))?;
     let done = relay(args, inbox.outbox(), broker, stop).await;
     // Closing the last connection removes the write-ahead log.
@@ -154,11 +158,18 @@ mod tests {
 
     #[test]
     fn a_shell_takes_the_command_as_it_is_meant() {
-        assert!(retry_advice("evt-17", None).starts_with("`aftercommit outbox retry --id evt-17` "));
         assert!(
-            retry_advice("-x", Some("shop")).starts_with("`aftercommit outbox retry --schema shop --id=-x` ")
+            retry_advice("evt-17", &StoreArgs::default())
+                .starts_with("`aftercommit outbox retry --id evt-17` ")
         );
-        assert!(retry_advice("it's $(rm x)", None).contains(r"--id 'it'\''s $(rm x)'`"));
-        assert_eq!(retry_advice("a\nb", None), "see `aftercommit outbox list --status failed`");
+        assert!(
+            retry_advice("-x", &StoreArgs::in_schema("shop"))
+                .starts_with("`aftercommit outbox retry --schema shop --id=-x` ")
+        );
+        assert!(retry_advice("it's $(rm x)", &StoreArgs::default()).contains(r"--id 'it'\''s $(rm x)'`"));
+        assert_eq!(
+            retry_advice("a\nb", &StoreArgs::default()),
+            "see `aftercommit outbox list --status failed`"
+        );
     }
 }

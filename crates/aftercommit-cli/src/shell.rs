@@ -2,12 +2,18 @@
 
 use aftercommit_diagnostics::shell_quote;
 
-/// An `aftercommit outbox` command. It repeats `--schema`, because otherwise it could affect another service's events.
-pub(crate) fn outbox(schema: Option<&str>, words: &str) -> String {
+use crate::args::StoreArgs;
+
+/// An `aftercommit outbox` command. It repeats `--schema` and `--table-prefix`, because otherwise it could affect another
+/// service's events.
+pub(crate) fn outbox(store: &StoreArgs, words: &str) -> String {
     let (verb, rest) = words.split_once(' ').unwrap_or((words, ""));
-    let schema = schema.map(|name| format!(" --schema {}", shell_quote(name))).unwrap_or_default();
+    let options = [("--schema", &store.schema), ("--table-prefix", &store.table_prefix)].into_iter();
+    let options: String = options
+        .filter_map(|(name, value)| Some(format!(" {name} {}", shell_quote(value.as_ref()?))))
+        .collect();
     let space = if rest.is_empty() { "" } else { " " };
-    format!("`aftercommit outbox {verb}{schema}{space}{rest}`")
+    format!("`aftercommit outbox {verb}{options}{space}{rest}`")
 }
 
 #[cfg(test)]
@@ -16,9 +22,9 @@ mod tests {
 
     #[test]
     fn a_command_is_for_the_same_schema() {
-        assert_eq!(outbox(None, "list"), "`aftercommit outbox list`");
-        assert_eq!(outbox(Some("shop"), "list"), "`aftercommit outbox list --schema shop`");
+        assert_eq!(outbox(&StoreArgs::default(), "list"), "`aftercommit outbox list`");
+        assert_eq!(outbox(&StoreArgs::in_schema("shop"), "list"), "`aftercommit outbox list --schema shop`");
         let quoted = "`aftercommit outbox list --schema 'my shop' --status failed`";
-        assert_eq!(outbox(Some("my shop"), "list --status failed"), quoted);
+        assert_eq!(outbox(&StoreArgs::in_schema("my shop"), "list --status failed"), quoted);
     }
 }

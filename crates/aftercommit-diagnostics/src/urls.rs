@@ -37,10 +37,6 @@ pub fn check_broker_url(url: &str) -> Result<&'static str, UrlError> {
         ConnectError::Unencoded { product } => {
             UrlError::Invalid(format!("invalid {product} URL: it has an @ after the host; {ENCODING}"))
         }
-        #[cfg(feature = "rabbitmq")]
-        _ if url.starts_with("amqp") && url::Url::parse(url).is_err() => {
-            UrlError::Invalid(format!("{error}; {ENCODING}"))
-        }
         _ => UrlError::Invalid(error.to_string()),
     })
 }

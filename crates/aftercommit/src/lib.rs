@@ -40,7 +40,9 @@
 //! |---|---|
 //! | `rabbitmq` | [`rabbitmq`](mod@rabbitmq), on lapin |
 //! | `kafka` | [`kafka`](mod@kafka), on rdkafka |
+//! | `kafka-oauth` | OAUTHBEARER authentication for Kafka |
 //! | `pulsar` | [`pulsar`](mod@pulsar), on the pulsar crate |
+//! | `pulsar-oauth` | OAuth 2 authentication for Pulsar |
 //! | `rocketmq` | [`rocketmq`](mod@rocketmq), on tonic |
 //! | `sqlqueue` | [`sqlqueue`](mod@sqlqueue): a durable queue in an SQLite file, shared by processes on one machine |
 //! | `memory` | [`memory`](mod@memory): an in-memory broker for tests |
@@ -88,6 +90,6 @@ pub use aftercommit_core::{
 pub use aftercommit_inbox::{
     BatchHandler, Consumer, ConsumerError, DeadLetters, Handled, Handler, Health, Lease, LeaseHandler,
     Outcome, Retention, Router, Running, SequenceStore, batch_fn, handler_fn, lease_fn, leased, sequenced,
-    shutdown_signal, typed,
+    shutdown_signal, typed, typed_with,
 };
 pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};

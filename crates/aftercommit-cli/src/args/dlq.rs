@@ -8,7 +8,7 @@ use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
-use super::url;
+use super::{StoreArgs, url};
 use crate::error::CliError;
 
 const DLQ_EXAMPLES: &str = "\
@@ -235,9 +235,8 @@ pub(crate) struct ReplayArgs {
     /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
-    /// PostgreSQL schema of the inbox (default: from the `search_path`)
-    #[arg(long, value_name = "NAME")]
-    pub(crate) schema: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
     /// How long the inbox keeps its records; older dead letters are replayed only with --force
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "7d")]
     pub(crate) retention: Duration,

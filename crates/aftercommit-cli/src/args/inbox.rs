@@ -8,7 +8,7 @@ use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
-use super::url;
+use super::{StoreArgs, url};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -91,9 +91,8 @@ pub(crate) struct RecordsArgs {
     /// The consumer's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
-    /// PostgreSQL schema of the inbox (default: from the `search_path`)
-    #[arg(long, value_name = "NAME")]
-    pub(crate) schema: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
     /// Only this consumer (default: all)
     #[arg(long, value_name = "NAME", value_parser = |name: &str| ConsumerName::new(name))]
     consumer: Option<ConsumerName>,
@@ -198,10 +197,8 @@ pub(crate) struct ReconcileArgs {
     /// Read-only query for the second database's keys
     #[arg(long, value_name = "SQL")]
     pub(crate) with_keys: String,
-    /// PostgreSQL schema of the first database's outbox, which is checked for unpublished events (default: from the
-    /// `search_path`)
-    #[arg(long, value_name = "NAME")]
-    pub(crate) schema: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
     /// Maximum number of keys to list for each kind of difference
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) limit: usize,

@@ -7,7 +7,7 @@ use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
-use super::url;
+use super::{StoreArgs, url};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -97,9 +97,8 @@ pub(crate) struct EventsArgs {
     /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
-    /// PostgreSQL schema of the outbox (default: from the `search_path`)
-    #[arg(long, value_name = "NAME")]
-    pub(crate) schema: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
     /// Print one JSON object, also on failure
     #[arg(long)]
     pub(crate) json: bool,

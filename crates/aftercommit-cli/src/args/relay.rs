@@ -7,7 +7,7 @@ use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
 use super::duration::parse_duration;
-use super::url;
+use super::{StoreArgs, url};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -29,9 +29,8 @@ pub(crate) struct RelayArgs {
     /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
-    /// PostgreSQL schema of the outbox (default: from the `search_path`)
-    #[arg(long, value_name = "NAME")]
-    pub(crate) schema: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
     /// A consumer that must receive the events. Publishing pauses while its queue or a binding is missing, because a
     /// publisher confirm proves only that some queue took the event
     #[arg(long, value_name = "NAME", requires = "source")]

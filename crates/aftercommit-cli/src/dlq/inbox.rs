@@ -15,7 +15,7 @@ pub(super) async fn with(
 ) -> Result<(DeadLetters, Option<Database>), CliError> {
     let Some(url) = args.database()? else { return Ok((letters, None)) };
     let letters = letters.retention(args.retention);
-    let database = Database::open(&url, args.schema.as_deref(), LABEL).await?;
+    let database = Database::open(&url, &args.store, LABEL).await?;
     let letters = match database {
         #[cfg(feature = "postgres")]
         Database::Postgres(ref inbox) => letters.inbox(inbox.clone()),

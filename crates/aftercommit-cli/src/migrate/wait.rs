@@ -28,16 +28,15 @@ pub(super) async fn with_notice<T>(
 
 /// Describes the PostgreSQL sessions that block this role's sessions.
 #[cfg(feature = "postgres")]
-pub(super) async fn holders(url: &str) -> String {
-    use aftercommit::sql::postgres_server;
-    use aftercommit::sql::sqlx::{self, Connection, PgConnection};
+pub(super) async fn holders(pool: &aftercommit::sql::sqlx::PgPool) -> String {
+    use aftercommit::sql::sqlx;
 
     const HOLDERS: &str = "SELECT DISTINCT h.pid, coalesce(h.application_name, ''), coalesce(h.state, '')
         FROM pg_stat_activity w CROSS JOIN unnest(pg_blocking_pids(w.pid)) AS b (pid) JOIN pg_stat_activity h ON h.pid = b.pid
         WHERE w.datname = current_database() AND w.usename = current_user";
     let query = async {
-        let mut conn = PgConnection::connect_with(&postgres_server(url).ok()?).await.ok()?;
-        sqlx::query_as::<_, (i32, String, String)>(HOLDERS).fetch_all(&mut conn).await.ok()
+        let mut conn = pool.begin().await.ok()?;
+        sqlx::query_as::<_, (i32, String, String)>(HOLDERS).fetch_all(&mut *conn).await.ok()
     };
     let found = query.await.unwrap_or_default();
     let found = found.iter().map(|(pid, name, state)| {

@@ -34,8 +34,8 @@ pub(super) async fn list(
     let end = if is_truncated { "; stopped at the limit (--limit)" } else { "" };
     output::err(format!("{}{end}", summary(entries.len(), is_truncated, filter)));
     if entries.iter().any(|entry| entry.status == Status::Failed) {
-        let schema = args.events.schema.as_deref();
-        let (retry, discard) = (shell::outbox(schema, "retry"), shell::outbox(schema, "discard"));
+        let store = &args.events.store;
+        let (retry, discard) = (shell::outbox(store, "retry"), shell::outbox(store, "discard"));
         output::err(format!(
             "fix the cause, then run {retry} with --id or --all to publish the failed events; {discard} deletes them"
         ));
@@ -108,7 +108,7 @@ pub(super) async fn stats(
     };
     aligned(head, groups.iter().map(row)).iter().for_each(output::out);
     if groups.iter().any(|group| group.status == Status::Failed) {
-        let list = shell::outbox(args.events.schema.as_deref(), "list --status failed");
+        let list = shell::outbox(&args.events.store, "list --status failed");
         output::err(format!("{list} shows the errors"));
     }
     Ok(exit::OK)

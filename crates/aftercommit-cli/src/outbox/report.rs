@@ -81,7 +81,7 @@ impl<'a> Report<'a> {
 
     /// The command that lists the remaining events.
     fn list(&self) -> String {
-        shell::outbox(self.args.events.schema.as_deref(), "list")
+        shell::outbox(&self.args.events.store, "list")
     }
 
     /// Prints the result and returns the exit code. `skip_reason` is why the event named by `--id` was not changed.

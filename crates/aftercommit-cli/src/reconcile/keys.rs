@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use aftercommit::core::StoreError;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, Executor, SqlSafeStr, Statement};
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
@@ -145,31 +146,39 @@ fn query_error(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
     CliError::context_or(format!("failed to run the query in {option}"), QUERY_ADVICE)
 }
 
+/// Connects as a store does, for the same handling of hosts and poolers.
 #[cfg(feature = "postgres")]
-async fn postgres(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
-    let server = aftercommit::sql::postgres_server(url)?;
+async fn postgres(url: &str) -> Result<Result<Reader, StoreError>, CliError> {
+    use aftercommit::sql::{PgInbox, PgInboxOptions};
+
     let opened = async {
-        let mut connection = sqlx::PgConnection::connect_with(&server).await?;
-        connection.execute("BEGIN READ ONLY").await?;
+        let store = PgInbox::connect_with(url, PgInboxOptions::default().named_statements(false)).await?;
+        let mut connection = store.pool().acquire().await.map_err(unavailable)?.detach();
+        connection.execute("BEGIN READ ONLY").await.map_err(unavailable)?;
         Ok(Reader::Postgres(connection))
     };
     Ok(opened.await)
 }
 
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+fn unavailable(source: sqlx::Error) -> StoreError {
+    StoreError::new(aftercommit::core::Fault::Unavailable, "the connection failed").with_source(source)
+}
+
 #[cfg(feature = "sqlite")]
-async fn sqlite(url: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn sqlite(url: &str) -> Result<Result<Reader, StoreError>, CliError> {
     let path = aftercommit::sql::sqlite_file(url)?;
     crate::database::require_file(&path)?;
     let file = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).read_only(true);
-    Ok(sqlx::SqliteConnection::connect_with(&file).await.map(Reader::Sqlite))
+    Ok(sqlx::SqliteConnection::connect_with(&file).await.map(Reader::Sqlite).map_err(unavailable))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn postgres(_: &str) -> Result<Result<Reader, StoreError>, CliError> {
     Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &str) -> Result<Result<Reader, sqlx::Error>, CliError> {
+async fn sqlite(_: &str) -> Result<Result<Reader, StoreError>, CliError> {
     Err(CliError::NotCompiled(vec!["sqlite"]))
 }

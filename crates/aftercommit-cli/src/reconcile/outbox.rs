@@ -5,6 +5,7 @@ use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Entry, Filter, Status};
 
 use super::compare::Findings;
+use crate::args::StoreArgs;
 use crate::error::CliError;
 use crate::output;
 
@@ -17,15 +18,15 @@ pub(super) struct Reasons {
 }
 
 /// Returns no reasons if the database has no outbox.
-pub(super) async fn inspect(url: &str, schema: Option<&str>, findings: &Findings) -> Reasons {
+pub(super) async fn inspect(url: &str, store: &StoreArgs, findings: &Findings) -> Reasons {
     if findings.first.unmatched.count == 0 {
         return Reasons::default();
     }
     let result = async {
-        let outbox = open(url, schema).await?;
+        let outbox = open(url, store).await?;
         query_outbox(&*outbox, findings).await.map_err(|error| match error.fault() {
-            // A missing outbox is an error only if `--schema` named one.
-            Fault::Schema if schema.is_none() => None,
+            // A missing outbox is an error only if an option named one.
+            Fault::Schema if store.schema.is_none() && store.table_prefix.is_none() => None,
             _ => Some(CliError::context("failed to query the first database's outbox")(error)),
         })
     };
@@ -62,35 +63,35 @@ async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<Entry>, 
     Ok(outbox.list(&filter, 1).await?.pop())
 }
 
-async fn open(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    if url.starts_with("sqlite:") { sqlite(url) } else { postgres(url, schema).await }
+async fn open(url: &str, store: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+    if url.starts_with("sqlite:") { sqlite(url, store) } else { postgres(url, store).await }
 }
 
 #[cfg(feature = "postgres")]
-async fn postgres(url: &str, schema: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+async fn postgres(url: &str, store: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use crate::database::{Database, DatabaseLabel};
     const LABEL: DatabaseLabel =
         DatabaseLabel { name: "the first database's outbox", advice: crate::relay::TABLES_ADVICE };
-    Ok(Database::open(url, schema, LABEL).await?.outbox())
+    Ok(Database::open(url, store, LABEL).await?.outbox())
 }
 
 /// Opens the file read-only.
 #[cfg(feature = "sqlite")]
-fn sqlite(url: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+fn sqlite(url: &str, store: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     use aftercommit::sql::SqliteInbox;
     use aftercommit::sql::sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
     let path = aftercommit::sql::sqlite_file(url).map_err(CliError::from)?;
     let file = SqliteConnectOptions::new().filename(path).read_only(true);
     let pool = SqlitePoolOptions::new().max_connections(1).connect_lazy_with(file);
-    Ok(Box::new(SqliteInbox::new(pool).outbox()))
+    Ok(Box::new(SqliteInbox::with_options(pool, store.sqlite()?).outbox()))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str, _: Option<&str>) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+async fn postgres(_: &str, _: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     Err(None)
 }
 
 #[cfg(not(feature = "sqlite"))]
-fn sqlite(_: &str) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
+fn sqlite(_: &str, _: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
     Err(None)
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::compare::{Anomalies, Findings, SideFindings};
 use super::outbox::Reasons;
-use crate::args::ReconcileArgs;
+use crate::args::{ReconcileArgs, StoreArgs};
 use crate::table::MAX_CELL;
 use crate::{exit, output, shell};
 
@@ -43,7 +43,7 @@ pub(super) fn print(findings: &Findings, reasons: &Reasons, args: &ReconcileArgs
         return code;
     }
     output::out(format!("the databases differ: {first} keys in the first, {second} in the second"));
-    for line in advice(findings, reasons, args.schema.as_deref()) {
+    for line in advice(findings, reasons, &args.store) {
         output::err(line);
     }
     code
@@ -74,12 +74,12 @@ fn reason(event: &Entry) -> String {
     }
 }
 
-fn advice(findings: &Findings, reasons: &Reasons, schema: Option<&str>) -> Vec<String> {
+fn advice(findings: &Findings, reasons: &Reasons, store: &StoreArgs) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some((unsent @ 1.., failed)) = reasons.unsent {
         lines.push(format!(
             "unpublished events in the first database's outbox: {unsent} ({failed} failed); {} shows why",
-            shell::outbox(schema, "list")
+            shell::outbox(store, "list")
         ));
     }
     if findings.first.unmatched.count > 0 {

@@ -35,6 +35,8 @@ mod lease_takeover;
 mod letters;
 mod migrate;
 mod outbox;
+#[cfg(all(feature = "postgres", feature = "sqlqueue"))]
+mod pooler;
 #[cfg(all(feature = "pulsar", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod pulsar;
 mod reconcile;
@@ -46,6 +48,8 @@ mod run;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod servers;
 mod sqlqueue;
+#[cfg(all(feature = "postgres", feature = "sqlqueue", feature = "sqlite"))]
+mod store_options;
 #[cfg(all(
     any(feature = "kafka", feature = "pulsar", feature = "rocketmq"),
     feature = "rabbitmq",

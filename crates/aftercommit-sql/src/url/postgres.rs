@@ -1,69 +1,118 @@
+//! PostgreSQL URLs, as libpq, hosting providers and Prisma write them.
+
+mod keys;
+mod tls;
+
+use std::collections::BTreeSet;
 use std::str::FromStr;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::settings::{decoded, url_per_host};
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
-/// The query keys that sqlx supports, besides `options[NAME]`. sqlx only logs other keys, so a mistyped `sslmode` would
-/// silently connect without TLS.
-const KEYS: [&str; 18] = [
-    "sslmode",
-    "ssl-mode",
-    "sslrootcert",
-    "ssl-root-cert",
-    "ssl-ca",
-    "sslcert",
-    "ssl-cert",
-    "sslkey",
-    "ssl-key",
-    "statement-cache-capacity",
-    "host",
-    "hostaddr",
-    "port",
-    "dbname",
-    "user",
-    "password",
-    "application_name",
-    "options",
-];
+use self::keys::Query;
 
-/// Parses a `postgres://user:password@host:port/database` URL, with the query keys that sqlx supports.
+/// What a URL asks for.
+#[derive(Default)]
+pub(crate) struct PgUrl {
+    /// At least one, in the order in which they are tried.
+    pub(crate) servers: Vec<PgConnectOptions>,
+    /// `target_session_attrs` asks for a server that accepts writes.
+    pub(crate) needs_primary: bool,
+    pub(crate) schema: Option<String>,
+    /// The server is a transaction pooler that may not support named statements.
+    pub(crate) is_pooled: bool,
+    pub(crate) connect_timeout: Option<Duration>,
+    pub(crate) pool_timeout: Option<Duration>,
+    pub(crate) pool_size: Option<u32>,
+}
+
+/// Parses a `postgres://user:password@host:port/database` URL, with the query keys of sqlx, libpq and Prisma.
+///
+/// Returns the options for its first host. Further hosts, the timeouts, the pool size and the store's schema take effect only
+/// in [`PgInbox::connect`](crate::PgInbox::connect). Keys that are ignored are logged.
 ///
 /// # Errors
-/// [`ConfigError`] if the URL is invalid or has a query key that sqlx would ignore. The error names the key, never a
-/// value.
+/// [`ConfigError`] if the URL is invalid, has an unknown key, or demands a protection that sqlx lacks. The error names the
+/// key, never a value.
 pub fn postgres_server(url: &str) -> Result<PgConnectOptions, ConfigError> {
-    let parsed = Url::parse(url).map_err(|error| unencoded(&error.to_string()))?;
-    if !matches!(parsed.scheme(), "postgres" | "postgresql") || parsed.cannot_be_a_base() {
+    PgUrl::parse(url)?.servers.into_iter().next().ok_or_else(|| invalid("it has no host"))
+}
+
+impl PgUrl {
+    pub(crate) fn parse(text: &str) -> Result<Self, ConfigError> {
+        let (url, warnings) = Self::with_warnings(text)?;
+        warnings.iter().for_each(|warning| warn_once(warning));
+        Ok(url)
+    }
+
+    fn with_warnings(text: &str) -> Result<(Self, Vec<String>), ConfigError> {
+        let hosts = url_per_host(text).iter().map(|url| one_host(url)).collect::<Result<Vec<_>, _>>()?;
+        let mut query = Query::default();
+        for (key, value) in hosts.iter().take(1).flat_map(Url::query_pairs) {
+            query.add(text, &key, &value)?;
+        }
+        let count = query.host_count(hosts.len())?;
+        for (index, host) in hosts.iter().cycle().take(count).enumerate() {
+            let mut url = host.clone();
+            url.query_pairs_mut().clear().extend_pairs(query.for_host(index));
+            let server = PgConnectOptions::from_str(url.as_str());
+            let server =
+                query.finish(server.map_err(|_| unencoded("a percent-encoded part is not UTF-8"))?)?;
+            query.url.servers.push(server);
+        }
+        Ok((query.url, query.warnings))
+    }
+}
+
+/// Parses a URL with at most one host.
+fn one_host(text: &str) -> Result<Url, ConfigError> {
+    let url =
+        Url::parse(text).or_else(|error| without_host(text).ok_or_else(|| unencoded(&error.to_string())))?;
+    if !matches!(url.scheme(), "postgres" | "postgresql") || url.cannot_be_a_base() {
         return Err(invalid("it must look like postgres://user:password@host:port/database"));
     }
-    let has_user = !parsed.username().is_empty() || parsed.password().is_some();
-    if !has_user && after_host(&parsed).contains('@') {
+    // The rest of a password with an unencoded `/` or `?`.
+    let after_host =
+        [url.path(), url.query().unwrap_or_default(), url.fragment().unwrap_or_default()].concat();
+    if url.username().is_empty() && url.password().is_none() && after_host.contains('@') {
         return Err(unencoded("it has an @ after the host"));
     }
-    if parsed.fragment().is_some() {
+    if url.fragment().is_some() {
         return Err(unencoded("it contains a #"));
     }
-    for (key, value) in parsed.query_pairs() {
-        if !is_known(&key) {
-            return Err(invalid(format!("unknown query key {key:?}")));
-        }
-        let alone = Url::parse_with_params("postgres://localhost", [(&key, &value)]);
-        if !alone.is_ok_and(|alone| PgConnectOptions::from_str(alone.as_str()).is_ok()) {
-            return Err(invalid(format!("invalid value for query key {key:?}")));
-        }
+    Ok(url)
+}
+
+/// libpq allows a user or a port without a host, which is no valid URL. They are moved to the start of the query.
+fn without_host(text: &str) -> Option<Url> {
+    let (scheme, rest) = text.split_once("://")?;
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let (login, port) = authority.rsplit_once('@').unwrap_or(("", authority));
+    // Otherwise the `@` that seems to end the login is part of the password.
+    if rest.contains('@') {
+        return None;
     }
-    PgConnectOptions::from_str(url).map_err(|_| unencoded("a percent-encoded part is not UTF-8"))
+    let port = if port.is_empty() { port } else { port.strip_prefix(':')? };
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let moved =
+        [("user", decoded(user).ok()?), ("password", decoded(password).ok()?), ("port", port.to_owned())];
+    let original = Url::parse(&format!("{scheme}://{rest}")).ok()?;
+    let mut url = original.clone();
+    let moved = moved.iter().filter(|(_, value)| !value.is_empty());
+    url.query_pairs_mut().clear().extend_pairs(moved).extend_pairs(original.query_pairs());
+    Some(url)
 }
 
-fn is_known(key: &str) -> bool {
-    let option = key.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']'));
-    KEYS.contains(&key) || option.is_some_and(|name| !name.is_empty())
-}
-
-/// The text where the rest of a password lands if it contains an unencoded `/`, `?` or `#`.
-fn after_host(url: &Url) -> String {
-    [url.path(), url.query().unwrap_or_default(), url.fragment().unwrap_or_default()].concat()
+/// A program may parse its URL several times.
+fn warn_once(warning: &str) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if LOGGED.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+        tracing::warn!("the PostgreSQL URL: {warning}");
+    }
 }
 
 fn unencoded(reason: &str) -> ConfigError {
@@ -77,56 +126,4 @@ fn invalid(reason: impl Into<String>) -> ConfigError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_key_of_the_driver_is_known_and_no_other() {
-        let values = "sslmode=require&ssl-mode=disable&sslrootcert=a&ssl-root-cert=a&ssl-ca=a&sslcert=a&ssl-cert=a\
-            &sslkey=a&ssl-key=a&statement-cache-capacity=1&host=h&hostaddr=127.0.0.1&port=1&dbname=d&user=u&password=p\
-            &application_name=a&options=-c%20a%3Db&options[search_path]=x";
-        let server = postgres_server(&format!("postgres://h/d?{values}")).unwrap();
-        assert_eq!((server.get_port(), server.get_application_name()), (1, Some("a")));
-        assert_eq!(values.split('&').count(), KEYS.len() + 1);
-        for key in ["sslmod", "SSLMODE", "connect_timeout", "options[]", "options[x", "target_session_attrs"]
-        {
-            let error = postgres_server(&format!("postgres://u:p@h/d?sslmode=require&{key}=secret"));
-            let text = error.unwrap_err().to_string();
-            assert!(text.contains(&format!("{key:?}")) && !text.contains("secret"), "{text}");
-        }
-    }
-
-    /// Goes through sqlx, so that a change in its keys shows up here.
-    #[test]
-    fn a_value_that_is_not_understood_names_its_key() {
-        for key in ["sslmode", "statement-cache-capacity", "port", "hostaddr"] {
-            let text = postgres_server(&format!("postgres://h/d?{key}=secret")).unwrap_err().to_string();
-            assert!(text.contains(&format!("{key:?}")) && !text.contains("secret"), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_password_that_is_not_encoded_is_explained_and_not_shown() {
-        for password in ["sec/ret", "1/sec@ret", "sec?ret", "1?ret", "sec#ret", "1#ret", "sec/r@t", "%ff"] {
-            let text = postgres_server(&format!("postgres://u:{password}@h/d")).unwrap_err().to_string();
-            assert!(text.contains("%2F") && text.contains("%40"), "{password}: {text}");
-            assert!(!text.contains("sec") && !text.contains("ret"), "{password}: {text}");
-        }
-        // These passwords parse correctly.
-        for password in ["a@b", "a:b", "a%2Fb", ""] {
-            assert_eq!(postgres_server(&format!("postgres://u:{password}@h/d")).unwrap().get_host(), "h");
-        }
-    }
-
-    #[test]
-    fn other_urls_are_rejected() {
-        for url in ["", "secret", "postgres:secret", "mysql://u:secret@h/d", "postgres://u:secret@h:x/d"] {
-            let text = postgres_server(url).unwrap_err().to_string();
-            assert!(
-                text.starts_with("the PostgreSQL URL is not valid: ") && !text.contains("secret"),
-                "{text}"
-            );
-        }
-        postgres_server("postgresql:///d?host=/var/run/postgresql").unwrap();
-    }
-}
+mod tests;

@@ -3,6 +3,7 @@
 mod application;
 mod conflicts;
 mod consumer;
+mod hosted;
 mod search_path;
 mod servers;
 mod settings;

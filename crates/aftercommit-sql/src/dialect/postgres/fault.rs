@@ -5,6 +5,8 @@ use sqlx::postgres::{PgDatabaseError, PgSeverity};
 
 use crate::fault::of_driver;
 
+pub(super) const POOLER_FIX: &str = "add pgbouncer=true to the URL, use PgInboxOptions::named_statements(false), or set the pooler's max_prepared_statements";
+
 const READ_ONLY: &str = "25006";
 const DISK_FULL: &str = "53100";
 
@@ -75,10 +77,9 @@ pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
 /// Wraps a driver error with the failed operation and, where known, the fix.
 pub(super) fn error(fault: Fault, call: &'static str, source: sqlx::Error) -> StoreError {
     let what = match (fault, code(&source)) {
-        (_, Some("42P05" | "26000" | "08P01")) => format!(
-            "{call} failed: the connection pooler does not support prepared statements; \
-             set its max_prepared_statements, or PgInboxOptions::named_statements(false)"
-        ),
+        (_, Some("42P05" | "26000" | "08P01")) => {
+            format!("{call} failed: the connection pooler does not support prepared statements; {POOLER_FIX}")
+        }
         (_, Some(READ_ONLY)) => {
             format!(
                 "{call} failed: the server is read-only; connect to the primary, or set default_transaction_read_only = off"

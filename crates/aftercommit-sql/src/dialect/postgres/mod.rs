@@ -16,6 +16,7 @@ mod proof;
 mod protocol;
 mod retention;
 mod sequences;
+mod servers;
 mod session;
 mod standalone;
 mod statements;

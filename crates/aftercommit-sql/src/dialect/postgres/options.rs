@@ -98,8 +98,8 @@ impl PgInboxOptions {
     /// Sets whether statements are prepared once per connection. The default is `true`.
     ///
     /// Use `false` behind a transaction pooler that does not support named statements (PgBouncer before 1.21, or with
-    /// `max_prepared_statements = 0`). Each statement then costs an extra round trip, and handlers must also use
-    /// `.persistent(false)`.
+    /// `max_prepared_statements = 0`). `pgbouncer=true` in the URL does the same. Each statement then costs an extra round
+    /// trip. On a pool that you open, also set its `statement_cache_capacity` to 0, for the handlers' statements.
     #[must_use]
     pub const fn named_statements(mut self, named: bool) -> Self {
         self.named_statements = named;

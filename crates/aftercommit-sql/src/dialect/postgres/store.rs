@@ -1,13 +1,12 @@
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use aftercommit_core::ConsumerName;
+use aftercommit_core::{ConfigError, ConsumerName};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::Connection;
 use sqlx::pool::PoolConnection;
-use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, Postgres};
+use sqlx::postgres::{PgConnection, PgPool, Postgres};
 use time::OffsetDateTime;
 
 use super::check::Feature;
@@ -16,10 +15,11 @@ use super::installation::{Installation, Location, locate};
 use super::options::PgInboxOptions;
 use super::outbox::PgOutbox;
 use super::protocol::Protocol;
+use super::servers::{Servers, address};
 use super::session::PgSession;
 use super::{check, fault, migrate, pooler};
 use crate::fault::classify_chain;
-use crate::url::postgres_server;
+use crate::url::PgUrl;
 
 /// A transactional inbox in PostgreSQL. Cheap to clone.
 ///
@@ -39,6 +39,8 @@ pub struct PgInbox(Arc<Shared>);
 pub(super) struct Shared {
     pub(super) pool: PgPool,
     pub(super) options: PgInboxOptions,
+    /// `None` for a pool that the application opened.
+    servers: Option<Servers>,
     /// Set from the options, or when the tables are first found.
     installation: OnceLock<Arc<Installation>>,
 }
@@ -53,15 +55,22 @@ impl PgInbox {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(pool: PgPool, options: PgInboxOptions) -> Self {
+        Self::from_parts(pool, options, None)
+    }
+
+    fn from_parts(pool: PgPool, options: PgInboxOptions, servers: Option<Servers>) -> Self {
         let named = options.schema.as_ref().map(|schema| Installation::new(schema.as_str(), &options));
         let installation = named.map(OnceLock::from).unwrap_or_default();
-        Self(Arc::new(Shared { pool, options, installation }))
+        Self(Arc::new(Shared { pool, options, servers, installation }))
     }
 
     /// Connects with a new pool of ten connections and default options.
     ///
+    /// The URL may be written for libpq, a hosting provider or Prisma. Of several hosts, the first that accepts writes is
+    /// used, and the store looks for it again when it cannot connect.
+    ///
     /// # Errors
-    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`]), [`Fault::Unavailable`] if the server is
+    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`](crate::postgres_server)), [`Fault::Unavailable`] if the server is
     /// unreachable. Neither error contains the URL.
     ///
     /// # Cancel safety
@@ -70,23 +79,22 @@ impl PgInbox {
         Self::connect_with(url, PgInboxOptions::default()).await
     }
 
-    /// Like [`connect`](Self::connect), with options.
+    /// Like [`connect`](Self::connect), with options. Their schema takes precedence over the URL's.
     ///
     /// # Errors
     /// As for [`connect`](Self::connect).
     ///
     /// # Cancel safety
     /// As for [`connect`](Self::connect).
-    pub async fn connect_with(url: &str, options: PgInboxOptions) -> Result<Self, StoreError> {
-        let mut server =
-            postgres_server(url).map_err(|error| StoreError::new(Fault::Refused, error.to_string()))?;
-        if server.get_application_name().is_none() {
-            server = server.application_name("aftercommit");
+    pub async fn connect_with(url: &str, mut options: PgInboxOptions) -> Result<Self, StoreError> {
+        let refused = |error: ConfigError| StoreError::new(Fault::Refused, error.to_string());
+        let url = PgUrl::parse(url).map_err(refused)?;
+        if let (None, Some(schema)) = (&options.schema, &url.schema) {
+            options = options.schema(schema).map_err(refused)?;
         }
-        // A pool would keep retrying and then report only a timeout.
-        drop(connect(&server).await?);
-        let pool = PgPoolOptions::new().acquire_timeout(CONNECT_TIMEOUT).connect_lazy_with(server);
-        Ok(Self::with_options(pool, options))
+        options.named_statements &= !url.is_pooled;
+        let (servers, pool) = Servers::open(url, options.named_statements).await?;
+        Ok(Self::from_parts(pool, options, Some(servers)))
     }
 
     /// Creates or upgrades the inbox and outbox tables.
@@ -119,8 +127,11 @@ impl PgInbox {
     /// Cancel safe: it only reads.
     pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
         let tables = &self.installation().await?.tables;
-        let pending = migrate::pending(&mut *self.acquire().await?, tables).await;
+        let mut conn = self.acquire().await?;
+        // A pooler keeps the round trips of one statement on one server connection only in a transaction.
+        let pending = async { migrate::pending(&mut *conn.begin().await?, tables).await };
         let pending = pending
+            .await
             .map_err(|source| fault::error(fault::of_statement(&source), "checking the tables", source))?;
         Ok(pending.iter().map(|addition| addition.name).collect())
     }
@@ -224,32 +235,33 @@ impl PgInbox {
             Ok(conn) => return Ok(conn),
             Err(source) => source,
         };
+        let Shared { pool, servers, .. } = &*self.0;
+        let is_timeout = matches!(source, sqlx::Error::PoolTimedOut);
         // The pool reports a timeout whatever the cause, so connect directly to get the real error.
-        if matches!(source, sqlx::Error::PoolTimedOut) {
-            drop(connect(&self.0.pool.connect_options()).await?);
-            let what = "the connection pool is exhausted; it needs one connection per lane plus two";
-            return Err(StoreError::new(Fault::Unavailable, what).with_source(source));
+        match servers {
+            Some(servers) if is_timeout || servers.has_several() => {
+                let found = servers.find().await?;
+                if address(&found) != address(&pool.connect_options()) {
+                    tracing::warn!(server = address(&found), "switching to another PostgreSQL host");
+                    pool.set_connect_options(found);
+                    return pool.acquire().await.map_err(not_acquired);
+                }
+            }
+            None if is_timeout => drop(Servers::of_pool(pool).find().await?),
+            _ => {}
         }
-        Err(StoreError::new(Fault::Unavailable, "failed to acquire a PostgreSQL connection")
-            .with_source(source))
+        Err(not_acquired(source))
     }
 }
 
-/// The timeout for opening a connection, and for acquiring one from the store's own pool.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
-async fn connect(server: &PgConnectOptions) -> Result<PgConnection, StoreError> {
-    with_timeout(CONNECT_TIMEOUT, PgConnection::connect_with(server)).await.map_err(|source| {
-        let address = match server.get_socket() {
-            Some(path) => format!("PostgreSQL at {}", path.display()),
-            None => format!("PostgreSQL at {}:{}", server.get_host(), server.get_port()),
-        };
-        let what = match &source {
-            sqlx::Error::Database(_) => "rejected the connection",
-            _ => "cannot be reached",
-        };
-        StoreError::new(Fault::Unavailable, format!("{address} {what}")).with_source(source)
-    })
+fn not_acquired(source: sqlx::Error) -> StoreError {
+    let what = match source {
+        sqlx::Error::PoolTimedOut => {
+            "the connection pool is exhausted; it needs one connection per lane plus two"
+        }
+        _ => "failed to acquire a PostgreSQL connection",
+    };
+    StoreError::new(Fault::Unavailable, what).with_source(source)
 }
 
 #[async_trait]

@@ -1,0 +1,87 @@
+//! The store options, which every command that opens an inbox or outbox accepts.
+
+use std::time::Duration;
+
+#[cfg(feature = "postgres")]
+use aftercommit::sql::PgInboxOptions;
+#[cfg(feature = "sqlite")]
+use aftercommit::sql::SqliteInboxOptions;
+
+use super::duration::parse_duration;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+use crate::error::CliError;
+
+const HEADING: &str = "Database options";
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct StoreArgs {
+    /// PostgreSQL schema of the inbox and outbox tables (default: the URL's `schema`, else from the `search_path`)
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    pub(crate) schema: Option<String>,
+    /// Prefix of the tables' names
+    #[arg(long, value_name = "PREFIX", help_heading = HEADING)]
+    pub(crate) table_prefix: Option<String>,
+    /// Accept settings such as `fsync = off` with a warning. A crash can then lose messages, unless the storage makes them safe
+    #[arg(long, help_heading = HEADING)]
+    allow_unsafe_commit: bool,
+    /// PostgreSQL: do not name prepared statements, as behind PgBouncer before 1.21. Only `relay` names them by default
+    #[arg(long, help_heading = HEADING)]
+    no_named_statements: bool,
+    /// PostgreSQL: timeout for a statement (default: 30s for `relay` and `migrate`, else 10m)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    pub(crate) statement_timeout: Option<Duration>,
+    /// PostgreSQL: how long a statement may wait for a lock (default: 10s)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    lock_timeout: Option<Duration>,
+    /// PostgreSQL: how long a transaction may be idle (default: 60s)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    idle_in_transaction_timeout: Option<Duration>,
+    /// SQLite: how long to wait for another process's write lock (default: 5s)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    busy_timeout: Option<Duration>,
+}
+
+impl StoreArgs {
+    #[cfg(feature = "postgres")]
+    pub(crate) fn postgres(&self) -> Result<PgInboxOptions, CliError> {
+        if self.busy_timeout.is_some() {
+            return Err(CliError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
+        }
+        let options = PgInboxOptions::default().allow_unsafe_commit(self.allow_unsafe_commit);
+        let options = self.schema.iter().try_fold(options, PgInboxOptions::schema)?;
+        let options = self.table_prefix.iter().try_fold(options, PgInboxOptions::table_prefix)?;
+        let options =
+            self.statement_timeout.into_iter().try_fold(options, PgInboxOptions::statement_timeout)?;
+        let options = self.lock_timeout.into_iter().try_fold(options, PgInboxOptions::lock_timeout)?;
+        let options = self
+            .idle_in_transaction_timeout
+            .into_iter()
+            .try_fold(options, PgInboxOptions::idle_in_transaction_timeout)?;
+        Ok(options.named_statements(!self.no_named_statements))
+    }
+
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn sqlite(&self) -> Result<SqliteInboxOptions, CliError> {
+        if self.schema.is_some() {
+            return Err(CliError::Usage("SQLite has no schemas; omit --schema".to_owned()));
+        }
+        let for_postgres = [
+            ("--no-named-statements", self.no_named_statements),
+            ("--statement-timeout", self.statement_timeout.is_some()),
+            ("--lock-timeout", self.lock_timeout.is_some()),
+            ("--idle-in-transaction-timeout", self.idle_in_transaction_timeout.is_some()),
+        ];
+        if let Some((option, _)) = for_postgres.iter().find(|(_, is_given)| *is_given) {
+            return Err(CliError::Usage(format!("{option} is for PostgreSQL; omit it")));
+        }
+        let options = SqliteInboxOptions::default().allow_unsafe_commit(self.allow_unsafe_commit);
+        let options = self.busy_timeout.into_iter().fold(options, SqliteInboxOptions::busy_timeout);
+        Ok(self.table_prefix.iter().try_fold(options, SqliteInboxOptions::table_prefix)?)
+    }
+
+    /// The options of a store in this schema.
+    #[cfg(test)]
+    pub(crate) fn in_schema(schema: &str) -> Self {
+        Self { schema: Some(schema.to_owned()), ..Self::default() }
+    }
+}

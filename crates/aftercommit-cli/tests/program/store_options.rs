@@ -1,0 +1,67 @@
+//! The flags for the store's options.
+
+use std::process::Stdio;
+
+use aftercommit::{Subscription, connect};
+use xtask::services::postgres::{Node, NodeOptions};
+
+use crate::pooler::{Background, until};
+use crate::run::Home;
+
+#[test]
+fn a_prefix_selects_the_tables_in_every_command() {
+    let (home, postgres) = (Home::new(), crate::database::Database::new());
+    for url in ["sqlite:shop.db", &postgres.url()] {
+        let run = |words: &[&str]| {
+            home.run(&[words, &["--database", url, "--table-prefix", "Shop_"]].concat()).expect(0)
+        };
+        assert!(run(&["migrate"]).out.starts_with("created Shop_inbox_messages"));
+        assert!(run(&["migrate"]).out.starts_with("nothing to do"));
+        for command in ["inbox", "outbox"] {
+            run(&[command, "stats"]);
+            home.run(&[command, "stats", "--database", url]).expect(3);
+        }
+    }
+}
+
+#[test]
+fn an_option_of_the_other_database_or_an_invalid_value_is_a_usage_error() {
+    let (home, postgres) = (Home::new(), xtask::services::postgres::url().unwrap());
+    for (url, option, value) in [
+        ("sqlite:shop.db", "--lock-timeout", "1s"),
+        ("sqlite:shop.db", "--table-prefix", "a'b"),
+        (&postgres, "--busy-timeout", "1s"),
+        (&postgres, "--statement-timeout", "0s"),
+    ] {
+        home.run(&["migrate", "--database", url, option, value]).expect(2);
+    }
+    assert!(!home.path("shop.db").exists());
+}
+
+#[test]
+fn a_relay_accepts_fsync_off_only_with_its_flag() {
+    let (home, node) = (Home::new(), Node::start(NodeOptions { extra_config: "fsync = off" }).unwrap());
+    let (url, queue) = (node.url(), format!("sqlqueue:{}", home.path("queue.db").display()));
+    let subscription = Subscription::new("billing", "orders").unwrap();
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(async { connect(&queue).await.unwrap().declare(&subscription).await.unwrap() });
+    assert!(home.run(&["migrate", "--database", &url]).expect(0).err.contains("fsync"));
+    node.sql("INSERT INTO outbox_events (destination, routing_key, payload) VALUES ('', 'orders', '{}')")
+        .unwrap();
+
+    let relay = ["relay", "--database", &url, "--broker", &queue];
+    assert!(home.run(&relay).expect(3).err.contains("--allow-unsafe-commit"));
+    let _relay =
+        Background(home.command(&relay).arg("--allow-unsafe-commit").stderr(Stdio::null()).spawn().unwrap());
+    until("the event to be published", || {
+        node.sql("SELECT status FROM outbox_events").unwrap().trim() == "published"
+    });
+}
+
+#[test]
+fn a_replaced_security_demand_is_reported_once() {
+    let url = format!("{}?channel_binding=require", xtask::services::postgres::url().unwrap());
+    let ended = Home::new().run(&["migrate", "--database", &url]).expect(3);
+    assert_eq!(ended.err.matches("no channel binding").count(), 1, "{}", ended.err);
+}

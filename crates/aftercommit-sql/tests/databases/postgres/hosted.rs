@@ -1,0 +1,69 @@
+//! URLs as libpq, hosting providers and Prisma write them.
+
+use aftercommit_inbox::{Fault, InboxStore as _};
+use aftercommit_sql::PgInbox;
+use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+
+use super::{goes_on, shared};
+
+#[tokio::test]
+async fn their_keys_reach_the_right_schema() {
+    let stage = shared().await;
+    let (url, schema, server) = (xtask::services::postgres::url().unwrap(), stage.schema(), stage.server());
+    let (host, port) = (server.get_host(), server.get_port());
+    let unused = xtask::ports::reserve().unwrap();
+    let urls = [
+        format!(
+            "{url}?channel_binding=prefer&connect_timeout=10&target_session_attrs=read-write&supa=base-pooler.x"
+        ),
+        format!("{url}?pgbouncer=true&connection_limit=1"),
+        format!("postgresql://aftercommit@/aftercommit?host={host}&port={port}"),
+        format!("postgresql://aftercommit@{host}:{},{host}:{port}/aftercommit?keepalives=1", unused.get()),
+    ];
+    for (number, url) in urls.iter().enumerate() {
+        let store = PgInbox::connect(&format!("{url}&schema={schema}")).await.unwrap();
+        store.migrate().await.unwrap();
+        store.check().await.unwrap();
+        assert_eq!(store.schema().await.unwrap(), schema);
+        goes_on(&store, &number.to_string()).await;
+    }
+    // The server has no TLS.
+    for demand in ["channel_binding=require", "sslrootcert=system", "sslaccept=strict"] {
+        assert!(PgInbox::connect(&format!("{url}?{demand}")).await.is_err(), "{demand}");
+    }
+    aftercommit_conformance::store::StoreStage::strike(&stage).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_follows_the_primary_among_its_hosts() {
+    let (first, second) =
+        (Node::start(NodeOptions::default()).unwrap(), Node::start(NodeOptions::default()).unwrap());
+    for node in [&first, &second] {
+        PgInbox::connect(&node.url()).await.unwrap().migrate().await.unwrap();
+    }
+    let set_read_only = |node: &Node, value: &str| {
+        node.sql(&format!(
+            "BEGIN READ WRITE; ALTER DATABASE aftercommit SET default_transaction_read_only = {value}; COMMIT"
+        ))
+        .unwrap();
+    };
+    let handled = |node: &Node| node.sql("SELECT message_id FROM inbox_messages").unwrap();
+    let url = format!(
+        "postgres://aftercommit@127.0.0.1:{},127.0.0.1:{}/aftercommit?pool_timeout=2",
+        first.port(),
+        second.port()
+    );
+
+    set_read_only(&first, "on");
+    let store = PgInbox::connect(&url).await.unwrap();
+    goes_on(&store, "before").await;
+    second.stop(Shutdown::Immediate).unwrap();
+    assert_eq!(store.open().await.unwrap_err().fault(), Fault::Unavailable, "no host accepts writes");
+
+    // The former primary returns as a standby.
+    second.start_again().unwrap();
+    set_read_only(&second, "on");
+    set_read_only(&first, "off");
+    goes_on(&store, "after").await;
+    assert_eq!((handled(&first).trim(), handled(&second).trim()), ("after", "before"));
+}
