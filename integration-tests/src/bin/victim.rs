@@ -1,14 +1,17 @@
-//! A consumer from RabbitMQ into PostgreSQL that kills itself at a seam, for a test to restart.
+//! A consumer from RabbitMQ or Kafka into PostgreSQL that kills itself at a seam, for a test to restart.
 //!
-//! `victim AMQP-URL QUEUE POSTGRES-URL SCHEMA SEAM`, with a seam of [`seam`] or `none`. It never exits normally.
+//! `victim BROKER-URL SOURCE POSTGRES-URL SCHEMA SEAM`, with a seam of [`seam`] or `none`. It never exits normally. From Kafka it
+//! reads records without ids, slowly.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test programs fail by panicking")]
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side};
-use aftercommit_core::{Failure, Message, Subscription};
+use aftercommit_core::{Failure, IdPolicy, Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::products;
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
@@ -32,16 +35,22 @@ fn seam(name: &str) -> Script {
 #[tokio::main]
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [amqp, queue, postgres, schema, name] = arguments.as_slice() else {
-        panic!("victim AMQP-URL QUEUE POSTGRES-URL SCHEMA SEAM");
+    let [url, queue, postgres, schema, name] = arguments.as_slice() else {
+        panic!("victim BROKER-URL SOURCE POSTGRES-URL SCHEMA SEAM");
     };
     let script = seam(name);
-    let config = Config::new(amqp).and_then(|config| config.with_connect_timeout(PATIENCE));
-    let config = config.and_then(|config| config.with_publish_deadline(PATIENCE)).expect("a RabbitMQ URL");
-    let broker = aftercommit_rabbitmq::connect(config).await.unwrap();
+    let (broker, ids) = if url.starts_with("kafka") {
+        (products::connect(url).await.unwrap(), IdPolicy::position())
+    } else {
+        let config = Config::new(url).and_then(|config| config.with_connect_timeout(PATIENCE));
+        let config =
+            config.and_then(|config| config.with_publish_deadline(PATIENCE)).expect("a RabbitMQ URL");
+        (aftercommit_rabbitmq::connect(config).await.unwrap(), IdPolicy::default())
+    };
     let store = FaultyStore::new(Database::existing(postgres, schema).inbox(), script.clone());
     let running = Consumer::new(store, FaultyHandler::new(TestHandler, script.clone()))
         .max_batch(2)
+        .ids(ids)
         .start(
             Arc::new(FaultyBroker::new(broker, script.clone())),
             Subscription::new(queue, queue).expect("valid names"),
@@ -62,7 +71,12 @@ struct TestHandler;
 #[async_trait]
 impl Handler<FaultyStore<PgInbox>> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
-        let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
+        let mut id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
+        if id.starts_with("position:") {
+            id = String::from_utf8_lossy(message.body.as_deref().unwrap_or_default()).into_owned();
+            // The first record keeps the committed offset behind those that are applied meanwhile.
+            tokio::time::sleep(Duration::from_millis(if id == "m000" { 5000 } else { 5 })).await;
+        }
         effect(db, &id, "").await?;
         if id == "bad" {
             return Err(Failure::invariant("no such order"));

@@ -14,6 +14,7 @@ use aftercommit_core::{Destination, Failure, Message, Outgoing, Publisher, Retry
 use aftercommit_inbox::letters::{DeadLetters, Filter};
 use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
 use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::member::{Step, TestHandler};
 use aftercommit_integration_tests::products;
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_sql::PgInbox;
@@ -52,6 +53,40 @@ async fn rabbitmq_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_loses_nothing() {
     loses_nothing(&block_in_place(xtask::services::kafka::Cluster::start).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rabbitmq_fails_over_to_the_next_host() {
+    let cluster = block_in_place(xtask::services::rabbitmq::Cluster::start).unwrap();
+    let address = |node: &xtask::services::rabbitmq::Node| format!("127.0.0.1:{}", node.amqp_port());
+    let hosts = cluster.nodes().each_ref().map(address);
+    let broker = products::connect(&cluster.url().replace(&hosts[0], &hosts.join(","))).await.unwrap();
+    let database = Database::create(&xtask::services::postgres::url().unwrap(), "failover").await;
+    let subscription =
+        Subscription::new("billing", SOURCE).unwrap().with_retry(RetryPolicy::new([RETRY_DELAY; 3]).unwrap());
+    broker.declare(&subscription).await.unwrap();
+    let replicated =
+        || until("three replicas", PATIENCE, || async { block_in_place(|| cluster.is_replicated()) });
+    replicated().await;
+    let handler = TestHandler::new(|_| Step::Apply);
+    let running = handler.consumer(&database).start(Arc::clone(&broker), subscription).await.unwrap();
+    let (publisher, progress, to) =
+        (broker.publisher().await.unwrap(), Progress::default(), cluster.destination());
+
+    // Each time, consumer and publisher are connected to the node that is killed.
+    for node in 0..2 {
+        let (start, end) = (node * 1000, node * 1000 + 1000);
+        publish(&*publisher, &to, start..start + 500, &progress).await;
+        block_in_place(|| cluster.kill(node));
+        publish(&*publisher, &to, start + 500..end, &progress).await;
+        database
+            .has_one_effect_each(&(0..end).map(|number| number.to_string()).collect::<Vec<_>>(), PATIENCE)
+            .await;
+        block_in_place(|| cluster.restart(node));
+        replicated().await;
+    }
+    running.until(async {}).await.unwrap();
+    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
 }
 
 async fn loses_nothing(cluster: &impl Cluster) {

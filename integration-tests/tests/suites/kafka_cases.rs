@@ -10,6 +10,7 @@ mod killed;
 mod logs;
 mod members;
 mod place;
+mod positions;
 mod records;
 mod room;
 mod slow;
@@ -38,6 +39,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         killed::trials(),
         logs::trials(),
         members::trials(),
+        positions::trials(),
         records::trials(),
         room::trials(),
         slow::trials(),

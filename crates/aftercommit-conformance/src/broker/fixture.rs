@@ -41,7 +41,7 @@ pub enum Ability {
     NativeProperties,
     /// A header name can occur more than once.
     RepeatedHeaders,
-    /// A source can already exist with conflicting settings ([`Stage::occupy`]).
+    /// A source or dead-letter destination can already exist with conflicting settings ([`Stage::occupy`]).
     OtherSettings,
     /// [`Stage::remove`] for the source, which can then be declared again.
     RemovedSource,

@@ -205,7 +205,7 @@ pub trait Stage: Send + Sync {
         Err(cannot(&format!("remove the {part:?}")))
     }
 
-    /// Creates the subscription's source with settings that conflict with [`Broker::declare`].
+    /// Creates the subscription's source or dead-letter destination with settings that conflict with [`Broker::declare`].
     async fn occupy(&self, subscription: &Subscription) -> Result<(), BoxError> {
         let _ = subscription;
         Err(cannot("create a source with conflicting settings"))

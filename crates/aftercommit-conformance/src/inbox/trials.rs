@@ -2,6 +2,7 @@
 
 mod batch;
 mod crash;
+mod existing;
 mod failure;
 mod foreign;
 mod ids;
@@ -56,6 +57,7 @@ pub(super) fn all<S: InboxStore>() -> Vec<Case<S>> {
     let topics = [
         once::cases(),
         ids::cases(),
+        existing::cases(),
         failure::cases(),
         batch::cases(),
         foreign::cases(),

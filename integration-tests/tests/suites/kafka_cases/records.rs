@@ -78,7 +78,7 @@ async fn h03_a_null_header_is_no_id() -> Done {
     let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     assert_eq!(letters.len(), 8);
     for letter in &letters {
-        assert_eq!(header(letter, "aftercommit-last-error").as_deref(), Some("no message id"));
+        assert!(header(letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
     }
     drop_schema(database).await;
     Ok(())

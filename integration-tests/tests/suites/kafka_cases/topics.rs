@@ -35,7 +35,7 @@ async fn made_again_while_nobody_runs_with_more_messages() -> Done {
     made_again_while_nobody_runs(30).await
 }
 
-async fn recreate(setup: &Setup) -> Done {
+pub(super) async fn recreate(setup: &Setup) -> Done {
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
     create(setup).await

@@ -43,7 +43,7 @@ async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
     assert_eq!(letters.len(), 12);
     for letter in &letters {
         assert_eq!(body(letter), b"same");
-        assert_eq!(property(letter, "aftercommit-last-error"), Some("no message id"));
+        assert!(property(letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
     }
     drop_schema(database).await;
     Ok(())

@@ -15,6 +15,7 @@ cases! { "delivery":
     at_most_what_was_asked_for,
     a_batch_is_not_waited_for,
     prefetch_bounds_what_is_out,
+    the_memory_budget_bounds_what_is_out,
     two_processes_share_a_source [SharedSource],
     two_consumers_each_get_a_copy [Copies],
 }
@@ -176,4 +177,30 @@ async fn two_consumers_each_get_a_copy(stage: Arc<dyn Stage>) -> TestResult {
         ctx.expect_no_delivery(&mut source).await?;
     }
     Ok(())
+}
+
+/// A source that reports no budget is bounded by its prefetch alone.
+async fn the_memory_budget_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
+    let mut ctx = TestContext::open(stage).await?;
+    // Half of it is for deliveries, and is used up by the third.
+    ctx.subscription.memory_budget = Some(500_000);
+    let sent: BTreeSet<Vec<u8>> = (1..=12).map(|byte| vec![byte; 100_000]).collect();
+    for body in &sent {
+        ctx.send(Message::new(body.clone())).await?;
+    }
+    let mut source = ctx.source().await?;
+    let at_once = if source.capabilities().memory_budget.is_some() { 3 } else { sent.len() };
+    let mut received = BTreeSet::new();
+    for round in 0..sent.len() / at_once {
+        let deliveries = ctx.take(&mut source, at_once).await?;
+        if round == 0 {
+            ctx.expect_no_delivery(&mut source).await?;
+        }
+        for delivery in deliveries {
+            received.insert(delivery.message.body.as_deref().unwrap_or_default().to_vec());
+            ack(delivery).await?;
+        }
+    }
+    ensure!(received == sent, "{} distinct bodies arrived, or some have changed", received.len());
+    ctx.close_with(source, 0).await
 }

@@ -22,6 +22,7 @@ super::cases! { "ids":
     a_field_of_the_json_body,
     source_and_id_of_a_cloud_event,
     several_fields_together,
+    a_function_extracts_the_id_and_its_panic_is_a_dead_letter,
 }
 
 const ODD: [&str; 8] = [
@@ -126,7 +127,10 @@ async fn h03_without_an_id_each_is_a_dead_letter<S: InboxStore>(ctx: TestContext
     ctx.stop(consumer).await?;
     for letter in ctx.letters(6).await? {
         let error = text(&letter, header::ERROR);
-        ensure!(error == "no message id", "the reason is {error:?}");
+        ensure!(error.starts_with("no message id; "), "the reason is {error:?}");
+        for choice in ["IdPolicy::json", "IdSource::CloudEvents", "IdPolicy::from_fn", "IdPolicy::position"] {
+            ensure!(error.contains(choice), "the reason does not offer {choice}: {error:?}");
+        }
     }
     ctx.each_once(ids(0..6)).await
 }
@@ -146,25 +150,23 @@ async fn h03_made_up_ids_run_all<S: InboxStore>(ctx: TestContext<S>) -> TestResu
 
 async fn h12_nul_in_an_id_harms_nobody_else<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
-    let mut parked = 0;
-    for number in 0..6 {
-        ctx.send(message(&id(number))).await?;
-        if number == 2 {
-            match ctx.try_send(Message::new("NUL").with_id("evt\0one")).await? {
-                Ok(()) => parked = 1,
-                Err(PublishError::Refused { later: false, .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
+    let mut expected = BTreeSet::from_iter(ids(0..6));
+    ctx.send_ids(0..3).await?;
+    for (binary, stored) in [(&b"a\0b"[..], "hex:610062"), (b"\xff\xfe", "hex:fffe")].repeat(2) {
+        match ctx.try_send(Message::new("binary").with_id(binary)).await? {
+            Ok(()) => drop(expected.insert(stored.to_owned())),
+            Err(PublishError::Refused { later: false, .. }) => {}
+            Err(error) => return Err(error.into()),
         }
     }
+    ctx.send_ids(3..6).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
+    consumer.counted(Outcome::Applied, expected.len().try_into()?)?;
     ctx.stop(consumer).await?;
-    for letter in ctx.letters(parked).await? {
-        let error = text(&letter, header::ERROR);
-        ensure!(error == "message id contains NUL", "the reason is {error:?}");
-    }
-    ctx.each_once(ids(0..6)).await
+    let handled: BTreeSet<_> = ctx.ledger.handled().await?.into_iter().map(|(_, id)| id).collect();
+    ensure!(handled == expected, "the inbox holds {handled:?}");
+    ctx.expect_no_letters().await
 }
 
 async fn h12_nul_in_body_header_and_error_is_kept_or_shown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -224,6 +226,19 @@ async fn several_fields_together<S: InboxStore>(ctx: TestContext<S>) -> TestResu
     by_policy(&ctx, policy, sent, (4, 1), vec![half], &["no message id"]).await
 }
 
+async fn a_function_extracts_the_id_and_its_panic_is_a_dead_letter<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let policy = IdPolicy::from_fn(|message| match message.body.as_deref()? {
+        b"panic" => std::panic::resume_unwind(Box::new("no comma")),
+        line => line.split(|byte| *byte == b',').next().map(<[u8]>::to_vec),
+    });
+    let sent = ["1,pay", "1,pay again", "2,pay"].map(Message::new).to_vec();
+    let broken = ["panic", ",pay"].map(Message::new).to_vec();
+    by_policy(&ctx, policy, sent, (2, 1), broken, &["the id function panicked: no comma", "no message id"])
+        .await
+}
+
 /// Publishes valid and broken messages and checks their outcomes.
 async fn by_policy<S: InboxStore>(
     ctx: &TestContext<S>,
@@ -245,8 +260,9 @@ async fn by_policy<S: InboxStore>(
     ctx.stop(consumer).await?;
     let effects = ctx.ledger.effects().await?.len();
     ensure!(u64::try_from(effects)? == applied, "{effects} effects");
-    let found: BTreeSet<_> =
-        ctx.letters(parked).await?.iter().map(|letter| text(letter, header::ERROR)).collect();
+    let without_advice =
+        |letter: &Message| text(letter, header::ERROR).split("; ").take(1).collect::<String>();
+    let found: BTreeSet<_> = ctx.letters(parked).await?.iter().map(without_advice).collect();
     let expected: BTreeSet<_> = reasons.iter().map(|&reason| reason.to_owned()).collect();
     ensure!(found == expected, "the reasons are {found:?}");
     Ok(())

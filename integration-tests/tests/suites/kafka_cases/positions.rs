@@ -1,0 +1,71 @@
+//! Records without ids, identified by their position.
+
+use aftercommit_core::{IdPolicy, Message};
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end};
+use aftercommit_integration_tests::until::{PATIENCE, until};
+use futures_util::future::try_join_all;
+use tokio::process::Command;
+
+use super::Done;
+use super::place::{Setup, ids, start};
+use super::topics::recreate;
+
+trials! { "positions":
+    each_of_2000_records_is_applied_once_despite_a_kill,
+    a_recreated_topic_with_the_same_records_has_other_ids,
+}
+
+async fn until_effects(database: &Database, count: usize) {
+    until(&format!("{count} effects"), PATIENCE, || async {
+        let found = database.effects().await.len();
+        if found >= count { Ok(()) } else { Err(format!("{found}")) }
+    })
+    .await;
+}
+
+async fn each_of_2000_records_is_applied_once_despite_a_kill() -> Done {
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    try_join_all(ids(0..2000).into_iter().map(|body| setup.publish(Message::new(body)))).await?;
+    let url = format!("kafka://{}?session_timeout=4000", setup.server.bootstrap());
+    let mut victim = Command::new(env!("CARGO_BIN_EXE_victim"));
+    victim.args([&url, &setup.topic, &database.url(), database.schema(), "none"]).kill_on_drop(true);
+
+    let mut first = victim.spawn()?;
+    until_effects(&database, 300).await;
+    first.kill().await?;
+    let (applied, committed) = (database.effects().await.len(), setup.committed().await?[&0]);
+    assert!(
+        applied < 2000 && committed < applied.try_into()?,
+        "{applied} applied, {committed} committed: nothing would be repeated"
+    );
+
+    let _second = victim.spawn()?;
+    setup.until_no_lag().await;
+    database.has_one_effect_each(&ids(0..2000), PATIENCE).await;
+    drop_schema(database).await;
+    Ok(())
+}
+
+async fn a_recreated_topic_with_the_same_records_has_other_ids() -> Done {
+    let (setup, database) = (Setup::new(1).await?, database().await?);
+    let handler = TestHandler::new(|_| Step::Apply);
+    for round in 1..=2 {
+        let publisher = super::place::broker(setup.config()).await?.publisher().await?;
+        for _ in 0..5 {
+            publisher.publish(aftercommit_core::Outgoing::new(setup.to(), Message::new("identical"))).await?;
+        }
+        let member =
+            start(&setup, setup.config(), &database, &handler, |consumer| consumer.ids(IdPolicy::position()))
+                .await?;
+        until_effects(&database, round * 5).await;
+        end(member).await?;
+        recreate(&setup).await?;
+    }
+    let mut positions: Vec<_> = handler.seen().into_iter().map(|message| message.origin.position).collect();
+    positions.sort();
+    positions.dedup();
+    assert_eq!((handler.count(), positions.len()), (10, 5));
+    drop_schema(database).await;
+    Ok(())
+}
