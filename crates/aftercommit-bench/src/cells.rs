@@ -36,7 +36,6 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
             Cell::Duplicates => rows.push(throughput::duplicates(target, options).await?),
             Cell::Growth => rows.extend(throughput::growth(target, options).await?),
             Cell::Latency => rows.push(latency::slow_stream(target, options).await?),
-            Cell::Memory => rows.push(memory::waiting(target, options).await?),
             Cell::Bare => rows.push(relay::bare(target, options).await?),
             Cell::Alone => rows.push(relay::alone(target, options).await?),
             Cell::Halves => rows.push(relay::halves(target, options).await?),
@@ -46,6 +45,8 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
             Cell::Stuck => rows.push(relay::stuck(target, options).await?),
             Cell::Handlers => rows.push(lease::slow_handlers(target, options).await?),
             Cell::Large => rows.extend(large::large_inbox(target, options).await?),
+            Cell::Bodies => rows.extend(memory::bodies(target, options).await?),
+            Cell::Partitions => rows.extend(memory::partitions(target, options).await?),
         }
     }
     let date = time::OffsetDateTime::now_utc().date().to_string();

@@ -1,4 +1,4 @@
-//! A consumer in a child process, so that it can be killed. The child is this program, executed again.
+//! A consumer in a child process, so that it can be killed or measured. The child is this program, executed again.
 
 use std::io;
 use std::process::{Child, Command, Stdio};
@@ -8,8 +8,8 @@ use tokio::task::block_in_place;
 
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
-use crate::ours;
 use crate::target::{Product, Target};
+use crate::{ours, process};
 
 /// The child's first argument.
 pub(crate) const COMMAND: &str = "consume";
@@ -20,14 +20,33 @@ pub(crate) const KAFKA_QUERY: &str = "partitions=100&session_timeout=6000";
 /// Gives the pool sqlx's default size of 10.
 const MAX_LANES: usize = 8;
 
+/// What the child's handler does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Work {
+    /// Inserts one row.
+    Insert,
+    /// Waits 20 ms for each megabyte of the body.
+    Wait,
+}
+
 /// The parent's handle. Dropping it kills the child with SIGKILL.
 pub(crate) struct ChildConsumer(Child);
 
 impl ChildConsumer {
-    pub(crate) fn spawn(fixture: &Fixture) -> Result<Self> {
+    pub(crate) fn spawn(fixture: &Fixture, work: Work) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([COMMAND, fixture.target.product.name(), &fixture.name]);
+        command.args([
+            COMMAND,
+            fixture.target.product.name(),
+            &fixture.name,
+            if work == Work::Insert { "insert" } else { "wait" },
+        ]);
         Ok(Self(command.stdin(Stdio::piped()).spawn()?))
+    }
+
+    /// Its highest resident memory so far, in MiB.
+    pub(crate) fn peak_memory(&self) -> Result<f64> {
+        process::peak_memory(self.0.id())
     }
 
     pub(crate) fn check_running(&mut self) -> Result<()> {
@@ -63,14 +82,15 @@ impl Drop for ChildConsumer {
 ///
 /// # Cancel safety
 /// Dropping the future begins a graceful shutdown in the background.
-pub async fn consume(broker: Product, queue: &str) -> Result<()> {
+pub async fn consume(broker: Product, queue: &str, work: Work) -> Result<()> {
     let mut target = Target { kafka_query: KAFKA_QUERY, ..Target::from_env(broker, 0)? };
     // The parent finds this process's sessions by that name.
     target.postgres = target.postgres.application_name(queue);
     let (close, closed) = oneshot::channel();
     // Not `spawn_blocking`: after an error the runtime would wait for the read.
     std::thread::Builder::new().spawn(move || close.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
-    let consumer = ours::inserting(ours::store(&target, queue, MAX_LANES).await?);
+    let store = ours::store(&target, queue, MAX_LANES).await?;
+    let consumer = if work == Work::Insert { ours::inserting(store) } else { ours::waiting(store) };
     let broker = ours::broker(&target, queue).await?;
     Ok(consumer.run(broker, ours::subscription(queue)?, async { drop(closed.await) }).await?)
 }

@@ -22,7 +22,7 @@ mod rounds;
 mod target;
 
 pub use cells::run;
-pub use child::consume;
+pub use child::{Work, consume};
 pub use error::{Error, Result};
 pub use meter::Meter;
 pub use options::{Call, Cell, Options, Subject};

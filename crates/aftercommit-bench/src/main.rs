@@ -18,8 +18,8 @@ async fn main() -> ExitCode {
 async fn call() -> Result<ExitCode> {
     let options = match Options::parse(std::env::args().skip(1))? {
         Call::Measure(options) => options,
-        Call::Consume { broker, queue } => {
-            aftercommit_bench::consume(broker, &queue).await?;
+        Call::Consume { broker, queue, work } => {
+            aftercommit_bench::consume(broker, &queue, work).await?;
             return Ok(ExitCode::SUCCESS);
         }
         Call::Explain(text) => {

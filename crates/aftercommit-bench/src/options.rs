@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, ValueEnum};
 
-use crate::child;
+use crate::child::{self, Work};
 use crate::error::{Error, Result};
 use crate::target::Product;
 pub use cell::{Cell, Subject};
@@ -19,9 +19,8 @@ The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AF
 AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts them and sets these variables.";
 
 /// The options that only some benchmarks accept, by field name.
-const SPECIFIC: [(&str, &[Subject]); 9] = [
+const SPECIFIC: [(&str, &[Subject]); 8] = [
     ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention]),
-    ("memory_messages", &[Subject::Inbox]),
     ("keys", &[Subject::Inbox]),
     ("prefetch", &[Subject::Inbox]),
     ("events", &[Subject::Relay]),
@@ -43,8 +42,10 @@ enum Cli {
     Lease(Options),
     /// Compare a large inbox with an empty one, also during pruning
     Retention(Options),
+    /// Measure the peak memory of a consumer with default settings
+    Memory(Options),
     #[command(name = child::COMMAND, hide = true)]
-    Consume { broker: Product, queue: String },
+    Consume { broker: Product, queue: String, work: Work },
 }
 
 /// What a command line requests.
@@ -52,12 +53,14 @@ enum Cli {
 pub enum Call {
     /// Run a benchmark.
     Measure(Options),
-    /// Run as the child process of the recovery cell.
+    /// Run as the child process of a cell.
     Consume {
         /// The broker to consume from.
         broker: Product,
         /// The name of the queue and of the schema.
         queue: String,
+        /// What the handler does.
+        work: Work,
     },
     /// Print this help text.
     Explain(String),
@@ -82,9 +85,6 @@ pub struct Options {
     /// Messages per unbatched inbox run; other runs scale with it (lease and retention: three times as many)
     #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
     pub messages: u32,
-    /// Size of the backlog in the memory cell
-    #[arg(long, default_value_t = 200_000, value_parser = at_least::<u32>(1_000))]
-    pub memory_messages: u32,
     /// Distinct message keys on Kafka; 0 for no keys
     #[arg(long, default_value_t = 1_000)]
     pub keys: u32,
@@ -143,7 +143,8 @@ impl Options {
             Cli::Relay(options) => Self { subject: Subject::Relay, keys: 0, ..options },
             Cli::Lease(options) => Self { subject: Subject::Lease, ..options },
             Cli::Retention(options) => Self { subject: Subject::Retention, ..options },
-            Cli::Consume { broker, queue } => return Ok(Call::Consume { broker, queue }),
+            Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
+            Cli::Consume { broker, queue, work } => return Ok(Call::Consume { broker, queue, work }),
         };
         let name = options.subject.name();
         let source = |id: &str| matches.subcommand_matches(name)?.value_source(id);
@@ -197,8 +198,8 @@ mod tests {
 
     #[test]
     fn arguments_are_understood() {
-        let inbox = options("inbox --cells one,memory --rounds 7 --no-bar");
-        assert_eq!(inbox.cells, [Cell::One, Cell::Memory]);
+        let inbox = options("inbox --cells one,growth --rounds 7 --no-bar");
+        assert_eq!(inbox.cells, [Cell::One, Cell::Growth]);
         assert_eq!((inbox.rounds, inbox.no_bar), (7, true));
         assert_eq!(inbox.products, Product::ALL);
         let inbox = options("inbox --broker kafka --keys 0");

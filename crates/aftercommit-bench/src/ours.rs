@@ -56,6 +56,18 @@ pub(crate) fn inserting(store: PgInbox) -> Consumer<PgInbox> {
     Consumer::new(store, handler_fn(|db, message| Box::pin(apply(db, message))))
 }
 
+/// A consumer with default settings that is slower than its broker.
+pub(crate) fn waiting(store: PgInbox) -> Consumer<PgInbox> {
+    let handler = handler_fn(|_: &mut PgConnection, message: &Message| {
+        Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(20) * u32::try_from(bytes(message).len() / 1_000_000)?)
+                .await;
+            Ok(Handled::Applied)
+        })
+    });
+    Consumer::new(store, handler)
+}
+
 pub(crate) async fn start_metered(
     fixture: &Fixture,
     consumer: Consumer<PgInbox>,
@@ -77,7 +89,7 @@ pub(crate) async fn declare(fixture: &Fixture) -> Result<String> {
     Ok(dead_letters(&fixture.target, &*broker, &subscription))
 }
 
-fn dead_letters(target: &Target, broker: &dyn Broker, subscription: &Subscription) -> String {
+pub(crate) fn dead_letters(target: &Target, broker: &dyn Broker, subscription: &Subscription) -> String {
     let destination = broker.dead_letter(subscription);
     match target.product {
         Product::RabbitMq => destination.routing_key,

@@ -1,16 +1,16 @@
-//! Resource usage of this process and of the machine.
+//! Resource usage of a process and of the machine.
 
 use std::fs;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// Resident memory in MiB.
-pub(crate) fn resident() -> Result<f64> {
-    let status = fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+/// The highest resident memory of a process so far, in MiB.
+pub(crate) fn peak_memory(pid: u32) -> Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).and_then(|kib| kib.parse::<f64>().ok());
-    kib.map(|kib| kib / 1024.0).ok_or_else(|| Error::new("failed to parse VmRSS in /proc/self/status"))
+    kib.map(|kib| kib / 1024.0).ok_or_else(|| Error::new("failed to parse VmHWM in the process's status"))
 }
 
 /// The user and system CPU time of all threads.
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn the_kernel_is_understood() {
-        assert!(resident().unwrap() > 0.1);
+        assert!(peak_memory(std::process::id()).unwrap() > 0.1);
         let (idle, all) = machine_ticks().unwrap();
         assert!(idle < all);
         let before = cpu().unwrap();

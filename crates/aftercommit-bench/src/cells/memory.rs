@@ -1,61 +1,131 @@
-use std::sync::Arc;
-use std::time::Duration;
+//! The peak memory of a consumer with default settings that works on a backlog.
 
-use super::throughput::shape;
-use crate::error::Result;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::{Destination, Message, Outgoing};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use sqlx::AssertSqlSafe;
+use tokio::task::block_in_place;
+use xtask::services::kafka::Operator;
+
+use crate::child::{ChildConsumer, Work};
+use crate::error::{Error, Result};
 use crate::fixture::Fixture;
-use crate::meter::Meter;
 use crate::options::Options;
-use crate::ours::Workload;
-use crate::process::resident;
 use crate::report::{Figure, Row};
-use crate::rounds::{Side, Variant};
-use crate::target::Target;
+use crate::target::{Product, Target};
+use crate::{ours, payload};
 
-/// This process's resident memory while it drains a large backlog.
-pub(super) async fn waiting(target: &Target, options: &Options) -> Result<Row> {
-    let messages = options.memory_messages;
-    let side = Side { variant: Variant::Ours(Workload::Insert), shape: shape(options, 4, 100)?, messages };
-    let title = format!("memory on a backlog of {messages}: last tenth ÷ first tenth");
-    eprintln!("{title}");
-    let mut fixture = Fixture::open(target).await?;
-    side.declare(&fixture).await?;
-    fixture.fill(messages).await?;
-    fixture.settle().await?;
-    let before = resident()?;
-    let meter = Arc::new(Meter::new(messages as usize));
-    let started = side.start(&fixture, &meter).await?;
-    let samples = tokio::spawn(sample(Arc::clone(&meter), messages as usize));
-    let dead_letters = started.finish(&fixture, &meter).await?;
-    let samples = samples.await??;
-    fixture.verify(messages, side.shape.prefetch).await?;
-    fixture.close(dead_letters).await?;
-    let tenth = (samples.len() / 10).max(1);
-    let (first, last) = (
-        Figure::of(samples.iter().take(tenth).copied()),
-        Figure::of(samples.iter().rev().take(tenth).copied()),
-    );
-    let all = Figure::of(samples.iter().copied());
-    Ok(Row {
-        title,
-        ours: format!("{:.0} MiB", last.median),
-        yardstick: format!("{:.0} MiB", first.median),
-        ratio: Some(Figure::of([last.median / first.median])),
-        bar: None,
-        goal: Some(1.1),
-        at_most: true,
-        note: format!(
-            "{before:.0} MiB before the start, {:.0} to {:.0} MiB while running; prefetch {} × 200 bytes",
-            all.least, all.most, side.shape.prefetch
-        ),
-    })
+/// A common container limit, in MiB.
+const LIMIT: f64 = 512.0;
+
+/// A run ends after this long, unless it has drained its backlog before.
+const RUN: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy)]
+struct Backlog {
+    messages: u32,
+    bytes: usize,
+    partitions: i32,
 }
 
-async fn sample(meter: Arc<Meter>, messages: usize) -> Result<Vec<f64>> {
-    let mut samples = Vec::new();
-    while meter.count() < messages {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        samples.push(resident()?);
+pub(super) async fn bodies(target: &Target, options: &Options) -> Result<Vec<Row>> {
+    // Pulsar and RocketMQ accept no more by default.
+    let megabytes = if matches!(target.product, Product::Pulsar | Product::RocketMq) { 4 } else { 10 };
+    let backlog = Backlog { messages: 30, bytes: megabytes * 1_000_000, partitions: 1 };
+    rows(target, options, &format!("messages of {megabytes} MB"), backlog).await
+}
+
+pub(super) async fn partitions(target: &Target, options: &Options) -> Result<Vec<Row>> {
+    if !matches!(target.product, Product::Kafka | Product::Pulsar) {
+        return Ok(Vec::new());
     }
-    Ok(samples)
+    rows(
+        target,
+        options,
+        "messages of 1 kB in 100 partitions",
+        Backlog { messages: 60_000, bytes: 1000, partitions: 100 },
+    )
+    .await
+}
+
+async fn rows(target: &Target, options: &Options, what: &str, short: Backlog) -> Result<Vec<Row>> {
+    let (long, mut peaks) = (Backlog { messages: short.messages * 10, ..short }, Vec::new());
+    for round in 1..=options.rounds {
+        peaks.push([peak(target, long).await?, peak(target, short).await?]);
+        eprintln!("{what}, round {round}: {:.0?} MiB", peaks[round - 1]);
+    }
+    let row = |title, pairs: Vec<[f64; 2]>, bar, goal| {
+        let [ours, yardstick] =
+            [0, 1].map(|side| format!("{:.0} MiB", Figure::of(pairs.iter().map(|pair| pair[side])).median));
+        let ratio = Some(Figure::of(pairs.iter().map(|[ours, baseline]| ours / baseline)));
+        Row { title, ours, yardstick, ratio, bar: Some(bar), goal, at_most: true, note: String::new() }
+    };
+    let against_limit = peaks.iter().map(|[long, _]| [*long, LIMIT]).collect();
+    Ok(vec![
+        row(format!("{} {what} ÷ limit", long.messages), against_limit, 1.0, Some(0.5)),
+        row(format!("the same ÷ {} of them", short.messages), peaks, 1.0, None),
+    ])
+}
+
+/// The peak of a new process, in MiB.
+async fn peak(target: &Target, backlog: Backlog) -> Result<f64> {
+    let fixture = Fixture::open(target).await?;
+    let dead_letters = fill(&fixture, backlog).await?;
+    drop(ours::store(target, &fixture.name, 1).await?);
+    let (mut database, mut consumer) = (target.connect().await?, ChildConsumer::spawn(&fixture, Work::Wait)?);
+    let count = format!("SELECT count(*) FROM {}.inbox_messages", fixture.name);
+    let (began, mut handled) = (Instant::now(), 0_i64);
+    while handled < backlog.messages.into() && began.elapsed() < RUN {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        consumer.check_running()?;
+        handled = sqlx::query_scalar(AssertSqlSafe(&*count)).fetch_one(&mut database).await?;
+    }
+    let peak = consumer.peak_memory()?;
+    consumer.shut_down()?;
+    fixture.close(Some(dead_letters)).await?;
+    eprintln!("  {handled} of {} handled", backlog.messages);
+    if handled == 0 { Err(Error::new("the consumer handled no message")) } else { Ok(peak) }
+}
+
+/// Declares the subscription and publishes the backlog. Returns the name of the dead-letter queue.
+async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
+    let (mut target, name) =
+        (Target { kafka_query: "max_message_size=11000000", ..fixture.target.clone() }, &*fixture.name);
+    match target.product {
+        Product::Kafka => block_in_place(|| {
+            Operator::at(target.bootstrap(), RUN)?.create_topic(
+                name,
+                backlog.partitions,
+                &[("max.message.bytes", "11000000")],
+            )
+        })?,
+        Product::Pulsar if backlog.partitions > 1 => {
+            target.url = format!("{}&partitions={}", target.url, backlog.partitions)
+        }
+        _ => {}
+    }
+    let (broker, subscription) = (ours::broker(&target, name).await?, ours::subscription(name)?);
+    broker.declare(&subscription).await?;
+    let to = if target.product == Product::RabbitMq {
+        Destination::new("").with_routing_key(name)
+    } else {
+        Destination::new(name)
+    };
+    let (publisher, message) = (broker.publisher().await?, Message::new(vec![b'x'; backlog.bytes]));
+    let publish = |number| {
+        let id = payload::id(number);
+        // The key spreads the messages over the partitions.
+        let key = (backlog.partitions > 1).then(|| id.clone().into());
+        let mut message = message.clone().with_id(id);
+        message.key = key;
+        publisher.publish(Outgoing::new(to.clone(), message))
+    };
+    let in_flight = (1_000_000 / backlog.bytes).max(1);
+    stream::iter(0..backlog.messages)
+        .map(publish)
+        .buffer_unordered(in_flight)
+        .try_for_each(async |_| Ok(()))
+        .await?;
+    Ok(ours::dead_letters(&target, &*broker, &subscription))
 }

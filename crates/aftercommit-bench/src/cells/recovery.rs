@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use sqlx::{Connection as _, PgConnection};
 use tokio::time::sleep;
 
-use crate::child::{ChildConsumer, KAFKA_QUERY};
+use crate::child::{ChildConsumer, KAFKA_QUERY, Work};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
@@ -75,7 +75,7 @@ async fn kill_and_restart(
 /// Starts a consumer and waits for its first commit.
 async fn start(fixture: &Fixture, db: &mut PgConnection) -> Result<ChildConsumer> {
     let (initial, since) = (applied(db).await?, Instant::now());
-    let mut child = ChildConsumer::spawn(fixture)?;
+    let mut child = ChildConsumer::spawn(fixture, Work::Insert)?;
     while applied(db).await? == initial {
         child.check_running()?;
         if since.elapsed() > TIMEOUT {

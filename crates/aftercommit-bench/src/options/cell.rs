@@ -10,6 +10,8 @@ pub enum Subject {
     Lease,
     /// A large inbox, and pruning it.
     Retention,
+    /// The peak memory of a consumer.
+    Memory,
 }
 
 /// One comparison within a benchmark.
@@ -33,8 +35,6 @@ pub enum Cell {
     Duplicates,
     /// 2, 4 and 8 connections ÷ half as many (opt-in)
     Growth,
-    /// Resident memory at the end of a backlog ÷ at its start (opt-in)
-    Memory,
     /// One relay ÷ confirmed publishes without a database
     Bare,
     /// One relay ÷ one without a broker, which is the database's limit
@@ -53,11 +53,15 @@ pub enum Cell {
     Handlers,
     /// With --rows inbox records ÷ without, also during pruning
     Large,
+    /// Peak memory with messages of 10 MB (4 MB on Pulsar and RocketMQ), and with ten times the backlog
+    Bodies,
+    /// The same with 100 partitions of 1 kB messages, on Kafka and Pulsar
+    Partitions,
 }
 
 impl Subject {
     /// All benchmarks.
-    pub const ALL: [Self; 4] = [Self::Inbox, Self::Relay, Self::Lease, Self::Retention];
+    pub const ALL: [Self; 5] = [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory];
 
     /// The name on the command line.
     #[must_use]
@@ -67,6 +71,7 @@ impl Subject {
             Self::Relay => "relay",
             Self::Lease => "lease",
             Self::Retention => "retention",
+            Self::Memory => "memory",
         }
     }
 
@@ -82,18 +87,18 @@ impl Subject {
                 Cell::Ceiling,
                 Cell::Duplicates,
                 Cell::Growth,
-                Cell::Memory,
             ],
             Self::Relay => {
                 &[Cell::Bare, Cell::Alone, Cell::Halves, Cell::Two, Cell::Published, Cell::Held, Cell::Stuck]
             }
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
+            Self::Memory => &[Cell::Bodies, Cell::Partitions],
         }
     }
 
     pub(super) fn default_cells(self) -> Vec<Cell> {
-        let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth, Cell::Memory];
+        let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth];
         self.cells().iter().copied().filter(|cell| !opt_in.contains(cell)).collect()
     }
 }
