@@ -8,7 +8,7 @@ use crate::headers::HeaderValue;
 use crate::message::Message;
 use crate::{body, envelope};
 
-/// The header prefixes of the protocol bindings: AMQP (two forms), Kafka, HTTP and RocketMQ.
+/// The header prefixes that the protocol bindings and their SDKs use.
 pub(crate) const PREFIXES: [&str; 5] = ["cloudEvents:", "cloudEvents_", "ce_", "ce-", "CE_"];
 
 /// The attributes of an event that correspond to fields of a [`Message`].

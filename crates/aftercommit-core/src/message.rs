@@ -51,7 +51,7 @@ pub struct Message {
     pub correlation_id: Option<String>,
     /// When the event occurred, according to the producer.
     pub occurred_at: Option<OffsetDateTime>,
-    /// When it was first published, on brokers whose positions can repeat (Kafka, Pulsar). Publishers ignore it.
+    /// When it was first published, on brokers whose positions can repeat. Publishers ignore it.
     pub published_at: Option<OffsetDateTime>,
     /// The ordering key. Messages of one key never overtake each other inside a process.
     pub key: Option<Bytes>,

@@ -31,8 +31,8 @@ pub enum IdSource {
     CloudEvents,
     /// Several fields together, such as a business key of order and action.
     Fields(Vec<Field>),
-    /// The message's position on Kafka, Pulsar or RocketMQ, for messages without an id. It survives retries and replays, and
-    /// differs in a recreated topic.
+    /// The message's position, for messages without an id, on brokers that [have one](crate::Capabilities::has_positions). It
+    /// survives retries and replays, and differs in a recreated topic.
     ///
     /// **It does not detect a producer's resend**, which is stored at another position.
     Position,

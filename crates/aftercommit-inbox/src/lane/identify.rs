@@ -13,7 +13,7 @@ use super::job::panic_text;
 use crate::consumer::settings::Settings;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
-    IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() on Kafka, Pulsar and RocketMQ";
+    IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions";
 
 /// Returns the id to claim and, if that is generated, the key of the message's counters. The error is a dead letter's reason.
 pub(super) fn identify(
