@@ -49,7 +49,8 @@ impl crate::Config {
         mut self,
         fetch: impl Fn() -> Result<OAuthToken, BoxError> + Send + Sync + 'static,
     ) -> Self {
-        self.oauth = Some(Tokens { fetch: Arc::new(fetch), cached: Arc::default() });
+        self.oauth =
+            Some(Tokens { fetch: Arc::new(AssertUnwindSafe(Box::new(fetch))), cached: Arc::default() });
         self
     }
 
@@ -66,10 +67,13 @@ impl crate::Config {
     }
 }
 
+type Fetch = Box<dyn Fn() -> Result<OAuthToken, BoxError> + Send + Sync>;
+
 /// A token callback and its latest result. Clones share it, so that short-lived clients cause no further calls.
 #[derive(Clone)]
 pub(crate) struct Tokens {
-    fetch: Arc<dyn Fn() -> Result<OAuthToken, BoxError> + Send + Sync>,
+    /// The wrapper keeps `Config` unwind safe.
+    fetch: Arc<AssertUnwindSafe<Fetch>>,
     /// With the time at which it is renewed.
     cached: Arc<Mutex<Option<(OAuthToken, SystemTime)>>>,
 }
@@ -104,7 +108,7 @@ impl Tokens {
     fn renew(&self, now: SystemTime) -> Result<(OAuthToken, Duration), String> {
         // A panic would end the thread that polls the client.
         let fetched =
-            catch_unwind(AssertUnwindSafe(&*self.fetch)).map_err(|_| "the token callback panicked")?;
+            catch_unwind(AssertUnwindSafe(&self.fetch.0)).map_err(|_| "the token callback panicked")?;
         let token = fetched.map_err(|error| aftercommit_core::chain(&*error))?;
         let text = token.token.expose();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -139,7 +143,7 @@ mod tests {
             let (text, expiry) = results.lock().unwrap().pop().unwrap().ok_or("unavailable")?;
             Ok(OAuthToken { token: Secret::new(text), expires_at: at(expiry) })
         };
-        let tokens = Tokens { fetch: Arc::new(fetch), cached: Arc::default() };
+        let tokens = Tokens { fetch: Arc::new(AssertUnwindSafe(Box::new(fetch))), cached: Arc::default() };
         let current = |now| tokens.current(at(now)).map(|token| token.token.expose().to_owned());
         assert_eq!([0, 49, 50, 199].map(|now| current(now).unwrap()), ["first", "first", "second", "second"]);
         assert_eq!(current(200).unwrap_err(), "unavailable");

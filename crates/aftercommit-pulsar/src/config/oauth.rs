@@ -1,6 +1,7 @@
 //! OAuth 2 with client credentials, through the client library's authenticator.
 
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -98,11 +99,14 @@ impl Config {
     }
 }
 
+type Authenticator = Mutex<Option<Box<dyn Authentication>>>;
+
 /// Clones share one token among all connections and the REST API.
 #[derive(Clone)]
 pub(crate) struct Tokens {
     settings: OAuth2,
-    authenticator: Arc<Mutex<Option<Box<dyn Authentication>>>>,
+    /// The wrapper keeps `Config` unwind safe.
+    authenticator: Arc<AssertUnwindSafe<Authenticator>>,
 }
 
 impl fmt::Debug for Tokens {
