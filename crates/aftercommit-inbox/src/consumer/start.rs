@@ -45,13 +45,21 @@ struct Opened<S: InboxStore> {
 pub(crate) async fn start<S: InboxStore>(
     consumer: Consumer<S>,
     broker: Arc<dyn Broker>,
-    subscriptions: Vec<Subscription>,
+    mut subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
     check_distinct(&subscriptions)?;
-    let count = subscriptions.len();
-    let mut opened = Vec::with_capacity(count);
-    for subscription in subscriptions {
-        opened.push(open(&consumer, &*broker, subscription, count).await?);
+    let sizes = share_limits(&consumer, &mut subscriptions)?;
+    consumer.store.check().await?;
+    if let Mode::Leased(leasing) = &consumer.mode {
+        leasing.store.check_leases().await?;
+    }
+    if let Some((retention, store)) = &consumer.retention {
+        subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
+        store.check_retention().await?;
+    }
+    let mut opened = Vec::new();
+    for (subscription, sizes) in subscriptions.into_iter().zip(sizes) {
+        opened.push(open(&consumer, &*broker, subscription, sizes).await?);
     }
     // In lease mode, the lanes of all subscriptions borrow from the same connections.
     let shared = consumer.mode.is_leased().then(|| Sessions::new(consumer.store.max_sessions()));
@@ -69,29 +77,34 @@ fn check_distinct(subscriptions: &[Subscription]) -> Result<(), ConfigError> {
     })
 }
 
-/// Checks and opens one of `count` subscriptions, which share the pool and the memory budget equally.
+/// Divides the pool and the memory budget equally among the subscriptions, and sets their prefetch.
+fn share_limits<S: InboxStore>(
+    consumer: &Consumer<S>,
+    subscriptions: &mut [Subscription],
+) -> Result<Vec<Sizes>, ConfigError> {
+    let Consumer { store, mode, settings, .. } = consumer;
+    let count = subscriptions.len();
+    let share = |subscription: &mut Subscription| {
+        let sizes = if mode.is_leased() {
+            settings.lease_sizes(subscription.prefetch)?
+        } else {
+            settings.sizes(store.max_sessions() / count, subscription.prefetch)?
+        };
+        subscription.prefetch = Some(sizes.prefetch);
+        subscription.memory_budget = Some(settings.memory_budget / count);
+        Ok(sizes)
+    };
+    subscriptions.iter_mut().map(share).collect()
+}
+
+/// Checks a subscription's topology, and opens its source, publisher and sessions.
 async fn open<S: InboxStore>(
     consumer: &Consumer<S>,
     broker: &dyn Broker,
-    mut subscription: Subscription,
-    count: usize,
+    subscription: Subscription,
+    sizes: Sizes,
 ) -> Result<Opened<S>, ConsumerError> {
-    let Consumer { store, mode, retention, settings, .. } = consumer;
-    let sizes = if mode.is_leased() {
-        settings.lease_sizes(subscription.prefetch)?
-    } else {
-        settings.sizes(store.max_sessions() / count, subscription.prefetch)?
-    };
-    subscription.prefetch = Some(sizes.prefetch);
-    subscription.memory_budget = Some(settings.memory_budget / count);
-    store.check().await?;
-    if let Mode::Leased(leasing) = mode {
-        leasing.store.check_leases().await?;
-    }
-    if let Some((retention, store)) = retention {
-        retention.apply_to(&mut subscription)?;
-        store.check_retention().await?;
-    }
+    let Consumer { store, mode, settings, .. } = consumer;
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(broker, &subscription, &topology).await?;
     if !refused.is_empty() {
