@@ -65,7 +65,7 @@ impl PulsarSource {
         memory_budget: Option<usize>,
     ) -> Result<Self, BrokerError> {
         let prefetch = usize::from(prefetch.unwrap_or(PREFETCH));
-        let buffer = Arc::new(DeliveryBuffer::new(prefetch, config.longest_hold).with_budget(memory_budget));
+        let buffer = Arc::new(DeliveryBuffer::new(prefetch, config.longest_hold, memory_budget));
         let signal = Signal::new("source", "subscribing");
         let health = Arc::new(SourceHealth::new(signal.clone()));
         let stop = CancellationToken::new();

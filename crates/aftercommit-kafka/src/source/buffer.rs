@@ -68,17 +68,14 @@ impl DeliveryBuffer {
         prefetch: usize,
         longest_hold: Duration,
         run_ahead: usize,
+        memory_budget: Option<usize>,
         unparkers: Unparkers,
     ) -> Self {
         // Below the prefetch, lanes would starve behind one slow message.
         let run_ahead = run_ahead.max(prefetch);
-        let (budget, state) = (Budget::new(None, || {}), Mutex::default());
+        let poller = unparkers.poller.clone();
+        let (budget, state) = (Budget::new(memory_budget, move || poller.unpark()), Mutex::default());
         Self { prefetch, longest_hold, run_ahead, budget, state, filled: Notify::new(), unparkers }
-    }
-
-    pub(crate) fn with_budget(self, bytes: Option<usize>) -> Self {
-        let poller = self.unparkers.poller.clone();
-        Self { budget: Budget::new(bytes, move || poller.unpark()), ..self }
     }
 
     /// Whether the memory budget admits another record. If not, the polling thread is woken once it does.

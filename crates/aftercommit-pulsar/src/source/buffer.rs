@@ -116,19 +116,11 @@ struct GenerationState {
 }
 
 impl DeliveryBuffer {
-    pub(crate) fn new(prefetch: usize, longest: Duration) -> Self {
-        Self {
-            prefetch,
-            longest,
-            state: Mutex::default(),
-            filled: Arc::default(),
-            budget: Budget::new(None, || {}),
-        }
-    }
-
-    pub(super) fn with_budget(self, bytes: Option<usize>) -> Self {
-        let filled = Arc::clone(&self.filled);
-        Self { budget: Budget::new(bytes, move || filled.notify_one()), ..self }
+    pub(crate) fn new(prefetch: usize, longest: Duration, memory_budget: Option<usize>) -> Self {
+        let filled = Arc::new(Notify::new());
+        let on_room = Arc::clone(&filled);
+        let budget = Budget::new(memory_budget, move || on_room.notify_one());
+        Self { prefetch, longest, state: Mutex::default(), filled, budget }
     }
 
     pub(super) const fn budget(&self) -> &Budget {

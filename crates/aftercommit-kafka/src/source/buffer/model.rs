@@ -83,7 +83,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let buffer = Arc::new(DeliveryBuffer::new(PREFETCH, LONGEST, AHEAD, Unparkers::default()));
+        let buffer = Arc::new(DeliveryBuffer::new(PREFETCH, LONGEST, AHEAD, None, Unparkers::default()));
         let (partitions, in_flight, revoked) = (BTreeMap::new(), Vec::new(), Vec::new());
         Self {
             buffer,

@@ -6,7 +6,7 @@ use super::*;
 const LONGEST: Duration = Duration::from_secs(60);
 
 fn buffer(prefetch: usize, run_ahead: usize) -> Arc<DeliveryBuffer> {
-    Arc::new(DeliveryBuffer::new(prefetch, LONGEST, run_ahead, Unparkers::default()))
+    Arc::new(DeliveryBuffer::new(prefetch, LONGEST, run_ahead, None, Unparkers::default()))
 }
 
 const ZERO: Partition = Partition::source(0);

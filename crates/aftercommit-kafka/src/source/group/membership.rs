@@ -48,9 +48,14 @@ impl Membership {
         let topic = topics.source();
         let unparkers = Unparkers::default();
         let unparker = unparkers.poller.clone();
-        let buffer =
-            DeliveryBuffer::new((*prefetch).into(), config.longest_hold, config.run_ahead, unparkers.clone());
-        let buffer = Arc::new(buffer.with_budget(*memory_budget));
+        let buffer = DeliveryBuffer::new(
+            (*prefetch).into(),
+            config.longest_hold,
+            config.run_ahead,
+            *memory_budget,
+            unparkers.clone(),
+        );
+        let buffer = Arc::new(buffer);
         let stop_signal = StopSignal::default();
         let health = SourceHealth::new(signal);
         let context = Context::new(

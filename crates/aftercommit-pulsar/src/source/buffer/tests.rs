@@ -19,7 +19,7 @@ fn arrival(member: Member, size: u32, body: &str, due: Option<Instant>) -> Arriv
 }
 
 fn buffer(prefetch: usize) -> (Arc<DeliveryBuffer>, Arc<Generation>) {
-    let buffer = Arc::new(DeliveryBuffer::new(prefetch, Duration::from_secs(60)));
+    let buffer = Arc::new(DeliveryBuffer::new(prefetch, Duration::from_secs(60), None));
     let generation = buffer.begin();
     (buffer, generation)
 }

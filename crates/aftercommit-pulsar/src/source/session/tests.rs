@@ -52,7 +52,7 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
     until_written(&name, 4).await;
     // During this round trip the library's tasks read what was written. The fourth message blocks the consumer's task.
     client.lookup_topic(spec.topic.to_string()).await.unwrap();
-    let buffer = DeliveryBuffer::new(2, Duration::from_secs(1));
+    let buffer = DeliveryBuffer::new(2, Duration::from_secs(1), None);
     let session = Session::from_consumer(&spec, consumer, &buffer, Watermark::default()).await.unwrap();
     assert!(session.arrived >= 4, "{} messages came", session.arrived);
     operate(move |operator| operator.delete_topic(&name)).await;

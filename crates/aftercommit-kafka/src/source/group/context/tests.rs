@@ -9,7 +9,7 @@ use crate::source::unparker::Unparkers;
 /// without brokers it logs nothing later.
 fn client_with_queued_events() -> BaseConsumer<Context> {
     let unparkers = Unparkers::default();
-    let buffer = Arc::new(DeliveryBuffer::new(1, Duration::ZERO, 1, unparkers.clone()));
+    let buffer = Arc::new(DeliveryBuffer::new(1, Duration::ZERO, 1, None, unparkers.clone()));
     let settings = SourceSettings {
         config: Config::new("kafka://127.0.0.1").unwrap(),
         topics: Topics::new("t", Vec::new()),
