@@ -8,6 +8,10 @@ use percent_encoding::percent_decode_str;
 
 use crate::subscription::ConfigError;
 
+/// The fix for a URL whose user name or password is not percent-encoded.
+pub const ENCODING_ADVICE: &str =
+    "in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
+
 /// Checks that a duration is between `least` and `most` milliseconds, inclusive.
 ///
 /// # Errors

@@ -1,10 +1,7 @@
 //! Validates URLs without connecting.
 
+use aftercommit::core::settings::ENCODING_ADVICE;
 use aftercommit::{ConnectError, PRODUCTS, product_of};
-
-/// Worded as in the errors for PostgreSQL URLs.
-const ENCODING: &str =
-    "in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
 
 /// Why a URL cannot be used. The text never contains a password.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +32,7 @@ pub fn check_broker_url(url: &str) -> Result<&'static str, UrlError> {
         }
         ConnectError::NotCompiled { feature, .. } => UrlError::NotCompiled(feature),
         ConnectError::Unencoded { product } => {
-            UrlError::Invalid(format!("invalid {product} URL: it has an @ after the host; {ENCODING}"))
+            UrlError::Invalid(format!("invalid {product} URL: it has an @ after the host; {ENCODING_ADVICE}"))
         }
         _ => UrlError::Invalid(error.to_string()),
     })

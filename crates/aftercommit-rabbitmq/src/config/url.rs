@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{unknown_key, url_per_host};
+use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key, url_per_host};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -14,12 +14,10 @@ fn invalid(what: &'static str, reason: impl Into<String>) -> ConfigError {
 }
 
 const WHAT: &str = "the RabbitMQ URL";
-const ENCODE: &str =
-    "in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
 
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     let urls: Result<Vec<_>, _> = url_per_host(text).iter().map(|url| Url::parse(url)).collect();
-    let urls = urls.map_err(|error| invalid(WHAT, format!("{error}; {ENCODE}")))?;
+    let urls = urls.map_err(|error| invalid(WHAT, format!("{error}; {ENCODING_ADVICE}")))?;
     let url = urls.first().ok_or(ConfigError::Empty { what: WHAT })?;
     let tls = match url.scheme() {
         "amqp" => false,

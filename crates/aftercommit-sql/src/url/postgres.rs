@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{decoded, url_per_host};
+use aftercommit_core::settings::{ENCODING_ADVICE, decoded, url_per_host};
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
@@ -116,9 +116,7 @@ fn warn_once(warning: &str) {
 }
 
 fn unencoded(reason: &str) -> ConfigError {
-    invalid(format!(
-        "{reason}; in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25"
-    ))
+    invalid(format!("{reason}; {ENCODING_ADVICE}"))
 }
 
 fn invalid(reason: impl Into<String>) -> ConfigError {
