@@ -112,6 +112,12 @@ pub fn write_time(headers: &mut Headers, at: OffsetDateTime) {
     }
 }
 
+/// Converts milliseconds since the Unix epoch. Returns `None` if the time is out of range.
+#[must_use]
+pub fn time_from_millis(millis: i64) -> Option<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000).ok()
+}
+
 /// Parses RFC 3339 text or a timestamp.
 #[must_use]
 pub fn time(value: &HeaderValue) -> Option<OffsetDateTime> {

@@ -1,9 +1,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use aftercommit_core::envelope::time_from_millis;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use rdkafka::message::Message as Record;
-use time::OffsetDateTime;
 use tracing::warn;
 
 use super::{FIRST_TIMESTAMP, UNREADABLE, envelope, native};
@@ -56,8 +56,7 @@ impl Packed {
         let first = message.headers.remove(FIRST_TIMESTAMP).and_then(|value| value.as_str()?.parse().ok());
         if let Some(millis) = first.or(self.timestamp) {
             message.native = Headers::from_iter([(native::TIMESTAMP.to_owned(), HeaderValue::I64(millis))]);
-            message.published_at =
-                OffsetDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000).ok();
+            message.published_at = time_from_millis(millis);
         }
         message.origin = Origin {
             destination: topic.to_owned(),

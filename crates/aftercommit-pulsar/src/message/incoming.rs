@@ -1,10 +1,10 @@
+use aftercommit_core::envelope::time_from_millis;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use pulsar::Payload;
 use pulsar::proto::{MessageIdData, MessageMetadata};
-use time::OffsetDateTime;
 
 use super::{envelope, native, own, provenance};
 
@@ -34,8 +34,7 @@ pub(crate) fn incoming(topic: &str, id: &MessageIdData, payload: Payload) -> Mes
     provenance::restore(&mut headers, &mut message.native);
     message.headers = headers;
     let published_at = message.native.get(native::PUBLISH_TIME).and_then(HeaderValue::as_i64);
-    message.published_at = published_at
-        .and_then(|millis| OffsetDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000).ok());
+    message.published_at = published_at.and_then(time_from_millis);
     message.key = key(&metadata, &mut message.native);
     message.commands = commands(&metadata);
     message.body = (!absent && !metadata.null_value()).then(|| Bytes::from(data));
