@@ -48,13 +48,17 @@ pub fn is_declared_structured(message: &Message) -> bool {
     content_type.is_some_and(|content_type| content_type.starts_with("application/cloudevents+json"))
 }
 
+/// Whether a message's parsed body is an event in structured mode.
+pub(crate) fn is_structured(message: &Message, body: &Value) -> bool {
+    body["specversion"].is_string() || body.is_object() && is_declared_structured(message)
+}
+
 /// Parses an event in structured mode. Many producers send it as `application/json` or without a content type, so a
 /// `specversion` in the body also identifies it.
 #[must_use]
 pub fn structured(message: &Message) -> Option<Value> {
     let event: Value = serde_json::from_slice(&body::json_text(message.body.as_deref()?)).ok()?;
-    (event["specversion"].is_string() || event.is_object() && is_declared_structured(message))
-        .then_some(event)
+    is_structured(message, &event).then_some(event)
 }
 
 #[cfg(test)]

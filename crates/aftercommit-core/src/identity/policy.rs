@@ -208,10 +208,12 @@ fn cloud_event(message: &Message) -> Result<MessageId, IdError> {
             return cloud_event_id(source, id);
         }
     }
-    let (mut json, is_declared) = (None, cloud_events::is_declared_structured(message));
+    let mut json = None;
     let value = match parsed(message, &mut json) {
-        Ok(value) if is_declared || value["specversion"].is_string() => value,
-        Err(error) if is_declared || error == IdError::TooDeep => return Err(error),
+        Ok(value) if cloud_events::is_structured(message, value) => value,
+        Err(error) if error == IdError::TooDeep || cloud_events::is_declared_structured(message) => {
+            return Err(error);
+        }
         _ => return Err(IdError::Missing),
     };
     match (json_text(value.pointer("/source"))?, json_text(value.pointer("/id"))?) {
