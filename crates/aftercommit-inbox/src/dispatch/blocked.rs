@@ -178,14 +178,16 @@ impl Blocked {
 
     /// The number of held deliveries that are not lost.
     pub(super) fn delivery_count(&self) -> usize {
-        let is_live = |delivery: &&Delivery| !delivery.is_lost();
-        self.0.values().map(|held| held.deliveries.iter().filter(is_live).count()).sum()
+        self.live().count()
     }
 
     /// The size of the held deliveries that are not lost.
     pub(super) fn bytes(&self) -> usize {
-        let live = self.0.values().flat_map(|held| &held.deliveries).filter(|delivery| !delivery.is_lost());
-        live.map(|delivery| delivery.message.size()).sum()
+        self.live().map(|delivery| delivery.message.size()).sum()
+    }
+
+    fn live(&self) -> impl Iterator<Item = &Delivery> {
+        self.0.values().flat_map(|held| &held.deliveries).filter(|delivery| !delivery.is_lost())
     }
 
     /// The earliest time at which a key's retry delay ends.
