@@ -40,7 +40,7 @@ pub struct Row {
     /// aftercommit's figure, with its unit.
     pub ours: String,
     /// The baseline's figure.
-    pub yardstick: String,
+    pub baseline: String,
     /// aftercommit ÷ baseline, across the rounds.
     pub ratio: Option<Figure>,
     /// The threshold, which the median ratio must meet.
@@ -98,7 +98,7 @@ impl Row {
         Self {
             title: title.to_owned(),
             ours: rate(0),
-            yardstick: rate(1),
+            baseline: rate(1),
             ratio: Some(Figure::of(rates.iter().map(|[ours, baseline]| ours / baseline))),
             bar: required,
             goal,
@@ -135,9 +135,9 @@ mod tests {
     use super::*;
 
     fn row(ratio: f64, at_most: bool) -> Row {
-        let (ours, yardstick, note) = (String::new(), String::new(), String::new());
+        let (ours, baseline, note) = (String::new(), String::new(), String::new());
         let (bar, goal) = if at_most { (None, Some(1.1)) } else { (Some(0.9), Some(0.95)) };
-        Row { title: "t".into(), ours, yardstick, ratio: Some(Figure::of([ratio])), bar, goal, at_most, note }
+        Row { title: "t".into(), ours, baseline, ratio: Some(Figure::of([ratio])), bar, goal, at_most, note }
     }
 
     #[test]

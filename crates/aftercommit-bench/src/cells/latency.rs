@@ -42,7 +42,7 @@ pub(super) async fn slow_stream(target: &Target, options: &Options) -> Result<Ro
     Ok(Row {
         title: TITLE.to_owned(),
         ours: ours_p99,
-        yardstick: plain_p99,
+        baseline: plain_p99,
         ratio: Some(Figure::of(runs.iter().map(|[[_, ours], [_, plain]]| ours / plain))),
         bar: Some(1.2),
         goal: Some(1.0),

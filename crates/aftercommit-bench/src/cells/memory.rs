@@ -56,10 +56,10 @@ async fn rows(target: &Target, options: &Options, what: &str, short: Backlog) ->
         eprintln!("{what}, round {round}: {:.0?} MiB", peaks[round - 1]);
     }
     let row = |title, pairs: Vec<[f64; 2]>, bar, goal| {
-        let [ours, yardstick] =
+        let [ours, baseline] =
             [0, 1].map(|side| format!("{:.0} MiB", Figure::of(pairs.iter().map(|pair| pair[side])).median));
         let ratio = Some(Figure::of(pairs.iter().map(|[ours, baseline]| ours / baseline)));
-        Row { title, ours, yardstick, ratio, bar: Some(bar), goal, at_most: true, note: String::new() }
+        Row { title, ours, baseline, ratio, bar: Some(bar), goal, at_most: true, note: String::new() }
     };
     let against_limit = peaks.iter().map(|[long, _]| [*long, LIMIT]).collect();
     Ok(vec![

@@ -67,8 +67,8 @@ impl Report {
         let mut text = self.settings_text();
         for row in &self.rows {
             let _ = write!(text, "\n\n{}\n  aftercommit {}", row.title, row.ours);
-            if !row.yardstick.is_empty() {
-                let _ = write!(text, ", baseline {}", row.yardstick);
+            if !row.baseline.is_empty() {
+                let _ = write!(text, ", baseline {}", row.baseline);
             }
             if row.ratio.is_some() {
                 let _ = write!(text, "\n  ratio {}", row.ratio_text());
@@ -93,7 +93,7 @@ impl Report {
             let columns: [&str; 7] = [
                 &row.title,
                 &row.ours,
-                &row.yardstick,
+                &row.baseline,
                 &row.ratio_text(),
                 &required,
                 &goal,
