@@ -170,8 +170,9 @@ fn as_test(
         tracing::info!(trial = trial.name(), seconds = begun.elapsed().as_secs_f32(), "ended");
         match outcome {
             Outcome::Passed => Ok(()),
+            // The reason comes last, because CI systems show the end of the output.
             Outcome::Failed(reason) => {
-                Err(format!("{reason}\nlogs of all tests during this one:\n{}", log.since(lines)).into())
+                Err(format!("logs of all tests during this one:\n{}{reason}", log.since(lines)).into())
             }
             Outcome::Absent(absent) => Err(format!("needs {}: {}", absent.what, absent.reason).into()),
         }
