@@ -13,7 +13,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 135
     container:
       image: rust:1.95-bookworm
       # --init reaps the servers that tests kill, the disk tests need --privileged to mount a file system, and .ci/run

@@ -21,10 +21,10 @@ const LONG: &[&str] = &[
     "crash_points",
     "/databases",
     "/program",
+    "::failures",
     "::on_",
     "/conformance",
     "/broker",
-    "::failures",
     DOCTESTS,
     "sqlqueue/",
 ];
