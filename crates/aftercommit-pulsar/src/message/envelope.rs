@@ -20,11 +20,9 @@ pub(super) fn read(message: &mut Message, event_time: Option<u64>) {
     }
     // Clients write 0 for an unset event time.
     let Some(millis) = event_time.filter(|millis| *millis > 0) else { return };
-    let at = i64::try_from(millis).ok().and_then(envelope::time_from_millis);
-    message.occurred_at = message.occurred_at.or(at);
-    if message.occurred_at.and_then(whole_millis) != Some(millis)
-        && let Ok(millis) = i64::try_from(millis)
-    {
+    let Ok(millis) = i64::try_from(millis) else { return };
+    message.occurred_at = message.occurred_at.or(envelope::time_from_millis(millis));
+    if message.occurred_at.and_then(whole_millis) != event_time {
         message.native.set(native::EVENT_TIME, HeaderValue::I64(millis));
     }
 }
