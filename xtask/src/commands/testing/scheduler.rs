@@ -15,8 +15,8 @@ use crate::commands::cargo::root;
 use crate::commands::failures::Failures;
 use crate::commands::totals::Totals;
 
-/// Each job has several threads and may start servers. Two jobs keep two cores busy. A third doubles the duration
-/// of every job, so that tests miss their timeouts and the whole run takes longer.
+/// Each job has several threads and may start servers. Two jobs keep two cores busy. A third about doubles the
+/// duration of the broker suites, which puts their timeouts at risk, and the whole run takes longer.
 const AT_ONCE: usize = 2;
 
 pub(super) fn run(jobs: Vec<Job>) -> Result<(Totals, Failures)> {
