@@ -25,16 +25,17 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
     match name {
-        "core" => Some(vec![]),
+        "core" | "xtask" => Some(vec![]),
         "inbox" | "outbox" => Some(vec!["core"]),
         "sql" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
         broker if BROKERS.contains(&broker) => Some(vec!["core"]),
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" => Some(vec![""]),
-        "examples" | "bench" | "console" => with(&[]),
+        "examples" | "console" => with(&[]),
+        "bench" => with(&["xtask"]),
         "lab" => with(&["diagnostics"]),
-        "integration-tests" => with(&["lab"]),
+        "integration-tests" => with(&["lab", "xtask"]),
         "cli" => with(&["console", "diagnostics", "lab", "bench"]),
         _ => None,
     }
@@ -153,8 +154,11 @@ mod tests {
             ("aftercommit-conformance", &["aftercommit-core", "aftercommit-inbox", "sqlx"]),
             ("aftercommit", &["aftercommit-inbox", "aftercommit-rabbitmq", "aftercommit-sql"]),
             ("aftercommit-cli", &["aftercommit", "aftercommit-diagnostics", "aftercommit-lab"]),
-            ("aftercommit-integration-tests", &["aftercommit", "aftercommit-conformance", "xtask", "lapin"]),
-            ("xtask", &["serde_json"]),
+            (
+                "aftercommit-integration-tests",
+                &["aftercommit", "aftercommit-conformance", "aftercommit-xtask", "lapin"],
+            ),
+            ("aftercommit-xtask", &["serde_json"]),
         ] {
             assert_eq!(check(package, needs), Vec::<String>::new(), "{package}");
         }
@@ -182,7 +186,7 @@ mod tests {
             ("aftercommit", "aftercommit-cli"),
             ("aftercommit-diagnostics", "aftercommit-lab"),
             ("aftercommit-integration-tests", "aftercommit-cli"),
-            ("xtask", "aftercommit-core"),
+            ("aftercommit-xtask", "aftercommit-core"),
         ] {
             let name = need.rsplit(':').next().unwrap();
             assert_eq!(check(package, &[need]), [format!("{package} must not depend on {name}")]);
