@@ -77,6 +77,19 @@ pub trait Broker: Send + Sync {
     /// # Cancel safety
     /// As [`source`](Self::source).
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError>;
+
+    /// Counts the messages in the source that the subscription's consumer has yet to handle. Retries that wait for their
+    /// delay are left out, and deliveries in flight may be. Returns `None`, as by default, if the broker cannot tell.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable or the source is missing.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it is read-only.
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        let _ = subscription;
+        Ok(None)
+    }
 }
 
 /// The severity of a [`Finding`].
@@ -91,12 +104,26 @@ pub enum Severity {
     Refuse,
 }
 
+/// What a [`Finding`] means for messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Concern {
+    /// Messages can be lost, or the guarantee is broken in another way.
+    Loss,
+    /// Messages can be delayed, reordered or redelivered, but are not lost.
+    Disruption,
+    /// The setting could not be checked.
+    Unchecked,
+}
+
 /// A broker setting that threatens the delivery guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
     /// How serious it is.
     pub severity: Severity,
+    /// What it means for messages.
+    pub concern: Concern,
     /// The affected queue, exchange, policy or setting.
     pub place: String,
     /// The problem and its effect on messages.
@@ -109,19 +136,35 @@ impl Finding {
     /// Creates a finding with [`Severity::Refuse`].
     #[must_use]
     pub fn refuse(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { severity: Severity::Refuse, place: place.into(), what: what.into(), mend: mend.into() }
+        Self::new(Severity::Refuse, Concern::Loss, [place.into(), what.into(), mend.into()])
     }
 
     /// Creates a finding with [`Severity::Unseen`].
     #[must_use]
     pub fn unseen(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { severity: Severity::Unseen, place: place.into(), what: what.into(), mend: mend.into() }
+        Self::new(Severity::Unseen, Concern::Unchecked, [place.into(), what.into(), mend.into()])
     }
 
     /// Creates a finding with [`Severity::Warn`].
     #[must_use]
     pub fn warn(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { severity: Severity::Warn, place: place.into(), what: what.into(), mend: mend.into() }
+        Self::new(Severity::Warn, Concern::Disruption, [place.into(), what.into(), mend.into()])
+    }
+
+    /// Creates a finding with [`Severity::Warn`] for a setting that can lose messages.
+    #[must_use]
+    pub fn risk(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
+        Self { concern: Concern::Loss, ..Self::warn(place, what, mend) }
+    }
+
+    /// Creates a finding with [`Severity::Warn`] for a setting that could not be checked.
+    #[must_use]
+    pub fn unchecked(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
+        Self { concern: Concern::Unchecked, ..Self::warn(place, what, mend) }
+    }
+
+    fn new(severity: Severity, concern: Concern, [place, what, mend]: [String; 3]) -> Self {
+        Self { severity, concern, place, what, mend }
     }
 
     /// Refuses an [inbox retention](Subscription::inbox_retention) that downtime alone can defeat.

@@ -22,7 +22,7 @@ pub mod header {
     pub const AGGREGATE_ID: &str = "aggregateId";
     /// [`Message::trace_id`](crate::Message::trace_id).
     pub const TRACE_ID: &str = "traceId";
-    /// The W3C trace context, which supplies the trace id if [`TRACE_ID`] is missing. Never written.
+    /// The W3C trace context, which supplies the trace id if [`TRACE_ID`] is missing. See [`trace`](crate::trace).
     pub const TRACEPARENT: &str = "traceparent";
     /// [`Message::correlation_id`](crate::Message::correlation_id).
     pub const CORRELATION_ID: &str = "correlationId";

@@ -16,6 +16,7 @@
 //! | [`identity`] | consumer names and message ids |
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
 //! | [`capabilities`], [`health`] | a broker's guarantees and health status |
+//! | [`trace`] | spans for processing and publishing, and W3C trace context |
 //! | [`backoff`], [`settings`], [`waiting`], [`budget`] | helpers for broker crates: backoff, URL parsing, bounded buffering |
 
 pub mod acker;
@@ -42,10 +43,12 @@ mod secret;
 pub mod settings;
 pub mod source;
 pub mod subscription;
+mod text;
+pub mod trace;
 pub mod waiting;
 
 pub use acker::{Acker, Redelivery, SettleError, Settled};
-pub use broker::{Broker, BrokerError, Finding, Severity};
+pub use broker::{Broker, BrokerError, Concern, Finding, Severity};
 pub use capabilities::{Capabilities, Delay, Hint, Order, Settlement};
 pub use chain::chain;
 pub use dead_letter::{Detail, Diagnostics};
@@ -61,6 +64,7 @@ pub use retry::{Next, RetryPolicy};
 pub use secret::Secret;
 pub use source::{Backlog, Source, SourceError};
 pub use subscription::{Binding, ConfigError, Subscription};
+pub use text::{inert, is_terminal_control};
 pub use waiting::Waiting;
 
 /// A client library's error, boxed so that its type stays out of the public API.

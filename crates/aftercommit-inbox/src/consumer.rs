@@ -1,5 +1,6 @@
 //! The consumer: its builder, startup and shutdown.
 
+mod lag;
 pub(crate) mod running;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
@@ -193,6 +194,14 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub const fn check_every(mut self, time: Duration) -> Self {
         self.settings.check_every = time;
+        self
+    }
+
+    /// How often the [lag](crate::metric::LAG) is measured, or `None` for never. Each measurement opens a connection to
+    /// the broker. Default: 30 s.
+    #[must_use]
+    pub const fn lag_every(mut self, time: Option<Duration>) -> Self {
+        self.settings.lag_every = time;
         self
     }
 

@@ -16,7 +16,7 @@ pub(crate) mod transaction;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, backoff, chain};
+use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, backoff, chain, inert};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,7 @@ use self::transaction::BATCH_BUDGET;
 use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
-use crate::handler::call::Mode;
+use crate::handler::call::{Mode, Spans};
 use crate::health::Busy;
 use crate::health::gate::{Gate, Paused};
 use crate::lease::Held;
@@ -54,6 +54,7 @@ pub(crate) struct Lane<S: InboxStore> {
     /// The longest redelivery delay that the source supports.
     pub(crate) max_delay: Duration,
     pub(crate) metrics: Metrics,
+    pub(crate) spans: Arc<Spans>,
     pub(crate) gate: Gate,
     pub(crate) stop: CancellationToken,
     /// Cancelled when the shutdown has finished or timed out.
@@ -181,12 +182,12 @@ impl<S: InboxStore> Lane<S> {
         // One dead connection may just have expired, so it is not yet an outage.
         if self.consecutive_failures > 0 {
             tracing::warn!(
-                consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %reason,
+                consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %inert(&reason),
                 "the database is unavailable; pausing consumption"
             );
         } else {
             tracing::info!(
-                consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %reason,
+                consumer = %self.consumer, lane = self.index, fault = error.fault().as_str(), error = %inert(&reason),
                 "lost the lane's database connection; reconnecting"
             );
         }
@@ -209,7 +210,7 @@ impl<S: InboxStore> Lane<S> {
             match stop.run_until_cancelled(self.ensure_session()).await {
                 Some(Ok(())) => return true,
                 Some(Err(error)) => {
-                    tracing::warn!(lane = self.index, error = %chain(&error), "the database is still unavailable");
+                    tracing::warn!(lane = self.index, error = %inert(chain(&error)), "the database is still unavailable");
                 }
                 None => return false,
             }

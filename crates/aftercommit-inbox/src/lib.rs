@@ -43,7 +43,7 @@ pub use health::{Complaint, Health};
 pub use lease::{Lease, LeaseHandler, LeaseStore, lease_fn, leased};
 pub use letters::DeadLetters;
 pub use metrics::name as metric;
-pub use metrics::outcome::Outcome;
+pub use metrics::outcome::{Counts, Outcome};
 pub use retention::{Retention, RetentionStore};
 pub use settle::parked::Parked;
 pub use store::{Failures, Fault, InboxStore, Session, StoreError};

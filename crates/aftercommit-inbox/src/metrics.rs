@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{
-    Capabilities, ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled,
+    Capabilities, ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled, Subscription,
 };
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use self::outcome::Outcome;
+use self::outcome::{Counts, Outcome};
 use crate::lane::job::PreparedBatch;
 use crate::store::Fault;
 
@@ -43,6 +43,8 @@ pub mod name {
     pub const IN_FLIGHT: &str = "aftercommit_in_flight";
     /// Keys whose messages wait behind a failed one.
     pub const BLOCKED_KEYS: &str = "aftercommit_blocked_keys";
+    /// Messages at the broker that the consumer has yet to handle, by `source`; NaN while that is unknown.
+    pub const LAG: &str = "aftercommit_consumer_lag";
     /// Expired leases of other attempts that this instance took over.
     pub const TAKEOVERS: &str = "aftercommit_lease_takeovers_total";
     /// Attempts that were discarded because they had lost their lease.
@@ -57,6 +59,8 @@ pub(crate) struct Metrics(Arc<Instruments>);
 
 struct Instruments {
     outcomes: Vec<(Outcome, Counter)>,
+    /// The values of `outcomes`, which a counter does not expose.
+    counts: Counts,
     parked: Vec<(FailureClass, Counter)>,
     faults: Vec<(Fault, Counter)>,
     settled: Vec<(&'static str, Counter)>,
@@ -113,6 +117,7 @@ impl Metrics {
             outcomes: Outcome::ALL
                 .map(|outcome| (outcome, counter!(name::MESSAGES, &with("outcome", outcome.as_str()))))
                 .to_vec(),
+            counts: Counts::new(),
             parked: classes
                 .map(|class| (class, counter!(name::PARKED, &with("class", class.as_str()))))
                 .to_vec(),
@@ -205,6 +210,11 @@ impl Metrics {
 
     pub(crate) fn outcome(&self, outcome: Outcome) {
         add(&self.0.outcomes, &outcome);
+        self.0.counts.increment(outcome);
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        self.0.counts.clone()
     }
 
     pub(crate) fn parked(&self, class: FailureClass) {
@@ -235,6 +245,12 @@ impl Metrics {
         };
         add(&self.0.settled, &result);
     }
+}
+
+/// Unlike the other metrics it names the source, because the lags of one consumer's subscriptions would overwrite each other.
+pub(crate) fn lag_gauge(subscription: &Subscription, product: &'static str) -> Gauge {
+    let (consumer, source) = (subscription.consumer.to_string(), subscription.source.clone());
+    gauge!(name::LAG, "consumer" => consumer, "product" => product, "source" => source)
 }
 
 fn add<K: PartialEq>(counters: &[(K, Counter)], key: &K) {

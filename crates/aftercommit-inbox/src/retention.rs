@@ -66,8 +66,12 @@ impl Retention {
         self
     }
 
-    /// Compares it with the retry delays, and has the broker's check compare it with the broker's retention.
-    pub(crate) fn apply_to(&self, subscription: &mut Subscription) -> Result<(), ConfigError> {
+    /// Compares it with the subscription's retry delays, and has [`Broker::check`](aftercommit_core::Broker::check) compare
+    /// it with the broker's retention. A consumer does this when it starts.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if it does not exceed the retry delays, or exceeds [`MAX_AGE`].
+    pub fn apply_to(&self, subscription: &mut Subscription) -> Result<(), ConfigError> {
         let (age, retries) = (self.age, subscription.retry.longest());
         let invalid = |reason| Err(ConfigError::Invalid { what: "the inbox retention", reason });
         if age <= retries {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use aftercommit_core::dead_letter::Detail;
 use aftercommit_core::{
     Broker, Delivery, Destination, Diagnostics, MessageId, Outgoing, PublishError, Publisher, Receipt,
-    Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain,
+    Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain, inert, trace,
 };
 use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use tokio_util::sync::CancellationToken;
@@ -204,7 +204,7 @@ impl Shared {
         self.deps.metrics.settled(settled);
         if let Err(error) = settled {
             // Not a failure of the message: it is redelivered, and the inbox deduplicates it.
-            tracing::debug!(error = %chain(error), "failed to settle a delivery; the broker will redeliver it");
+            tracing::debug!(error = %inert(chain(error)), "failed to settle a delivery; the broker will redeliver it");
         }
     }
 
@@ -265,7 +265,7 @@ impl Shared {
             // `None` is not expected: startup found that the broker has this retry tier.
             let Some(outgoing) = copy(diagnostics, &delivery) else { break };
             let to = outgoing.destination.clone();
-            match self.deps.publisher.publish(outgoing).await {
+            match trace::publish_copy(self.deps.broker.product(), &*self.deps.publisher, outgoing).await {
                 Ok(receipt) => return Some((delivery, receipt)),
                 // Drop diagnostics so that the message itself fits.
                 Err(PublishError::TooLarge { .. }) if diagnostics.detail != Detail::Bare => {
@@ -299,7 +299,7 @@ impl Shared {
 
     fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {
         let reason = chain(error);
-        tracing::error!(place = %to, error = %reason, "failed to publish a dead letter or retry; the original stays unacknowledged");
+        tracing::error!(place = %inert(&to), error = %inert(&reason), "failed to publish a dead letter or retry; the original stays unacknowledged");
         self.deps.metrics.copy_failed();
         reason
     }

@@ -93,4 +93,8 @@ impl Broker for Kafka {
         let snapshot = Snapshot::take(&config, &topic).await?;
         Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription.prefetch, None)?))
     }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        topology::lag(&self.config, subscription).await.map(Some)
+    }
 }

@@ -5,6 +5,7 @@ mod check;
 mod declare;
 mod findings;
 mod inspect;
+mod lag;
 mod replication;
 mod retries;
 mod settings;
@@ -17,6 +18,7 @@ pub(crate) use admin::Admin;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use inspect::{exists, require_all};
+pub(crate) use lag::lag;
 pub(crate) use retries::{Retry, retry};
 
 /// Kafka's limit for topic names.

@@ -170,4 +170,8 @@ impl Broker for MemoryBroker {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         self.open(&self.dead_letter_queue(subscription), subscription).await
     }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        Ok(self.depth(&subscription.source).map(|depth| (depth.ready + depth.unsettled) as u64))
+    }
 }

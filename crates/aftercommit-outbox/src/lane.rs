@@ -29,6 +29,9 @@ const MAX_IN_FLIGHT_BATCHES: usize = 20;
 /// A batch that takes no longer than this is never slow, however short the publish timeout.
 const MIN_SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 
+/// Looking for retries reads past every fresh event that is due, so under a backlog it gets one part in this many of the time.
+const RETRY_SCAN_RATIO: u32 = 20;
+
 /// Which events a lane claims. Retries have their own lane so that many of them cannot delay fresh events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LaneKind {
@@ -90,8 +93,14 @@ impl<S: OutboxStore> Lane<S> {
 
     /// Waits for the next poll or a wake-up.
     async fn wait_for_work(&mut self) {
-        let is_idle = self.kind == LaneKind::Retry && self.last_active.elapsed() > self.settings.max_delay;
-        let interval = if is_idle { self.settings.check_every } else { self.settings.poll_every };
+        let Settings { poll_every, check_every, max_delay, .. } = *self.settings;
+        let interval = match self.kind {
+            LaneKind::Retry if self.last_active.elapsed() > max_delay => check_every,
+            LaneKind::Retry => {
+                (self.scan.empty_scan_took() * RETRY_SCAN_RATIO).min(check_every).max(poll_every)
+            }
+            LaneKind::Fresh | LaneKind::All => poll_every,
+        };
         let woken = tokio::time::timeout(interval, self.wake.notified());
         if matches!(self.store.stop.run_until_cancelled(woken).await, Some(Ok(()))) {
             self.last_active = Instant::now();

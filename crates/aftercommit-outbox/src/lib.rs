@@ -30,5 +30,6 @@ pub use event::{Event, EventError};
 pub use lane::record::Failed;
 pub use order::{Order, Orders};
 pub use relay::Relay;
+pub use relay::health::Health;
 pub use relay::running::Running;
 pub use store::{Backlog, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict, Wanted};

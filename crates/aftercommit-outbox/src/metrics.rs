@@ -41,6 +41,8 @@ impl Metrics {
     pub(crate) fn new(database: &'static str, product: &'static str) -> Self {
         let labels = [("database", database), ("product", product)];
         let events = |result| counter!(name::EVENTS, &[labels[0], labels[1], ("result", result)]);
+        // Registered at zero, so that an alert sees the first outage.
+        counter!(name::FAULTS, &[labels[0], labels[1], ("fault", Fault::Unavailable.as_str())]).increment(0);
         Self {
             labels,
             published: events("published"),

@@ -1,5 +1,6 @@
 //! Configures a relay and starts its tasks.
 
+pub(crate) mod health;
 mod maintenance;
 pub(crate) mod retrying_store;
 mod routes;
@@ -193,8 +194,12 @@ impl<S: OutboxStore> Relay<S> {
         let Self { store, settings, consumers, on_failed } = self;
         settings.check()?;
         store.check().await?;
-        let sender =
-            Arc::new(Sender::new(broker.publisher().await?, settings.publish_timeout, settings.in_flight));
+        let sender = Arc::new(Sender::new(
+            broker.product(),
+            broker.publisher().await?,
+            settings.publish_timeout,
+            settings.in_flight,
+        ));
         let signal = Signal::new("database", "not used yet");
         signal.set_up();
         let (stop, wake) = (CancellationToken::new(), Arc::new(Notify::new()));

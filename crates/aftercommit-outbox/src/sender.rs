@@ -34,6 +34,8 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(crate) struct Sender {
     publisher: Box<dyn Publisher>,
+    /// The broker's name, for spans.
+    system: &'static str,
     publish_timeout: Duration,
     slow_after: Duration,
     /// One slot per publish in flight. Slow publishes release theirs early.
@@ -72,12 +74,18 @@ impl SendPermit {
 }
 
 impl Sender {
-    pub(crate) fn new(publisher: Box<dyn Publisher>, publish_timeout: Duration, in_flight: usize) -> Self {
+    pub(crate) fn new(
+        system: &'static str,
+        publisher: Box<dyn Publisher>,
+        publish_timeout: Duration,
+        in_flight: usize,
+    ) -> Self {
         let signal = Signal::new("broker", "not used yet");
         signal.set_up();
         let window = || Semaphore::new(in_flight.min(Semaphore::MAX_PERMITS));
         Self {
             publisher,
+            system,
             publish_timeout,
             slow_after: STALL_THRESHOLD.min(publish_timeout / 2),
             window: window(),
@@ -98,7 +106,7 @@ impl Sender {
             stalled: Arc::clone(&self.stalled),
             log_throttle: Arc::clone(&self.log_throttle),
             is_for_stalled: true,
-            ..Self::new(publisher, self.publish_timeout, in_flight)
+            ..Self::new(self.system, publisher, self.publish_timeout, in_flight)
         }
     }
 
@@ -243,7 +251,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_more_are_in_flight_than_allowed_and_none_beyond_the_lease() {
         let (slow, publish_timeout) = (Slow::default(), Duration::from_secs(5));
-        let sender = Sender::new(Box::new(slow.clone()), publish_timeout, 10);
+        let sender = Sender::new("any", Box::new(slow.clone()), publish_timeout, 10);
         let (events, run) = run(100);
         // Ten per second; the last ones that the lease covers start after five seconds.
         let outcomes = publish_all(&sender, &events, &run, 2 * publish_timeout).await;
@@ -254,7 +262,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn events_begin_in_their_order_however_many_there_are() {
         let slow = Slow::default();
-        let sender = Sender::new(Box::new(slow.clone()), Duration::from_secs(5), 300);
+        let sender = Sender::new("any", Box::new(slow.clone()), Duration::from_secs(5), 300);
         let (events, run) = run(1000);
         let outcomes = publish_all(&sender, &events, &run, LEASE).await;
         assert_eq!(outcomes.len(), 1000);
@@ -265,7 +273,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_renewal_lets_no_event_overtake_one_that_the_lease_did_not_cover() {
         let (second, is_over) = (Duration::from_secs(1), AtomicBool::new(false));
-        let sender = Sender::new(Box::new(Slow::default()), 5 * second, 10);
+        let sender = Sender::new("any", Box::new(Slow::default()), 5 * second, 10);
         let (events, lease, progress) = (run(2).0, Lease::begin(5 * second), Progress::default());
         tokio::time::advance(second).await;
         assert!(sender.publish(&events[0], &lease, &is_over, &progress, &|| {}).await.0.is_none());
@@ -299,7 +307,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_unanswered_event_causes_one_isolated_publish() {
-        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(1), 10);
+        let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(1), 10);
         let permit = sender.permit().await;
         assert!(!permit.is_isolated());
         sender.observe(
@@ -320,7 +328,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_destination_causes_no_isolation_and_recovers() {
-        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(10), 10);
+        let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(10), 10);
         let (events, run) = run(1);
         sender.observe(false, &publish_all(&sender, &events, &run, LEASE).await);
         assert_eq!(sender.stalled().all(), [Place::One(Destination::new("x"))]);
@@ -334,7 +342,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_publish_releases_its_slot() {
-        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(30), 1);
+        let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(30), 1);
         let (events, run) = run(1);
         let started = Instant::now();
         let both = futures_util::future::join(publish_all(&sender, &events, &run, LEASE), async {
@@ -346,7 +354,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_backoff_grows_while_the_broker_is_unresponsive() {
-        let sender = Sender::new(Box::new(Unresponsive), Duration::from_secs(1), 10);
+        let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(1), 10);
         sender.observe(false, &[PublishOutcome::unanswered(0)]);
         assert!(!sender.signal.is_up());
         for _ in 0..10 {

@@ -104,4 +104,9 @@ impl Broker for Pulsar {
                 .await?,
         ))
     }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        let source = topology::names(&self.config, subscription)?.source;
+        topology::backlog(&self.config, &source.topic, &source.subscription).await.map(Some)
+    }
 }

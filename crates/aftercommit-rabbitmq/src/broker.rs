@@ -84,4 +84,8 @@ impl Broker for RabbitMq {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         Ok(Box::new(RabbitSource::open_dead_letters(Arc::clone(&self.config), subscription).await?))
     }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        topology::ready(&self.config, &subscription.source).await
+    }
 }

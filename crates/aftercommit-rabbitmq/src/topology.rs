@@ -3,6 +3,7 @@
 mod admin;
 mod check;
 mod declare;
+mod depth;
 mod findings;
 mod inspect;
 mod pattern;
@@ -19,6 +20,7 @@ use crate::message::short;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
+pub(crate) use depth::ready;
 pub(crate) use inspect::has_no_delivery_limit;
 pub(crate) use replicas::lost_majority;
 pub(crate) use tier::tier_queue;

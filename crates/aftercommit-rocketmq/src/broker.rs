@@ -89,4 +89,10 @@ impl Broker for RocketMq {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         Ok(Box::new(RocketMqSource::dead_letters(self.client().await?, subscription).await?))
     }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        let Some(admin) = topology::Admin::new(&self.config) else { return Ok(None) };
+        let lag = admin.lag(&topology::Names::new(&self.config, subscription)?.source).await;
+        lag.map(Some).map_err(|error| error.into_broker_error("read the group's lag"))
+    }
 }

@@ -48,6 +48,17 @@ impl SqlQueue {
         Ok(Self { config: Arc::new(config), file })
     }
 
+    /// Whether the file exists and is a queue file. Unlike [`connect`], this creates and changes nothing.
+    ///
+    /// # Errors
+    /// See [`connect`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn exists(config: &Config) -> Result<bool, BrokerError> {
+        Ok(config.path().exists() && crate::client::has_tables(config.path(), config.busy_timeout).await?)
+    }
+
     /// Counts the messages in a queue, for tests and tools.
     ///
     /// # Errors
@@ -135,5 +146,10 @@ impl Broker for SqlQueue {
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         self.open(&topology::dead_letter_queue(subscription), subscription.prefetch, None).await
+    }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        let depth = self.depth(&subscription.source).await?;
+        Ok(Some(depth.ready + depth.unsettled))
     }
 }

@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::error::FileError;
 use slot::ConnectionSlot;
 
-pub(crate) use open::BoxFuture;
+pub(crate) use open::{BoxFuture, has_tables};
 pub(crate) use write::Write;
 
 /// Shared by all brokers in this process that use the same file. SQLite has one write lock per file, so writes queue

@@ -49,6 +49,8 @@
 //! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
 //! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
 //! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
+//! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
+//! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 #![cfg_attr(
     not(all(
         feature = "rabbitmq",
@@ -58,12 +60,15 @@
         feature = "sqlqueue",
         feature = "memory",
         feature = "postgres",
-        feature = "sqlite"
+        feature = "sqlite",
+        feature = "endpoints"
     )),
     allow(rustdoc::broken_intra_doc_links)
 )]
 
 mod connect;
+#[cfg(feature = "endpoints")]
+pub mod endpoints;
 
 pub use aftercommit_core as core;
 pub use aftercommit_inbox as inbox;

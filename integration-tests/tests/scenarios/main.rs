@@ -16,3 +16,4 @@ mod soak_rocketmq;
 mod soak_services_kafka;
 mod soak_services_rabbitmq;
 mod switches;
+mod traces;

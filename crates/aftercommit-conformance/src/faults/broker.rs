@@ -66,6 +66,10 @@ impl Broker for FaultyBroker {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         Ok(self.wrap(self.inner.dead_letters(subscription).await?))
     }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        self.inner.lag(subscription).await
+    }
 }
 
 impl std::fmt::Debug for FaultyBroker {

@@ -1,22 +1,29 @@
 //! The handle of running consumers.
 
+use aftercommit_core::{chain, inert};
 use futures_util::future::{join_all, select_all};
 use tokio::task::JoinHandle;
 
 use crate::error::ConsumerError;
 use crate::health::{Health, SubscriptionHealth};
+use crate::metrics::outcome::Counts;
 
 /// A running consumer, or several. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]
 pub struct Running {
     health: Health,
+    counts: Counts,
     /// One for each subscription, as in `health`.
     tasks: Vec<JoinHandle<Result<(), ConsumerError>>>,
 }
 
 impl Running {
-    pub(crate) fn new(health: SubscriptionHealth, task: JoinHandle<Result<(), ConsumerError>>) -> Self {
-        Self { health: Health(vec![health]), tasks: vec![task] }
+    pub(crate) fn new(
+        health: SubscriptionHealth,
+        counts: Counts,
+        task: JoinHandle<Result<(), ConsumerError>>,
+    ) -> Self {
+        Self { health: Health(vec![health]), counts, tasks: vec![task] }
     }
 
     /// Combines two consumers under one health and one shutdown. They may differ in handler, database and broker. If one
@@ -33,6 +40,7 @@ impl Running {
     #[must_use]
     pub fn join(mut self, mut other: Self) -> Self {
         self.health.0.append(&mut other.health.0);
+        self.counts.append(&mut other.counts);
         self.tasks.append(&mut other.tasks);
         self
     }
@@ -41,6 +49,12 @@ impl Running {
     #[must_use]
     pub fn health(&self) -> Health {
         self.health.clone()
+    }
+
+    /// Returns a handle that counts deliveries by outcome, for example to show progress.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        self.counts.clone()
     }
 
     /// Begins a graceful shutdown; [`ended`](Self::ended) waits for it to finish.
@@ -78,7 +92,7 @@ impl Running {
         let mut errors = results.filter_map(|result| result.unwrap_or(Err(ConsumerError::LaneEnded)).err());
         let first = errors.next();
         for error in errors {
-            tracing::error!(error = %aftercommit_core::chain(&error), "another subscription also failed");
+            tracing::error!(error = %inert(chain(&error)), "another subscription also failed");
         }
         first.map_or(Ok(()), Err)
     }

@@ -14,6 +14,7 @@ pub(crate) struct Settings {
     pub(crate) deadline: Option<Duration>,
     pub(crate) shutdown: Duration,
     pub(crate) check_every: Duration,
+    pub(crate) lag_every: Option<Duration>,
     pub(crate) stuck_after: Duration,
     pub(crate) ids: IdPolicy,
     pub(crate) lease: Duration,
@@ -30,6 +31,7 @@ impl Default for Settings {
             deadline: Some(Duration::from_secs(60)),
             shutdown: Duration::from_secs(30),
             check_every: Duration::from_secs(60),
+            lag_every: Some(Duration::from_secs(30)),
             stuck_after: Duration::from_secs(900),
             ids: IdPolicy::default(),
             lease: Duration::from_secs(30),
@@ -147,6 +149,7 @@ impl Settings {
             ("the handler deadline", self.deadline == Some(Duration::ZERO)),
             ("the shutdown timeout", self.shutdown.is_zero()),
             ("the topology check interval", self.check_every.is_zero()),
+            ("the lag interval", self.lag_every == Some(Duration::ZERO)),
             ("stuck_after", self.stuck_after.is_zero()),
             ("the maximum body size", self.max_body_size == 0),
         ] {

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use aftercommit_core::{
     Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, Publisher, RetryPolicy, Signal,
-    Source, Subscription,
+    Source, Subscription, inert,
 };
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::Consumer;
+use crate::consumer::lag::monitor_lag;
 use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::supervisor::{LaneFailure, Supervisor};
@@ -19,7 +20,7 @@ use crate::consumer::topology::{check_topology, monitor_topology};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::error::ConsumerError;
-use crate::handler::call::Mode;
+use crate::handler::call::{Mode, Spans};
 use crate::health::gate::Gate;
 use crate::health::{Busy, SubscriptionHealth};
 use crate::lane::Lane;
@@ -177,6 +178,7 @@ fn spawn<S: InboxStore>(
 
     let batch_size = Arc::new(BatchSize::new(settings.max_batch));
     let settings = Arc::new(settings.clone());
+    let spans = Arc::new(Spans { system: broker.product(), subscription: subscription.clone() });
     let lanes = TaskTracker::new();
     let lane_failure = LaneFailure::new(stop.clone());
     for (index, busy) in busy.into_iter().enumerate() {
@@ -192,6 +194,7 @@ fn spawn<S: InboxStore>(
             has_redelivery_hint: capabilities.hint != Hint::Never,
             max_delay,
             metrics: metrics.clone(),
+            spans: Arc::clone(&spans),
             gate: gate.clone(),
             stop: stop.clone(),
             ended: ended.clone(),
@@ -217,12 +220,13 @@ fn spawn<S: InboxStore>(
         let (health, metrics) = (health.clone(), metrics.clone());
         Pruner { store, consumer: name.clone(), retention, metrics }.spawn(health, capabilities);
     }
+    tokio::spawn(monitor_lag(Arc::clone(&broker), subscription.clone(), settings.lag_every, stop.clone()));
     tokio::spawn(monitor_topology(broker, subscription, topology, settings.check_every, stop.clone()));
     tracing::info!(
         consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,
         "the consumer is running"
     );
-    let shutdown = settings.shutdown;
+    let (shutdown, counts) = (settings.shutdown, metrics.counts());
     let supervisor = Supervisor {
         source,
         dispatch,
@@ -236,7 +240,7 @@ fn spawn<S: InboxStore>(
         ended,
         shutdown,
     };
-    Running::new(health, supervisor.spawn(usize::from(sizes.prefetch)))
+    Running::new(health, counts, supervisor.spawn(usize::from(sizes.prefetch)))
 }
 
 /// Whether the broker has retry tiers. A broker that delays redeliveries in the source itself has none.
@@ -272,7 +276,7 @@ fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Reset
             };
             if let Err(error) = result {
                 // Harmless: a replay resets the counters too.
-                tracing::warn!(message_id = %id, error = %error, "failed to reset the attempts of a dead-lettered message");
+                tracing::warn!(message_id = %inert(&id), error = %inert(&error), "failed to reset the attempts of a dead-lettered message");
             }
         })
     })

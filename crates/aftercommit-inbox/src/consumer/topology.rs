@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, BrokerError, Finding, Severity, Signal, Subscription};
+use aftercommit_core::{Broker, BrokerError, Finding, Severity, Signal, Subscription, inert};
 use tokio_util::sync::CancellationToken;
 
 /// The timeout of one topology check.
@@ -55,7 +55,7 @@ pub(super) async fn monitor_topology(
             }
             // The source's health already reports an unreachable broker.
             Err(error) => {
-                tracing::warn!(consumer = %subscription.consumer, error = %error, "failed to check the topology");
+                tracing::warn!(consumer = %subscription.consumer, error = %inert(&error), "failed to check the topology");
             }
         }
     }

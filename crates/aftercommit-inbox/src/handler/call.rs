@@ -4,9 +4,10 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{Failure, Message, Subscription, trace};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use tracing::{Instrument as _, Span};
 
 use crate::handler::{BatchHandler, Handled, Handler};
 use crate::lane::job::panic_text;
@@ -97,6 +98,34 @@ impl<S: InboxStore> AnyHandler<S> {
             }
         }
     }
+}
+
+/// Runs handler calls in `process` spans.
+#[derive(Debug)]
+pub(crate) struct Spans {
+    /// The broker's name.
+    pub(crate) system: &'static str,
+    pub(crate) subscription: Subscription,
+}
+
+impl Spans {
+    pub(crate) fn process(&self, messages: &[&Message]) -> Span {
+        trace::process(self.system, &self.subscription, messages)
+    }
+}
+
+/// Runs a call in its span, and records a failure there.
+pub(crate) async fn in_span<T>(
+    span: &Span,
+    call: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, CallError> {
+    let result = call.instrument(span.clone()).await;
+    match &result {
+        Ok(_) => {}
+        Err(CallError::Failed(failure)) => trace::record_error(span, failure.class().as_str()),
+        Err(CallError::Interrupted(_)) => trace::record_error(span, "interrupted"),
+    }
+    result
 }
 
 /// The deadline covers only the handler call. On expiry the caller closes the connection, so a transaction in an

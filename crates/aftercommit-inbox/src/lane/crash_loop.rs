@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{FailureClass, MessageId, Redelivered, chain};
+use aftercommit_core::{FailureClass, MessageId, Redelivered, chain, inert};
 use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -164,7 +164,7 @@ impl<S: InboxStore> Lane<S> {
             let Some(session) = done.run_until_cancelled(open).await else { return };
             let forget = async { session?.forget_starts_of(&consumer, &Vec::from_iter(&keys)).await };
             if let Err(error) = forget.await {
-                tracing::warn!(%consumer, error = %chain(&error), "failed to reset the crash count of messages in flight");
+                tracing::warn!(%consumer, error = %inert(chain(&error)), "failed to reset the crash count of messages in flight");
             }
         });
         guard

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, IdSource, Next, Redelivery};
+use aftercommit_core::{
+    ConsumerName, Delivery, Diagnostics, FailureClass, IdSource, Next, Redelivery, inert,
+};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -85,7 +87,7 @@ impl<S: InboxStore> Lane<S> {
     fn acknowledge(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
         // The inbox record supersedes the lease, so there is nothing to release.
         self.held = None;
-        tracing::debug!(consumer = %self.consumer, message_id = %job.id, outcome = outcome.as_str(), "handled");
+        tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), outcome = outcome.as_str(), "handled");
         let mut outcome = outcome;
         for delivery in job.deliveries {
             self.metrics.outcome(outcome);
@@ -149,8 +151,8 @@ impl<S: InboxStore> Lane<S> {
         match next {
             Next::After(delay) => {
                 tracing::warn!(
-                    consumer = %self.consumer, message_id = %job.counter_key(), attempt = failures.count,
-                    class = failed.class.as_str(), error = %failed.error, delay = ?delay,
+                    consumer = %self.consumer, message_id = %inert(job.counter_key()), attempt = failures.count,
+                    class = failed.class.as_str(), error = %inert(&failed.error), delay = ?delay,
                     blocks_key = self.keeps_order(&job), "failed to handle the message; retrying"
                 );
                 if self.has_tiers && self.retry.is_tier(delay) {
@@ -171,8 +173,8 @@ impl<S: InboxStore> Lane<S> {
         actions: &mut Vec<(Delivery, Action)>,
     ) {
         tracing::error!(
-            consumer = %self.consumer, message_id = %job.counter_key(), attempts = failures.count,
-            class = failed.class.as_str(), error = %failed.error, "failed to handle the message; dead-lettering it"
+            consumer = %self.consumer, message_id = %inert(job.counter_key()), attempts = failures.count,
+            class = failed.class.as_str(), error = %inert(&failed.error), "failed to handle the message; dead-lettering it"
         );
         let diagnostics = self.diagnostics(&job, failed, failures);
         let key_guard = self.block_until_dead_lettered(&job);
@@ -214,7 +216,7 @@ impl<S: InboxStore> Lane<S> {
         &self,
         (delivery, failed): (Delivery, Failed),
     ) -> (Delivery, Action) {
-        tracing::error!(consumer = %self.consumer, error = %failed.error, "the message has no usable id; dead-lettering it");
+        tracing::error!(consumer = %self.consumer, error = %inert(&failed.error), "the message has no usable id; dead-lettering it");
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), FailureClass::Poison, failed.error);
         // The database has no row for this message, so the local clock is used.
         let now = Some(SystemTime::now().into());

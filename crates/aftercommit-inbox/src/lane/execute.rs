@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, backoff, chain};
+use aftercommit_core::{Delivery, backoff, chain, inert};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -94,6 +94,7 @@ impl<S: InboxStore> Lane<S> {
             store: &*self.store,
             handler,
             consumer: &self.consumer,
+            spans: (!self.mode.is_leased()).then_some(&*self.spans),
             deadline: self.settings.deadline,
             busy: &self.busy,
             stop: &self.stop,
@@ -112,7 +113,7 @@ impl<S: InboxStore> Lane<S> {
         self.metrics.fault(error.fault());
         match error.fault() {
             Fault::Conflict => {
-                tracing::debug!(error = %chain(&error), reruns = group.reruns, "the transaction conflicted");
+                tracing::debug!(error = %inert(chain(&error)), reruns = group.reruns, "the transaction conflicted");
                 self.batch_size.contended(group.jobs.len());
                 if conflict_backoff(&self.stop, group.reruns).await {
                     plan.after_conflict(group, handled, &error);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aftercommit_core::cloud_events::{self, Attributes};
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::identity::{IdError, Resolved, position};
+use aftercommit_core::identity::{Field, IdError, Resolved, position};
 use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdSource, Message, MessageId, origin};
 
 use super::generated_id;
@@ -13,7 +13,8 @@ use super::job::panic_text;
 use crate::consumer::settings::Settings;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
-    IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions";
+    IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions; \
+    for `aftercommit consume`, set `id` in the config file";
 
 /// Returns the id to claim and, if that is generated, the key of the message's counters. The error is a dead letter's reason.
 pub(super) fn identify(
@@ -33,10 +34,27 @@ pub(super) fn identify(
             Ok((generated_id::random_id()?, Some(generated_id::counter_key(message, delivery.redelivered)?)))
         }
     });
-    ids.map_err(|error| match error {
-        IdError::Missing => format!("{error}; {CHOICES}"),
+    ids.map_err(|error| match (&error, &settings.ids.source) {
+        (IdError::Missing | IdError::NotText, IdSource::Fields(fields)) => {
+            format!(
+                "{error}; it is read from {}",
+                fields.iter().map(field_name).collect::<Vec<_>>().join(" and ")
+            )
+        }
+        (IdError::Missing, _) => format!("{error}; {CHOICES}"),
         _ => error.to_string(),
     })
+}
+
+fn field_name(field: &Field) -> String {
+    match field {
+        Field::Json(pointer) => format!("the field {pointer}"),
+        Field::Header(name) => format!("the header {name}"),
+        Field::EventType => "the event type".to_owned(),
+        Field::AggregateId => "the aggregate id".to_owned(),
+        Field::Key => "the key".to_owned(),
+        other => format!("{other:?}"),
+    }
 }
 
 /// Returns the message for the handler. Retries and dead letters are copied from the delivery, so they lack these changes.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use aftercommit_core::{ConsumerName, Failure, FailureClass, Message, MessageId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::Span;
 
 use crate::handler::Handled;
-use crate::handler::call::{AnyHandler, CallError};
+use crate::handler::call::{AnyHandler, CallError, Spans, in_span};
 use crate::health::Busy;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError};
@@ -35,6 +36,8 @@ pub(crate) struct Transaction<'a, S: InboxStore> {
     pub(crate) store: &'a S,
     pub(crate) handler: &'a AnyHandler<S>,
     pub(crate) consumer: &'a ConsumerName,
+    /// `None` in lease mode, where the span began with the handler's effect.
+    pub(crate) spans: Option<&'a Spans>,
     pub(crate) deadline: Option<Duration>,
     pub(crate) busy: &'a Busy,
     pub(crate) stop: &'a CancellationToken,
@@ -115,7 +118,8 @@ impl<S: InboxStore> Transaction<'_, S> {
                 break;
             }
             self.busy.touch();
-            match self.handler.call(session.connection(), messages, self.deadline).await {
+            let span = self.spans.map_or_else(Span::current, |spans| spans.process(messages));
+            match in_span(&span, self.handler.call(session.connection(), messages, self.deadline)).await {
                 Ok(results) => handled.extend(results),
                 Err(error) => {
                     let job = (messages.len() == 1).then(|| claimed[handled.len()]);

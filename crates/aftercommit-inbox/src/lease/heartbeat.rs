@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Message, StoreError, chain};
+use aftercommit_core::{Message, StoreError, chain, inert};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -59,7 +59,7 @@ impl Held {
                     Ok(false) => return valid_until.send_modify(|until| *until = requested_at),
                     Err(error) => {
                         tracing::warn!(
-                            consumer = %key.consumer, message_id = %key.id, error = %chain(&error),
+                            consumer = %key.consumer, message_id = %inert(&key.id), error = %inert(chain(&error)),
                             "failed to renew a lease; retrying"
                         );
                         next = Instant::now() + duration / 10;

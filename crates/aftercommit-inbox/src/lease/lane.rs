@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{FailureClass, StoreError, chain};
+use aftercommit_core::{FailureClass, StoreError, chain, inert};
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use super::group::{Group, Reply};
 use super::heartbeat::Grant;
 use super::{Acquisition, Held, LeaseKey, Leasing};
-use crate::handler::call::{CallError, Mode, call_with_deadline};
+use crate::handler::call::{CallError, Mode, call_with_deadline, in_span};
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::InboxStore;
@@ -46,7 +47,7 @@ impl<S: InboxStore> Lane<S> {
             Acquisition::InFlight { remaining } => Err(in_flight(remaining)),
             Acquisition::Granted { attempt, taken_from } => {
                 if let Some(holder) = taken_from {
-                    tracing::warn!(consumer = %self.consumer, message_id = %job.id, attempt, holder, "took over an expired lease");
+                    tracing::warn!(consumer = %self.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
                     self.metrics.takeover();
                 }
                 let grant = Grant { key: Arc::clone(&key), attempt, duration, requested_at };
@@ -64,7 +65,7 @@ impl<S: InboxStore> Lane<S> {
         if let Some(group) = group
             && let Err(error) = self.lead(leasing, group).await
         {
-            tracing::debug!(consumer = %self.consumer, error = %chain(&error), "failed to acquire leases; retrying each alone");
+            tracing::debug!(consumer = %self.consumer, error = %inert(chain(&error)), "failed to acquire leases; retrying each alone");
         }
         if let Ok(reply) = reply.await {
             return Some(reply);
@@ -106,13 +107,15 @@ impl<S: InboxStore> Lane<S> {
             Some(_) if self.stop.is_cancelled() || job.is_lost() => Verdict::Stopped,
             Some(lease) => {
                 self.busy.touch();
-                match call_with_deadline(Box::pin(leasing.call(&lease)), self.settings.deadline).await {
+                let span = self.spans.process(&[&job.message]);
+                let call = Box::pin(async { leasing.call(&lease).await });
+                match in_span(&span, call_with_deadline(call, self.settings.deadline)).await {
                     Ok(completion) => {
                         // Unless the completion commits, the effect is repeated. So it continues through a graceful
                         // shutdown, and without its delivery.
                         job.has_effect = true;
                         let stop = std::mem::replace(&mut self.stop, self.ended.clone());
-                        self.run_transactions(&completion, vec![job]).await;
+                        self.run_transactions(&completion, vec![job]).instrument(span).await;
                         self.stop = stop;
                         return;
                     }
@@ -138,7 +141,7 @@ impl<S: InboxStore> Lane<S> {
         if failed.class != FailureClass::Infrastructure {
             return Verdict::Failed(failed);
         }
-        tracing::warn!(consumer = %self.consumer, error = %failed.error, "infrastructure is unavailable; pausing consumption");
+        tracing::warn!(consumer = %self.consumer, error = %inert(&failed.error), "infrastructure is unavailable; pausing consumption");
         self.metrics.paused();
         let _paused = self.gate.pause(&failed.error);
         self.stop.run_until_cancelled(tokio::time::sleep(OUTAGE_PAUSE)).await;
@@ -169,7 +172,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     fn lease_lost(&self, failed: &Failed) -> Verdict {
-        tracing::warn!(consumer = %self.consumer, error = %failed.error, "the lease was lost; the attempt does not count");
+        tracing::warn!(consumer = %self.consumer, error = %inert(&failed.error), "the lease was lost; the attempt does not count");
         self.metrics.lease_lost();
         in_flight(Duration::ZERO)
     }

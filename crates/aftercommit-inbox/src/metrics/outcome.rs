@@ -1,5 +1,8 @@
 //! The outcome of a message, as logs and metrics report it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 /// The outcome of processing a message, as it appears in logs and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -40,5 +43,32 @@ impl Outcome {
 impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+/// Live counts of a running consumer's deliveries by outcome. Unlike the metrics, they need no recorder.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Counts(Vec<Arc<[AtomicU64; Outcome::ALL.len()]>>);
+
+impl Counts {
+    pub(crate) fn new() -> Self {
+        Self(vec![Arc::default()])
+    }
+
+    /// Returns the number of deliveries with this outcome since the start, over all subscriptions.
+    #[must_use]
+    pub fn get(&self, outcome: Outcome) -> u64 {
+        self.0.iter().map(|counts| counts[outcome as usize].load(Ordering::Relaxed)).sum()
+    }
+
+    pub(crate) fn increment(&self, outcome: Outcome) {
+        if let Some(counts) = self.0.first() {
+            counts[outcome as usize].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn append(&mut self, other: &mut Self) {
+        self.0.append(&mut other.0);
     }
 }

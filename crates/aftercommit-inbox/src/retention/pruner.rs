@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, ConsumerName, Settlement, chain};
+use aftercommit_core::{Capabilities, ConsumerName, Settlement, chain, inert};
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -67,7 +67,7 @@ impl Pruner {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(consumer = %self.consumer, error = %chain(&error), "failed to update the retention state");
+                    tracing::warn!(consumer = %self.consumer, error = %inert(chain(&error)), "failed to update the retention state");
                     is_unreported = report.is_behind;
                 }
             }
@@ -94,7 +94,7 @@ impl Pruner {
                 tracing::info!(%consumer, records = pruned.records, attempts = pruned.attempts, "pruned the inbox");
             }
             Err(error) => {
-                tracing::warn!(%consumer, error = %chain(&error), "failed to prune the inbox; retrying later")
+                tracing::warn!(%consumer, error = %inert(chain(&error)), "failed to prune the inbox; retrying later")
             }
         }
     }

@@ -68,7 +68,9 @@ impl Lane {
                             return Err(Failure::BrokersLost);
                         }
                     };
-                    self.discard_if_fatal(&producer).await;
+                    if !matches!(answered, Ok(Ok(Ok(_)))) {
+                        self.discard_if_fatal(&producer).await;
+                    }
                     return match answered {
                         Ok(Ok(Ok(sent))) => Ok(sent),
                         Ok(Ok(Err((error, _)))) => {

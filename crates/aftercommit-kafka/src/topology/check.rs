@@ -10,7 +10,7 @@ use super::retries::{Retry, retries};
 use super::settings::Settings;
 use super::{check_names, dead_letter_topic};
 use crate::client::link::{Link, with_link};
-use crate::config::Config;
+use crate::config::{Config, Start};
 
 pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     check_names(subscription)?;
@@ -33,6 +33,18 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
     let read = |topic, exists: bool| if exists { admin.topic(topic) } else { Ok(None) };
     let source_settings = read(source, source_info.is_some())?;
     let dead_settings = read(&dead, dead_info.is_some())?;
+    if source_info.is_some() && source_settings.is_none() {
+        found.push(findings::unreadable(&place(source)));
+    }
+    if dead_info.is_some() && dead_settings.is_none() {
+        found.push(findings::unreadable(&place(&dead)));
+    }
+    if source_info.is_some_and(|topic| !topic.has_leaders) {
+        found.push(findings::leaderless(&place(source)));
+    }
+    if link.config().start == Start::Latest {
+        found.push(findings::starts_at_end(&place(source)));
+    }
     if let (Some(topic), Some(settings)) = (source_info, &source_settings) {
         let window = subscription.inbox_retention.unwrap_or(link.config().dedup_window);
         found.extend(findings::source(&place(source), topic.replicas, settings, window));

@@ -17,18 +17,18 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
     if settings.is_compacted() {
         let what = "the topic is compacted: older messages of a key are deleted, even if unread";
         let fix = "set cleanup.policy=delete, unless only the latest message of each key matters";
-        found.push(Finding::warn(place, what, fix));
+        found.push(Finding::risk(place, what, fix));
     }
     if settings.has_policy("delete") {
         let retention = settings.retention();
         if let Some(bytes) = settings.retention_bytes() {
             let what = format!("retention.bytes is {bytes}: a lagging consumer can lose unread messages");
-            found.push(Finding::warn(place, what, "set retention.bytes=-1 and limit retention by time"));
+            found.push(Finding::risk(place, what, "set retention.bytes=-1 and limit retention by time"));
         }
         if let Some(millis) = retention.filter(|millis| *millis < DAY) {
             let kept = time(millis);
             let what = format!("messages are kept for {kept} only: any still unread by then are lost");
-            found.push(Finding::warn(place, what, "set retention.ms to more than the longest outage"));
+            found.push(Finding::risk(place, what, "set retention.ms to more than the longest outage"));
         }
         if retention.is_none_or(|millis| millis > window) && settings.number("retention.ms").is_some() {
             let kept =
@@ -45,6 +45,22 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
     }
     found.extend(durability(place, replicas, settings));
     found
+}
+
+pub(super) fn unreadable(place: &str) -> Finding {
+    let what = "its settings cannot be read: a retention, size or replication limit that loses messages would not be noticed";
+    Finding::unchecked(place, what, "allow this user DescribeConfigs on the topic")
+}
+
+pub(super) fn leaderless(place: &str) -> Finding {
+    let what = "a partition has no leader: its messages can be neither published nor consumed";
+    Finding::warn(place, what, "start a broker that has an in-sync replica of it")
+}
+
+pub(super) fn starts_at_end(place: &str) -> Finding {
+    let what =
+        "with start=latest, a group whose offsets have expired or were deleted skips every unread message";
+    Finding::risk(place, what, "remove start=latest from the URL once the group has started")
 }
 
 /// Warns if an idle group's offsets expire before the topic's records.
@@ -88,11 +104,11 @@ pub(super) fn dead_letters(
     }
     if let Some(millis) = settings.retention() {
         let what = format!("dead letters are deleted after {}", time(millis));
-        found.push(Finding::warn(place, what, "set retention.ms=-1"));
+        found.push(Finding::risk(place, what, "set retention.ms=-1"));
     }
     if let Some(bytes) = settings.retention_bytes() {
         let what = format!("retention.bytes is {bytes}: beyond that, the oldest dead letters are deleted");
-        found.push(Finding::warn(place, what, "set retention.bytes=-1"));
+        found.push(Finding::risk(place, what, "set retention.bytes=-1"));
     }
     found.extend(too_small(place, settings, largest, "cannot be dead-lettered and block their partition"));
     found.extend(durability(place, replicas, settings));
@@ -119,11 +135,11 @@ pub(super) fn retries(
         let what =
             format!("retries are due {waits} and are kept for {}: an outage can lose them", time(kept));
         let fix = "set retention.ms to more than the delay plus the longest outage";
-        found.push(Finding::warn(place, what, fix));
+        found.push(Finding::risk(place, what, fix));
     }
     if let Some(bytes) = settings.retention_bytes() {
         let what = format!("retention.bytes is {bytes}: beyond that, the oldest waiting retries are deleted");
-        found.push(Finding::warn(place, what, "set retention.bytes=-1"));
+        found.push(Finding::risk(place, what, "set retention.bytes=-1"));
     }
     found.extend(too_small(place, settings, largest, "cannot be retried and block their partition"));
     found.extend(durability(place, replicas, settings));
@@ -157,12 +173,12 @@ fn durability(place: &str, replicas: usize, settings: &Settings) -> Vec<Finding>
             "min.insync.replicas is 1 of {replicas} replicas: a message is acknowledged when one broker has it, \
              and is lost if that broker fails"
         );
-        found.push(Finding::warn(place, what, alter(place, "min.insync.replicas", 2)));
+        found.push(Finding::risk(place, what, alter(place, "min.insync.replicas", 2)));
     }
     if replicas > 1 && settings.is_on("unclean.leader.election.enable") {
         let what = "unclean.leader.election.enable is on: a replica that lacks acknowledged messages can become the \
              leader";
-        found.push(Finding::warn(place, what, "set unclean.leader.election.enable=false"));
+        found.push(Finding::risk(place, what, "set unclean.leader.election.enable=false"));
     }
     found
 }

@@ -22,7 +22,7 @@ pub(super) struct TopicInfo {
 pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerError> {
     check_topic_name(topic)?;
     let topic = topic.to_owned();
-    with_link(config, move |link| require(link, &topic)).await
+    with_link(config, move |link| require(link, &topic).map(drop)).await
 }
 
 /// Returns the subscription's retry tiers, including those of earlier policies. Fails with [`BrokerError::Topology`] if
@@ -49,11 +49,11 @@ pub(crate) async fn require_all(
     .await
 }
 
-fn require(link: &Link, topic: &str) -> Result<(), BrokerError> {
+pub(super) fn require(link: &Link, topic: &str) -> Result<TopicInfo, BrokerError> {
     let reason =
         "the topic does not exist; declare the subscription, or create the topic with your own tooling";
     let missing = || BrokerError::Topology { place: place(topic), reason: reason.to_owned(), source: None };
-    inspect(link, topic)?.map(drop).ok_or_else(missing)
+    inspect(link, topic)?.ok_or_else(missing)
 }
 
 pub(super) fn place(topic: &str) -> String {

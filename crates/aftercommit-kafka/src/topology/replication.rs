@@ -50,7 +50,7 @@ impl Replication {
                 "run `kafka-reassign-partitions.sh --bootstrap-server HOST:PORT --execute --reassignment-json-file FILE` \
                  with {needed_factor} replicas for each partition of {topic}"
             );
-            return Some(Finding::warn(place(topic), what, fix));
+            return Some(Finding::risk(place(topic), what, fix));
         }
         let (min, needed_min) = (self.min_in_sync?, needed.min_in_sync?);
         // A minimum of 1 has its own finding, on every replicated topic.
@@ -59,7 +59,7 @@ impl Replication {
                 "min.insync.replicas is {min} instead of {needed_min}: a message is acknowledged here with fewer replicas \
                  than in the source topic"
             );
-            Finding::warn(place(topic), what, alter(&place(topic), "min.insync.replicas", needed_min.into()))
+            Finding::risk(place(topic), what, alter(&place(topic), "min.insync.replicas", needed_min.into()))
         })
     }
 }

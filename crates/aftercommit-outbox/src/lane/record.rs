@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::backoff::delay;
-use aftercommit_core::{Destination, PublishError, chain};
+use aftercommit_core::{Destination, PublishError, chain, inert};
 
 use crate::lane::batch::InFlightBatch;
 use crate::relay::settings::Settings;
@@ -57,11 +57,11 @@ impl<S: OutboxStore> InFlightBatch<S> {
         match unsent.verdict {
             Verdict::Behind => {}
             Verdict::Unanswered { .. } => {
-                tracing::debug!(target: LOG_TARGET, id, %destination, error, "publish not confirmed; the event will be resent")
+                tracing::debug!(target: LOG_TARGET, id, destination = %inert(&destination), error, "publish not confirmed; the event will be resent")
             }
             Verdict::Refused { .. } => self.sender.log_throttle().log_refusal(event, error),
             Verdict::Failed => {
-                tracing::error!(target: LOG_TARGET, id, %destination, error, "event failed; it stays in the outbox until it is retried or discarded");
+                tracing::error!(target: LOG_TARGET, id, destination = %inert(&destination), error, "event failed; it stays in the outbox until it is retried or discarded");
                 if let Some(on_failed) = self.on_failed.as_ref().filter(|_| written) {
                     call_on_failed(on_failed, event, unsent);
                 }

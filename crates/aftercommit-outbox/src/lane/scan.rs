@@ -57,6 +57,11 @@ impl ScanWindow {
         self.last_empty_scan = (!has_found).then(|| (started, started.elapsed()));
     }
 
+    /// How long the last full scan took if it found nothing, else zero.
+    pub(crate) fn empty_scan_took(&self) -> Duration {
+        self.last_empty_scan.map(|(_, took)| took).unwrap_or_default()
+    }
+
     /// Forces a full scan.
     pub(crate) fn reset(&mut self) {
         self.last_empty_scan = None;

@@ -9,6 +9,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::RelayError;
+use crate::relay::health::Health;
 
 /// A running relay. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]
@@ -43,6 +44,12 @@ impl Running {
     #[must_use]
     pub fn signals(&self) -> &[Signal] {
         &self.signals
+    }
+
+    /// Returns a handle for readiness and liveness checks.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        Health { signals: self.signals.clone(), stop: self.stop.clone(), ended: self.ended.clone() }
     }
 
     /// Wakes the relay after a commit, so that new events are published before the next poll. Optional: the poll finds

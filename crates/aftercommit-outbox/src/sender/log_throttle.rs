@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use aftercommit_core::inert;
 use tokio::time::Instant;
 
 use crate::store::Claimed;
@@ -22,9 +23,9 @@ impl LogThrottle {
         // On the default exchange, the routing key names the queue.
         let name = if destination.name.is_empty() { &destination.routing_key } else { &destination.name };
         if self.is_due(name) {
-            tracing::warn!(id, %destination, error, "events are refused; retrying with backoff");
+            tracing::warn!(id, destination = %inert(&destination), error, "events are refused; retrying with backoff");
         } else {
-            tracing::debug!(id, %destination, error, "event refused; retrying with backoff");
+            tracing::debug!(id, destination = %inert(&destination), error, "event refused; retrying with backoff");
         }
     }
 

@@ -3,9 +3,10 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_core::PublishError;
+use aftercommit_core::{PublishError, trace};
 use futures_util::future::join_all;
 use tokio::task::unconstrained;
+use tokio::time::Instant;
 
 use crate::lane::lease::Lease;
 use crate::sender::Sender;
@@ -75,18 +76,19 @@ impl Sender {
             is_aborted.store(true, Ordering::Relaxed);
             return (None, false);
         }
-        let publishing = tokio::time::timeout(self.publish_timeout, self.publisher.publish(event.outgoing()));
-        let mut publishing = pin!(publishing);
+        // The deadline gets a timer only once the publish is slow, which saves one for each event.
+        let deadline = Instant::now() + self.publish_timeout;
+        let mut publishing = pin!(trace::publish(self.system, &*self.publisher, event.outgoing()));
         let early = tokio::time::timeout(self.slow_after, &mut publishing).await;
         let is_slow = early.is_err();
         let result = if let Ok(result) = early {
-            result
+            Ok(result)
         } else {
             let waiting = self.stalled.wait_for(&event.destination);
             // Do not make other events wait for this one.
             on_slow();
             drop(slot);
-            let result = publishing.await;
+            let result = tokio::time::timeout_at(deadline, publishing).await;
             waiting.end(matches!(result, Ok(Ok(_))));
             result
         };

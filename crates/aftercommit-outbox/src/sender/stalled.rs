@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::Destination;
+use aftercommit_core::{Destination, inert};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -41,7 +41,7 @@ struct Stall {
 impl Stall {
     fn log_recovery(&self, place: &Place) {
         if self.is_logged {
-            tracing::info!(target: LOG_TARGET, destination = %place, "destination is responding again");
+            tracing::info!(target: LOG_TARGET, destination = %inert(&place), "destination is responding again");
         }
     }
 }
@@ -57,7 +57,7 @@ impl StalledDestinations {
     pub(crate) fn log_new(&self) {
         for (place, stall) in self.places().iter_mut().filter(|(_, stall)| !stall.is_logged) {
             stall.is_logged = true;
-            tracing::info!(target: LOG_TARGET, destination = %place, "destination is unresponsive; publishing its events separately until it recovers");
+            tracing::info!(target: LOG_TARGET, destination = %inert(&place), "destination is unresponsive; publishing its events separately until it recovers");
         }
     }
 

@@ -1,5 +1,7 @@
 //! A blocking client for the REST API. Every request has a timeout.
 
+use std::cell::Cell;
+
 use aftercommit_core::{BoxError, BrokerError, ConfigError, Secret};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
@@ -17,6 +19,8 @@ pub(super) struct Api {
     base: String,
     agent: Agent,
     token: Option<Secret>,
+    /// Whether this role was denied a policy.
+    pub(super) has_hidden_policy: Cell<bool>,
 }
 
 #[derive(Debug)]
@@ -68,7 +72,7 @@ impl Api {
             .tls_config(tls.build())
             .build()
             .new_agent();
-        Ok(Self { base: config.admin_base(), agent, token })
+        Ok(Self { base: config.admin_base(), agent, token, has_hidden_policy: Cell::default() })
     }
 
     pub(super) fn get(&self, path: &str) -> Result<ApiResponse, BrokerError> {
@@ -103,7 +107,10 @@ impl Api {
         let unseen = match self.get(path) {
             Ok(ApiResponse::Done(value)) => return Ok(Some(value).filter(|value| !value.is_null())),
             Ok(response) => format!("{response:?}"),
-            Err(error @ BrokerError::Denied { .. }) => error.to_string(),
+            Err(error @ BrokerError::Denied { .. }) => {
+                self.has_hidden_policy.set(true);
+                error.to_string()
+            }
             Err(error) => return Err(error),
         };
         tracing::debug!(path, unseen, "skipping a policy that cannot be read");

@@ -33,6 +33,10 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
         if check_exists(api, dead, &mut found)?.is_some() {
             found.extend(findings::dead_letters(&dead.topic.place(), &Settings::of(api, &dead.topic)?));
         }
+        if api.has_hidden_policy.get() {
+            let what = "this role may not read all policies: an expiry or a quota that loses messages would not be noticed";
+            found.push(Finding::unchecked(source.topic.place(), what, "run `aftercommit doctor` with an administrator's token"));
+        }
         Ok(found)
     })
     .await

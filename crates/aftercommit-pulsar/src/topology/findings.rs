@@ -93,7 +93,7 @@ pub(super) fn dead_letters(place: &str, settings: &Settings) -> Vec<Finding> {
         );
         let fix = "run `pulsar-admin namespaces set-subscription-expiration-time -t 0 <namespace>` and remove the \
                    topic's own subscriptionExpirationTime";
-        found.push(Finding::warn(place, what, fix));
+        found.push(Finding::risk(place, what, fix));
     }
     found
 }
@@ -120,7 +120,7 @@ fn unread(place: &str, settings: &Settings) -> Vec<Finding> {
 fn lifetime(place: &str, settings: &Settings, subject: &str) -> Option<Finding> {
     let ttl = time(settings.time_to_live?);
     let what = format!("messages expire after {ttl} (messageTTL): {subject} is lost");
-    Some(Finding::warn(place, what, "set messageTTL to 0"))
+    Some(Finding::risk(place, what, "set messageTTL to 0"))
 }
 
 /// Subscription expiry, for a subscription that usually has consumers.
@@ -129,7 +129,7 @@ fn expiry(place: &str, settings: &Settings) -> Option<Finding> {
     let what = format!(
         "its subscription is deleted after {expiry} without a consumer: messages published before the consumer returns are lost"
     );
-    Some(Finding::warn(place, what, "set subscriptionExpirationTime to more than the longest outage"))
+    Some(Finding::risk(place, what, "set subscriptionExpirationTime to more than the longest outage"))
 }
 
 /// Formats a duration in the largest exact unit.

@@ -48,7 +48,7 @@ pub(crate) async fn check(
 
 /// Selects the kind of finding for a skipped inspection. If the subscription has bindings, one may be missing.
 fn unchecked(subscription: &Subscription) -> fn(String, String, String) -> Finding {
-    if subscription.bindings.is_empty() { Finding::warn } else { Finding::unseen }
+    if subscription.bindings.is_empty() { Finding::unchecked } else { Finding::unseen }
 }
 
 fn api_unavailable(subscription: &Subscription, error: &BrokerError) -> Finding {
@@ -121,7 +121,7 @@ fn missing(
             "declare the subscription, or create it with your provisioning tools",
         ))),
         // Since RabbitMQ 4.2.6 a passive declare needs a permission that consuming does not.
-        Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Ok(Some(Finding::warn(
+        Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Ok(Some(Finding::unchecked(
             place,
             format!("cannot check that it exists ({}); if it is missing, {consequence}", reason(&error)),
             "grant this user the configure permission on it with rabbitmqctl set_permissions",

@@ -144,7 +144,7 @@ pub(super) fn findings(queue: &Queue<'_>, role: Role, target: Target, major: Opt
 pub(super) fn fewer_replicas(queue: &Queue<'_>, source: &Queue<'_>) -> Option<Finding> {
     let (found, wanted) = (queue.replicas()?, source.replicas()?);
     (found < wanted).then(|| {
-        Finding::warn(
+        Finding::risk(
             queue.place(),
             format!(
                 "it has {found} replicas and its source has {wanted}: a node failure that the source survives can lose its \
@@ -160,7 +160,7 @@ pub(super) fn fewer_replicas(queue: &Queue<'_>, source: &Queue<'_>) -> Option<Fi
 }
 
 fn unseen_policies(queue: &Queue<'_>) -> Option<Finding> {
-    let finding = Finding::warn(
+    let finding = Finding::unchecked(
         queue.place(),
         "its policies are not visible yet: the broker reports them with the queue's first statistics",
         "check again in a few seconds",

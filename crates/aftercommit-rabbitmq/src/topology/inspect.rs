@@ -124,7 +124,7 @@ fn bindings(api: &Api<'_>, subscription: &Subscription) -> Result<Vec<Finding>, 
             ));
         }
         if exchange["durable"] == Value::Bool(false) {
-            findings.push(Finding::warn(
+            findings.push(Finding::risk(
                 format!("exchange {from}"),
                 "it is not durable: a broker restart removes it with its bindings",
                 "declare it durable",

@@ -1,6 +1,7 @@
 //! Finds missing topics, and settings that can lose messages.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
@@ -32,7 +33,7 @@ pub(crate) async fn check(client: &Client, subscription: &Subscription) -> Resul
             "failed to check durability and retention: {reason}. By default a broker confirms a message before it is \
              on disk, deletes unread messages and dead letters after 72 h, and may start a new group at its newest message"
         );
-        Finding::warn(format!("cluster {}", client.config.cluster), what, fix)
+        Finding::unchecked(format!("cluster {}", client.config.cluster), what, fix)
     };
     match Admin::new(&client.config) {
         None => findings.push(unchecked("the URL has no name server", "add nameserver=HOST:9876 to the URL")),
@@ -78,6 +79,7 @@ pub(super) async fn check_topics<'a>(
 async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, ClientError> {
     let config = &client.config;
     let (routes, mut findings) = check_topics(client, names).await?;
+    let is_complete = routes.len() == names.all().len();
     for (Subscribed { topic, group, .. }, route) in routes {
         // The broker creates this topic when it first moves a message there. Access to it may be denied.
         let moved = format!("%DLQ%{group}");
@@ -88,10 +90,14 @@ async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, Cli
                 name_server(config),
                 quoted(&moved)
             );
-            findings.push(Finding::warn(format!("topic {moved}"), what, fix));
+            findings.push(Finding::risk(format!("topic {moved}"), what, fix));
         }
         // Reading dead letters adds no deliveries.
         let Some(broker) = route.brokers.first().filter(|_| *topic != names.dead.topic) else { continue };
+        // Registering would create a missing group. A subscription with a missing topic is refused anyway.
+        if !is_complete || is_missing(config, topic, group).await {
+            continue;
+        }
         let tags = if *topic == names.source.topic { &config.tags } else { "*" };
         let member = client.member(broker, topic, group, tags);
         let session = member.register().await?;
@@ -105,6 +111,15 @@ async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, Cli
         ));
     }
     Ok(findings)
+}
+
+/// Whether a broker is known to lack the group. `check_brokers` reports a name server that fails.
+async fn is_missing(config: &Arc<Config>, topic: &str, group: &str) -> bool {
+    let Some(admin) = Admin::new(config) else { return false };
+    let Some(master) = admin.masters(topic).await.unwrap_or_default().into_iter().next() else {
+        return false;
+    };
+    admin.has_group(&master, group).await.is_ok_and(|exists| !exists)
 }
 
 fn check_group(
@@ -152,7 +167,7 @@ async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<
         let deleted: u64 = admin.positions(subscribed).await?.iter().map(|at| at.deleted_unread()).sum();
         if deleted > 0 {
             let what = format!("the broker deleted {deleted} messages before they were read");
-            findings.push(Finding::warn(subscribed.place(), what, "raise fileReservedTime in broker.conf"));
+            findings.push(Finding::risk(subscribed.place(), what, "raise fileReservedTime in broker.conf"));
         }
     }
     Ok(findings)
@@ -160,7 +175,7 @@ async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<
 
 fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Finding> {
     let setting = |name: &str| settings.get(name).map_or("", String::as_str);
-    let warn = |what: String, fix| Finding::warn(format!("broker {broker}"), what, fix);
+    let risk = |what: String, fix| Finding::risk(format!("broker {broker}"), what, fix);
     let mut findings = Vec::new();
     let waits_for_replica = setting("brokerRole") == "SYNC_MASTER"
         || setting("enableDLegerCommitLog") == "true"
@@ -168,7 +183,7 @@ fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Findi
     if setting("flushDiskType") == "ASYNC_FLUSH" && !waits_for_replica {
         let what = "it confirms a message before it is on disk or on a replica, so a power failure can lose messages, \
             retries and dead letters";
-        findings.push(warn(
+        findings.push(risk(
             what.to_owned(),
             "set flushDiskType=SYNC_FLUSH or brokerRole=SYNC_MASTER in broker.conf",
         ));
@@ -177,7 +192,7 @@ fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Findi
         setting("fileReservedTime").parse::<u64>().ok().filter(|hours| *hours < MIN_RETENTION)
     {
         let what = format!("it deletes all messages after {hours} h, including unread ones and dead letters");
-        findings.push(warn(
+        findings.push(risk(
             what,
             "set fileReservedTime=168 or more in broker.conf, and handle dead letters within that time",
         ));

@@ -4,6 +4,7 @@ mod application;
 mod conflicts;
 mod consumer;
 mod hosted;
+mod outbox_plans;
 mod search_path;
 mod servers;
 mod settings;

@@ -55,6 +55,16 @@ async fn prepare_once(path: &Path, busy: Duration) -> Result<(), FileError> {
     Err(FileError::new(path, FileFault::Newer))
 }
 
+/// Whether an existing file has the queue's tables. Sets no journal mode, which would change another application's file.
+pub(crate) async fn has_tables(path: &Path, busy: Duration) -> Result<bool, FileError> {
+    let failed = |error| FileError::of(path, error);
+    let options = SqliteConnectOptions::new().filename(path).busy_timeout(busy).disable_statement_logging();
+    let mut conn = options.connect().await.map_err(failed)?;
+    let version = table::version(&mut conn).await;
+    close(conn).await;
+    Ok(version.map_err(failed)?.is_some())
+}
+
 /// Opens a file that must already exist with the current schema.
 pub(super) async fn existing(path: &Path, busy: Duration) -> Result<SqliteConnection, FileError> {
     let failed = |error| FileError::of(path, error);

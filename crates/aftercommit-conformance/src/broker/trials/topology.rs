@@ -10,6 +10,7 @@ use aftercommit_core::{
 use super::cases;
 use crate::broker::context::{TestContext, TestResult, ensure};
 use crate::broker::stage::{Part, Stage};
+use crate::poll::Pacer;
 
 cases! { "topology":
     declaring_again_keeps_everything,
@@ -22,6 +23,7 @@ cases! { "topology":
     a_check_finds_a_dropping_limit [DroppingLimit],
     retries_and_dead_letters_accept_what_the_source_accepts,
     the_product_is_named_alike,
+    the_lag_counts_what_is_not_handled,
 }
 
 async fn declaring_again_keeps_everything(stage: Arc<dyn Stage>) -> TestResult {
@@ -31,6 +33,25 @@ async fn declaring_again_keeps_everything(stage: Arc<dyn Stage>) -> TestResult {
     ctx.until_total(3).await?;
     ctx.send_numbers(3..4).await?;
     ctx.until_total(4).await
+}
+
+async fn the_lag_counts_what_is_not_handled(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let until_lag = async |expected: u64| {
+        let polling = async {
+            let mut pacer = Pacer::start();
+            // A broker that cannot tell says so every time.
+            while ctx.broker.lag(&ctx.subscription).await?.is_some_and(|lag| lag != expected) {
+                pacer.pause().await;
+            }
+            TestResult::Ok(())
+        };
+        ctx.within(&format!("a lag of {expected}"), polling).await?
+    };
+    ctx.send_numbers(0..3).await?;
+    until_lag(3).await?;
+    ctx.drain(ctx.source().await?).await?;
+    until_lag(0).await
 }
 
 async fn declaring_over_other_settings_is_an_error(stage: Arc<dyn Stage>) -> TestResult {

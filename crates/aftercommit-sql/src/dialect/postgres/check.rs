@@ -1,5 +1,6 @@
 //! Startup checks of durability settings, tables and privileges.
 
+use aftercommit_core::Finding;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{Connection, Row};
@@ -76,12 +77,27 @@ pub(super) async fn run(
     if findings.is_empty() {
         return Ok(());
     }
+    let findings: Vec<_> =
+        findings.iter().map(|it| format!("{}: {}; {}", it.place, it.what, it.mend)).collect();
     let what = format!("commits are not durable: {}", findings.join("; "));
     if options.allow_unsafe_commit {
         tracing::warn!("{what}");
         return Ok(());
     }
     Err(StoreError::new(Fault::Unsafe, what))
+}
+
+/// The settings and tables that can lose commits, whether or not the tables exist.
+pub(super) async fn durability(
+    conn: &mut PgConnection,
+    tables: &Tables,
+) -> Result<Vec<Finding>, sqlx::Error> {
+    let mut conn = conn.begin().await?;
+    let settings = Settings::read(&sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await?)?;
+    let unlogged =
+        unlogged(&mut conn, &[&tables.messages, &tables.attempts, &tables.events, &tables.leases]).await?;
+    conn.rollback().await?;
+    Ok(settings.unsafe_settings().chain(unlogged).collect())
 }
 
 /// Whether the connection was left inside a transaction. The two timestamps are equal only in the implicit transaction
@@ -141,26 +157,34 @@ impl Settings {
         Err(StoreError::new(fault, what))
     }
 
-    fn unsafe_settings(&self) -> impl Iterator<Item = String> {
-        let fsync = (self.fsync == "off").then_some(
-            "fsync = off: a machine crash can lose committed rows; set fsync = on in postgresql.conf and restart",
-        );
-        let pages = (self.full_page_writes == "off").then_some(
-            "full_page_writes = off: a machine crash can corrupt committed rows; \
-             set full_page_writes = on in postgresql.conf and reload",
-        );
+    fn unsafe_settings(&self) -> impl Iterator<Item = Finding> {
+        const SYNCHRONOUS: &str =
+            "ALTER ROLE or ALTER DATABASE … SET synchronous_commit = on, or set it in postgresql.conf";
+        let fsync = (self.fsync == "off").then_some([
+            "fsync = off",
+            "a machine crash can lose committed rows",
+            "set fsync = on in postgresql.conf and restart",
+        ]);
+        let pages = (self.full_page_writes == "off").then_some([
+            "full_page_writes = off",
+            "a machine crash can corrupt committed rows",
+            "set full_page_writes = on in postgresql.conf and reload",
+        ]);
         let commit = match (self.synchronous_commit.as_str(), self.has_standbys) {
-            ("off", _) => Some(
-                "synchronous_commit = off: a server crash can lose recent commits; \
-                 ALTER ROLE or ALTER DATABASE … SET synchronous_commit = on, or set it in postgresql.conf",
-            ),
-            ("local", true) => Some(
-                "synchronous_commit = local with synchronous standbys: a failover can lose recent commits; \
-                 ALTER ROLE or ALTER DATABASE … SET synchronous_commit = on, or set it in postgresql.conf",
-            ),
+            ("off", _) => {
+                Some(["synchronous_commit = off", "a server crash can lose recent commits", SYNCHRONOUS])
+            }
+            ("local", true) => Some([
+                "synchronous_commit = local with synchronous standbys",
+                "a failover can lose recent commits",
+                SYNCHRONOUS,
+            ]),
             _ => None,
         };
-        [fsync, pages, commit].into_iter().flatten().map(str::to_owned)
+        [fsync, pages, commit]
+            .into_iter()
+            .flatten()
+            .map(|[setting, what, fix]| Finding::refuse(setting, what, fix))
     }
 }
 
@@ -179,14 +203,15 @@ async fn missing_privilege(
 }
 
 /// Describes each table that a server crash would empty.
-async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<String>, sqlx::Error> {
+async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<Finding>, sqlx::Error> {
     let sql = "SELECT oid::regclass::text FROM pg_class \
         WHERE oid IN (SELECT to_regclass(place) FROM unnest($1::text[]) AS t (place)) AND relpersistence <> 'p'";
     let found: Vec<String> = sqlx::query_scalar(sql).bind(names).persistent(false).fetch_all(conn).await?;
     Ok(found
         .iter()
         .map(|table| {
-            format!("{table} is unlogged, so a server crash empties it; run ALTER TABLE {table} SET LOGGED")
+            let fix = format!("run ALTER TABLE {table} SET LOGGED");
+            Finding::refuse(format!("{table} is unlogged"), "a server crash empties it", fix)
         })
         .collect())
 }

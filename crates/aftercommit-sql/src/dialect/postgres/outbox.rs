@@ -141,7 +141,7 @@ impl PgOutbox {
             .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
             .bind(wanted.refused);
         let started = Instant::now();
-        let rows = self.run(CALL, installed.outbox.begin_claiming.clone(), query).await?;
+        let rows = self.run(CALL, installed.outbox.begin_unsynced.clone(), query).await?;
         let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
         let mut events = events.map_err(|source| fault::error(Fault::Schema, CALL, source))?;
         events.sort_unstable_by_key(|(Cursor(_, position), _)| *position);
@@ -231,13 +231,13 @@ impl OutboxStore for PgOutbox {
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(ids);
-        self.count("renewing event leases", installed.sql.begin_durable.clone(), query).await
+        self.count("renewing event leases", installed.outbox.begin_durable.clone(), query).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
         let installed = self.inbox.installation().await?;
         let query = sqlx::query(installed.outbox.complete.clone()).bind(token.as_str()).bind(ids);
-        self.count("marking events as published", installed.sql.begin_unsynced.clone(), query).await
+        self.count("marking events as published", installed.outbox.begin_unsynced.clone(), query).await
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
@@ -253,7 +253,7 @@ impl OutboxStore for PgOutbox {
             .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
             .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
         let released =
-            self.count("releasing unpublished events", installed.sql.begin_durable.clone(), query).await;
+            self.count("releasing unpublished events", installed.outbox.begin_durable.clone(), query).await;
         if is_due {
             self.scan_hint.reset();
         }
@@ -266,7 +266,7 @@ impl OutboxStore for PgOutbox {
         let installed = self.inbox.installation().await?;
         let query =
             sqlx::query(installed.outbox.prune.clone()).bind(age.as_secs_f64()).bind(limit).bind(from);
-        let begin = installed.sql.begin_durable.clone();
+        let begin = installed.outbox.begin_durable.clone();
         let (count, last) = self.fetch_one("deleting published events", begin, query, row::pruned).await?;
         self.prune_hint.record(last);
         Ok(count)

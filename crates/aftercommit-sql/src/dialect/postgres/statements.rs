@@ -49,10 +49,9 @@ const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = $1 AND messag
 
 impl Statements {
     pub(super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
-        let limits = set_local(&timeouts(options));
         Self {
             // READ COMMITTED avoids 40001 where the application's default isolation level is stricter.
-            begin_durable: shared_sql(format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}")),
+            begin_durable: shared_sql(begin_durable(options)),
             begin_unsynced: shared_sql(begin_unsynced(options)),
             unclaim: tables.sql(UNCLAIM),
             record_failure: tables.sql(RECORD_FAILURE),
@@ -66,8 +65,11 @@ impl Statements {
 
 /// Begins a transaction whose commit is not flushed, for work that is repeated if a server crash loses it.
 pub(super) fn begin_unsynced(options: &PgInboxOptions) -> String {
-    let limits = set_local(&timeouts(options));
-    format!("BEGIN ISOLATION LEVEL READ COMMITTED; {limits}; SET LOCAL synchronous_commit = off")
+    format!("{}; SET LOCAL synchronous_commit = off", begin_durable(options))
+}
+
+pub(super) fn begin_durable(options: &PgInboxOptions) -> String {
+    format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", set_local(&timeouts(options)))
 }
 
 /// A server parameter and its value.

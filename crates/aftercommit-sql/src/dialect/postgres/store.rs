@@ -1,7 +1,7 @@
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
-use aftercommit_core::{ConfigError, ConsumerName};
+use aftercommit_core::{ConfigError, ConsumerName, Finding};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::Connection;
@@ -134,6 +134,22 @@ impl PgInbox {
             .await
             .map_err(|source| fault::error(fault::of_statement(&source), "checking the tables", source))?;
         Ok(pending.iter().map(|addition| addition.name).collect())
+    }
+
+    /// Returns each setting that can lose a commit. [`check`](InboxStore::check) refuses the same ones, but stops at its
+    /// first error, such as a missing table.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn durability_findings(&self) -> Result<Vec<Finding>, StoreError> {
+        let tables = &self.installation().await?.tables;
+        let mut conn = self.acquire().await?;
+        let found =
+            with_timeout(self.0.options.response_timeout(), check::durability(&mut conn, tables)).await;
+        found.map_err(|source| fault::error(fault::of_statement(&source), "checking the settings", source))
     }
 
     /// Returns the schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.

@@ -59,14 +59,21 @@ impl SqliteInboxOptions {
         Tables::new(None, &self.prefix)
     }
 
-    /// WAL mode, synced at every commit. `fullfsync` also flushes the drive's cache on Apple platforms.
+    /// WAL mode, synced at every commit.
     pub(super) fn connect(&self, path: &Path) -> SqliteConnectOptions {
-        SqliteConnectOptions::new()
-            .filename(path)
+        self.connect_existing(path)
             .create_if_missing(true)
-            .busy_timeout(self.busy_timeout)
             .journal_mode(SqliteJournalMode::Wal)
             .synchronous(SqliteSynchronous::Full)
+    }
+
+    /// `EXTRA` is durable in whichever journal mode the file has. `fullfsync` also flushes the drive's cache on Apple
+    /// platforms.
+    pub(super) fn connect_existing(&self, path: &Path) -> SqliteConnectOptions {
+        SqliteConnectOptions::new()
+            .filename(path)
+            .busy_timeout(self.busy_timeout)
+            .synchronous(SqliteSynchronous::Extra)
             .pragma("fullfsync", "1")
     }
 }

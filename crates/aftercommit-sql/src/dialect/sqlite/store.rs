@@ -7,7 +7,9 @@ use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::query::Query;
-use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, SqlitePoolOptions, SqliteRow};
+use sqlx::sqlite::{
+    Sqlite, SqliteArguments, SqliteConnectOptions, SqliteConnection, SqlitePool, SqlitePoolOptions, SqliteRow,
+};
 use sqlx::{AssertSqlSafe, FromRow, Row};
 use time::OffsetDateTime;
 
@@ -75,11 +77,29 @@ impl SqliteInbox {
         path: impl AsRef<Path> + Send,
         options: SqliteInboxOptions,
     ) -> Result<Self, StoreError> {
-        let file = options.connect(path.as_ref());
+        Self::connect(options.connect(path.as_ref()), options).await
+    }
+
+    /// Opens a file that must exist, and keeps its journal mode. Opening it this way changes nothing, which suits tools
+    /// that inspect a database.
+    ///
+    /// # Errors
+    /// [`Fault::Unavailable`] if the file is missing or cannot be opened.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future leaves no connection open.
+    pub async fn open_existing(
+        path: impl AsRef<Path> + Send,
+        options: SqliteInboxOptions,
+    ) -> Result<Self, StoreError> {
+        Self::connect(options.connect_existing(path.as_ref()), options).await
+    }
+
+    async fn connect(file: SqliteConnectOptions, options: SqliteInboxOptions) -> Result<Self, StoreError> {
+        let path = file.get_filename().to_owned();
         let pool = SqlitePoolOptions::new().max_connections(4).connect_with(file).await;
-        let pool = pool.map_err(|source| {
-            fault::error(path.as_ref(), Fault::Unavailable, "opening the database", source)
-        })?;
+        let pool =
+            pool.map_err(|source| fault::error(&path, Fault::Unavailable, "opening the database", source))?;
         Ok(Self::with_options(pool, options))
     }
 

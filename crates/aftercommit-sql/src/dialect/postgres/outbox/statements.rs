@@ -3,11 +3,13 @@
 use sqlx::SqlStr;
 
 use super::super::options::PgInboxOptions;
-use super::super::statements::begin_unsynced;
+use super::super::statements::{begin_durable, begin_unsynced};
 use crate::names::{Tables, shared_sql};
 
 pub(in super::super) struct Statements {
-    pub(super) begin_claiming: SqlStr,
+    /// For claiming and completing, which a crash may undo.
+    pub(super) begin_unsynced: SqlStr,
+    pub(super) begin_durable: SqlStr,
     pub(super) append: SqlStr,
     pub(super) claim: SqlStr,
     pub(super) renew: SqlStr,
@@ -35,7 +37,8 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
 /// first that is not due.
 ///
 /// Rows are joined by `ctid`, so no plan scans the whole table, however wrong its estimates. Nothing sorts them, so the
-/// index is read in order and only as far as needed.
+/// index is read in order and only as far as needed. `IS TRUE` hides the rechecks from the planner: with the statistics of
+/// a drained outbox, it would take the index of due events for empty and read all of it instead of the rows by `ctid`.
 ///
 /// `$6` and `$7` are the cursor of the [`ScanHint`](super::scan_hint::ScanHint), `$13` is the byte limit, and the other
 /// parameters from `$8` on are filters.
@@ -47,7 +50,7 @@ const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     OR destination = ANY ($12::text[])) AND ($14::bool IS NULL OR $14 = (attempts > 0)) \
     ORDER BY next_attempt_at, position) AS front \
     JOIN {events} AS e ON e.ctid = front.place \
-    WHERE {due} AND (sequence IS NULL OR $4 = (destination = ANY ($5::text[])) OR NOT EXISTS ( \
+    WHERE ({due}) IS TRUE AND (sequence IS NULL OR $4 = (destination = ANY ($5::text[])) OR NOT EXISTS ( \
     SELECT FROM {events} AS earlier WHERE earlier.aggregate_id = e.aggregate_id \
     AND earlier.destination = e.destination AND earlier.sequence < e.sequence AND earlier.published_at IS NULL)) \
     LIMIT $3 FOR UPDATE OF e SKIP LOCKED), \
@@ -63,7 +66,7 @@ const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
     FROM (SELECT ctid, 0 AS place, size FROM heads UNION ALL SELECT ctid, place, size FROM behind) AS all_of_them) \
     UPDATE {events} AS e SET status = 'processing', claim_token = $1, \
     locked_until = now() + make_interval(secs => $2), claims = least(claims, 2147483646) + 1 \
-    WHERE ctid = ANY (ARRAY(SELECT ctid FROM found WHERE ahead < $13)) AND {due} \
+    WHERE ctid = ANY (ARRAY(SELECT ctid FROM found WHERE ahead < $13)) AND ({due}) IS TRUE \
     RETURNING position, next_attempt_at, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
     schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers::text, native::text, payload, \
     occurred_at";
@@ -118,8 +121,10 @@ const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCA
 impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let sql = |text: &str| tables.sql(&text.replace("{due}", DUE).replace("{size}", SIZE));
+        let by_index = |begin: &str| shared_sql(format!("{begin}; {BY_INDEX}"));
         Self {
-            begin_claiming: shared_sql(format!("{}; {BY_INDEX}", begin_unsynced(options))),
+            begin_unsynced: by_index(&begin_unsynced(options)),
+            begin_durable: by_index(&begin_durable(options)),
             append: sql(APPEND),
             claim: sql(CLAIM),
             renew: sql(RENEW),

@@ -1,0 +1,68 @@
+//! The relay's statements read only the rows that they change, whatever the table's statistics say.
+
+use std::time::Duration;
+
+use aftercommit_conformance::poll::Pacer;
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_outbox::{Orders, OutboxStore as _, Token, Wanted};
+use aftercommit_sql::{PgInboxOptions, PgOutbox};
+use sqlx::ConnectOptions as _;
+
+use super::{shared, store, within};
+
+const BACKLOG: i64 = 5000;
+const READ: &str = "SELECT n_tup_upd, seq_tup_read + (SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes AS i \
+    WHERE i.relid = t.relid) FROM pg_stat_user_tables AS t WHERE schemaname = $1 AND relname = 'outbox_events'";
+
+async fn relay_one(outbox: &PgOutbox, number: u64) {
+    let (token, orders) = (Token::new("relay", number), Orders::default());
+    let events = outbox.claim(&token, Duration::from_secs(60), &Wanted::new(1, &orders)).await.unwrap();
+    assert_eq!(outbox.renew(&token, &[&events[0].id], Duration::from_secs(60)).await.unwrap(), 1);
+    assert_eq!(outbox.complete(&token, &[&events[0].id]).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
+    for published in [1, 500] {
+        let stage = shared().await;
+        let options = PgInboxOptions::default().schema(stage.schema()).unwrap();
+        let outbox = store(&stage, options).await.outbox();
+        let history = format!(
+            "ALTER TABLE {{s}}.outbox_events SET (autovacuum_enabled = off); INSERT INTO {{s}}.outbox_events \
+             (destination, status, published_at) SELECT '', 'published', now() FROM generate_series(1, {published})"
+        );
+        stage.outside(&history).await.unwrap();
+        stage.outside("VACUUM ANALYZE {s}.outbox_events").await.unwrap();
+        let append = |events| {
+            format!(
+                "INSERT INTO {{s}}.outbox_events (destination) SELECT '' FROM generate_series(1, {events})"
+            )
+        };
+        // The server keeps a statement's plan from its sixth call on each connection.
+        for number in 0..50 {
+            if number == 0 || number == 45 {
+                stage.outside(&append(if number == 0 { 45 } else { BACKLOG })).await.unwrap();
+            }
+            relay_one(&outbox, number).await;
+        }
+        // A backend reports its counters at the latest when it exits.
+        outbox.pool().close().await;
+        let (mut observer, mut pacer) = (stage.server().connect().await.unwrap(), Pacer::start());
+        let counted = async {
+            loop {
+                match sqlx::query_as::<_, (i64, i64)>(READ)
+                    .bind(stage.schema())
+                    .fetch_one(&mut observer)
+                    .await
+                    .unwrap()
+                {
+                    (150.., read) => return read,
+                    _ => pacer.pause().await,
+                }
+            }
+        };
+        let read = within(Duration::from_secs(60), "the statistics", counted).await;
+        assert!(read < BACKLOG, "{read} rows were read after {published} published events");
+        stage.strike().await.unwrap();
+    }
+}

@@ -1,0 +1,182 @@
+//! HTTP endpoints for Prometheus and for health probes.
+//!
+//! | Path | Response |
+//! |---|---|
+//! | `/metrics` | every metric of the process in Prometheus's text format, and [`READY`] |
+//! | `/healthz` | 200, or 503 with the reasons that the process needs a restart |
+//! | `/readyz` | 200, or 503 with the reasons that it is not handling or publishing messages |
+//!
+//! ```no_run
+//! use aftercommit::endpoints::Endpoints;
+//! # use aftercommit::{Broker, Consumer, Subscription, inbox::InboxStore};
+//! # async fn example<S: InboxStore>(consumer: Consumer<S>, broker: std::sync::Arc<dyn Broker>, orders: Subscription)
+//! # -> Result<(), Box<dyn std::error::Error>> {
+//! // Before the consumer starts, because it registers its metrics then.
+//! let endpoints = Endpoints::install()?;
+//! let listener = tokio::net::TcpListener::bind("127.0.0.1:9464").await?;
+//! tokio::spawn(endpoints.clone().serve(listener));
+//!
+//! let running = consumer.start(broker, orders).await?;
+//! endpoints.watch_consumer(running.health());
+//! running.until(aftercommit::shutdown_signal()).await?;
+//! # Ok(()) }
+//! ```
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, Signal, inert};
+use aftercommit_inbox::{Complaint, metric};
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use tokio::net::TcpListener;
+
+/// The name of a gauge that is 1 while `/readyz` returns 200, and 0 otherwise.
+pub const READY: &str = "aftercommit_ready";
+
+const SECONDS_BUCKETS: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 15.0, 60.0];
+const MESSAGES_BUCKETS: [f64; 8] = [1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 500.0];
+
+/// The recorder keeps each histogram sample until a scrape or an upkeep.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The endpoints of a process. Clones share what they watch.
+///
+/// The process is ready once it watches a consumer or relay and everything that it watches is ready.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Endpoints {
+    metrics: PrometheusHandle,
+    watched: Arc<Mutex<Watched>>,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    consumers: Vec<aftercommit_inbox::Health>,
+    relays: Vec<aftercommit_outbox::Health>,
+    signals: Vec<Signal>,
+}
+
+/// The error of [`Endpoints::install`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "failed to install the metrics recorder; if the application has its own, use Endpoints::with_metrics"
+)]
+#[non_exhaustive]
+pub struct InstallError(#[source] BoxError);
+
+impl Endpoints {
+    /// Installs a Prometheus recorder for the whole process, with a thread for its upkeep.
+    ///
+    /// # Errors
+    /// If a recorder is already installed, or the thread cannot be started.
+    pub fn install() -> Result<Self, InstallError> {
+        let install = || {
+            let metrics = PrometheusBuilder::new()
+                .set_buckets_for_metric(Matcher::Full(metric::SECONDS.to_owned()), &SECONDS_BUCKETS)?
+                .set_buckets_for_metric(Matcher::Full(metric::BATCH.to_owned()), &MESSAGES_BUCKETS)?
+                .install_recorder()?;
+            let endpoints = Self::with_metrics(metrics.clone());
+            std::thread::Builder::new().name("metrics upkeep".to_owned()).spawn(move || {
+                loop {
+                    std::thread::sleep(UPKEEP_INTERVAL);
+                    metrics.run_upkeep();
+                }
+            })?;
+            Ok(endpoints)
+        };
+        install().map_err(InstallError)
+    }
+
+    /// Serves the metrics of a recorder that the application has installed and keeps up.
+    #[must_use]
+    pub fn with_metrics(metrics: PrometheusHandle) -> Self {
+        Self { metrics, watched: Arc::default() }
+    }
+
+    /// Adds a consumer to the health checks.
+    pub fn watch_consumer(&self, health: aftercommit_inbox::Health) {
+        self.watched().consumers.push(health);
+    }
+
+    /// Adds a relay to the health checks.
+    pub fn watch_relay(&self, health: aftercommit_outbox::Health) {
+        self.watched().relays.push(health);
+    }
+
+    /// Adds a condition of the application to the readiness check.
+    pub fn watch_signal(&self, signal: Signal) {
+        self.watched().signals.push(signal);
+    }
+
+    /// Returns the three routes, to be merged into the application's router.
+    pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        Router::new()
+            .route("/metrics", get(async |State(endpoints): State<Self>| endpoints.scrape()))
+            .route(
+                "/healthz",
+                get(async |State(endpoints): State<Self>| respond(&endpoints.watched().not_alive())),
+            )
+            .route(
+                "/readyz",
+                get(async |State(endpoints): State<Self>| respond(&endpoints.watched().not_ready())),
+            )
+            .with_state(self.clone())
+    }
+
+    /// Serves the [router](Self::router) over plain HTTP, without authentication, until the future is dropped.
+    ///
+    /// # Errors
+    /// None at present: after a failed `accept`, axum waits and continues.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes the listener; open connections finish.
+    pub async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
+        axum::serve(listener, self.router()).await
+    }
+
+    fn scrape(&self) -> impl IntoResponse + use<> {
+        let ready = u8::from(self.watched().not_ready().is_empty());
+        let text = format!("{}# TYPE {READY} gauge\n{READY} {ready}\n", self.metrics.render());
+        ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
+    }
+
+    fn watched(&self) -> MutexGuard<'_, Watched> {
+        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Watched {
+    fn not_ready(&self) -> Vec<String> {
+        let is_starting = self.consumers.is_empty() && self.relays.is_empty();
+        let starting = is_starting.then(|| "process: starting".to_owned());
+        let consumers = self.consumers.iter().flat_map(aftercommit_inbox::Health::not_ready).map(describe);
+        let relays = self.relays.iter().flat_map(aftercommit_outbox::Health::not_ready);
+        let signals =
+            self.signals.iter().filter_map(|signal| Some(format!("{}: {}", signal.part(), signal.reason()?)));
+        starting.into_iter().chain(consumers).chain(relays).chain(signals).collect()
+    }
+
+    fn not_alive(&self) -> Vec<String> {
+        let consumers = self.consumers.iter().flat_map(aftercommit_inbox::Health::not_alive).map(describe);
+        let relays =
+            self.relays.iter().filter(|relay| !relay.is_alive()).map(|_| "relay: stopped".to_owned());
+        consumers.chain(relays).collect()
+    }
+}
+
+fn describe(Complaint { part, reason, .. }: Complaint) -> String {
+    format!("{part}: {reason}")
+}
+
+fn respond(reasons: &[String]) -> (StatusCode, String) {
+    if reasons.is_empty() {
+        return (StatusCode::OK, "ok\n".to_owned());
+    }
+    (StatusCode::SERVICE_UNAVAILABLE, reasons.iter().map(|reason| format!("{}\n", inert(reason))).collect())
+}
