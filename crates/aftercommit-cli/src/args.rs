@@ -1,32 +1,40 @@
 //! The command-line arguments. The doc comments on commands and fields are the `--help` texts.
 
+mod consume;
 mod dlq;
+mod doctor;
 mod duration;
 pub(crate) mod inbox;
 mod lab;
 pub(crate) mod outbox;
+mod publish;
 mod relay;
+mod service;
 mod store;
-mod url;
+pub(crate) mod url;
 
 use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
 
 use crate::error::CliError;
+pub(crate) use consume::ConsumeArgs;
 pub(crate) use dlq::{ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs};
-pub(crate) use duration::{format_age, format_duration};
+pub(crate) use doctor::DoctorArgs;
+pub(crate) use duration::{format_age, format_duration, parse_duration};
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
+pub(crate) use publish::PublishArgs;
 pub(crate) use relay::RelayArgs;
+pub(crate) use service::{LogFormat, ServiceArgs};
 pub(crate) use store::StoreArgs;
 
 const EXIT_CODES: &str = "\
 Exit codes:
   0    success
   1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
-       selected message; `inbox reconcile` found a difference; `show` found no such message
-  2    invalid arguments or environment variables
+       selected message; `inbox reconcile` found a difference; `show` found no such message; `doctor` found a risk of loss
+  2    invalid arguments, environment variables, config file or input
   3    the command could not run: a server, file or build feature is unavailable
   4    a counter-experiment passed, so the experiment proves nothing
   130  interrupted; anything that was created and not removed is listed";
@@ -47,6 +55,12 @@ pub(crate) enum Command {
     Lab(LabArgs),
     /// Create or upgrade the inbox and outbox tables
     Migrate(MigrateArgs),
+    /// Apply messages to a database with the SQL of a config file, each exactly once, until stopped
+    Consume(ConsumeArgs),
+    /// Publish each line of a JSON Lines file as a message, and wait for the broker's confirmations
+    Publish(PublishArgs),
+    /// Check a broker, a database and a retention for settings that can lose messages, without changing anything
+    Doctor(DoctorArgs),
     /// Publish outbox events to a broker until stopped
     Relay(RelayArgs),
     /// Inspect, replay or discard a consumer's dead letters
@@ -74,6 +88,8 @@ impl Command {
         match self {
             Self::Demo(args) => args.run.json,
             Self::Lab(args) => args.run.json,
+            Self::Publish(args) => args.json,
+            Self::Doctor(args) => args.json,
             Self::Dlq(args) => args.command.letters().json,
             Self::Outbox(args) => args.command.events().json,
             Self::Inbox(args) => match &args.command {
@@ -81,6 +97,15 @@ impl Command {
                 InboxCommand::Reconcile(args) => args.json,
             },
             _ => false,
+        }
+    }
+
+    /// The options of a command that runs until it is stopped.
+    pub(crate) const fn service(&self) -> Option<&ServiceArgs> {
+        match self {
+            Self::Consume(args) => Some(&args.service),
+            Self::Relay(args) => Some(&args.service),
+            _ => None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Opens existing databases for the operator commands. Nothing is created here.
+//! Opens existing databases. Nothing is created here.
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
 use std::path::Path;
@@ -19,8 +19,17 @@ use crate::error::CliError;
 #[cfg(feature = "postgres")]
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Opened with `allow_unsafe_commit`: commit durability is checked by the service that owns the database. And without
-/// named statements, so that the commands work behind any pooler.
+/// What a database is opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// `relay` or `consume`. Only this switches an SQLite file to WAL mode and needs durable commits.
+    Service,
+    /// Checking what a service would find.
+    Check,
+    /// An operator command. It names no statements, so that it works behind any pooler.
+    Operator,
+}
+
 pub(crate) enum Database {
     #[cfg(feature = "postgres")]
     Postgres(PgInbox),
@@ -37,10 +46,19 @@ pub(crate) struct DatabaseLabel {
 
 impl Database {
     pub(crate) async fn open(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Self, CliError> {
+        Self::open_for(Purpose::Operator, url, store, label).await
+    }
+
+    pub(crate) async fn open_for(
+        purpose: Purpose,
+        url: &str,
+        store: &StoreArgs,
+        label: DatabaseLabel,
+    ) -> Result<Self, CliError> {
         if url.starts_with("sqlite:") {
-            sqlite(url, store, label).await
+            sqlite(purpose, url, store, label).await
         } else {
-            postgres(url, store, label).await
+            postgres(purpose, url, store, label).await
         }
     }
 
@@ -82,10 +100,21 @@ pub(crate) fn require_file(path: &Path) -> Result<(), CliError> {
 }
 
 #[cfg(feature = "postgres")]
-async fn postgres(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Database, CliError> {
-    let options =
-        store.postgres()?.statement_timeout(store.statement_timeout.unwrap_or(STATEMENT_TIMEOUT))?;
-    let options = options.allow_unsafe_commit(true).named_statements(false);
+async fn postgres(
+    purpose: Purpose,
+    url: &str,
+    store: &StoreArgs,
+    label: DatabaseLabel,
+) -> Result<Database, CliError> {
+    let options = store.postgres()?;
+    let options = match purpose {
+        Purpose::Service => options,
+        Purpose::Check => options.allow_unsafe_commit(true),
+        Purpose::Operator => options
+            .statement_timeout(store.statement_timeout.unwrap_or(STATEMENT_TIMEOUT))?
+            .allow_unsafe_commit(true)
+            .named_statements(false),
+    };
     let inbox = PgInbox::connect_with(url, options).await;
     inbox
         .map(Database::Postgres)
@@ -93,22 +122,55 @@ async fn postgres(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<
 }
 
 #[cfg(feature = "sqlite")]
-async fn sqlite(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Database, CliError> {
-    let options = store.sqlite()?.allow_unsafe_commit(true);
+async fn sqlite(
+    purpose: Purpose,
+    url: &str,
+    store: &StoreArgs,
+    label: DatabaseLabel,
+) -> Result<Database, CliError> {
+    let options = store.sqlite()?;
     let path = sqlite_file(url)?;
     require_file(&path)?;
-    let inbox = SqliteInbox::open(path, options).await;
+    let inbox = match purpose {
+        Purpose::Service => SqliteInbox::open(path, options).await,
+        Purpose::Check | Purpose::Operator => {
+            SqliteInbox::open_existing(path, options.allow_unsafe_commit(true)).await
+        }
+    };
     inbox
         .map(Database::Sqlite)
         .map_err(CliError::context_or(format!("failed to open {}", label.name), label.advice))
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
+async fn postgres(_: Purpose, _: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
     Err(CliError::NotCompiled(vec!["postgres"]))
 }
 
 #[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
+async fn sqlite(_: Purpose, _: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
     Err(CliError::NotCompiled(vec!["sqlite"]))
+}
+
+/// Connecting would create a queue in a file whose name is mistyped, or that belongs to another application.
+#[cfg(feature = "sqlqueue")]
+pub(crate) async fn require_queue_file(url: &str) -> Result<(), CliError> {
+    use aftercommit::sqlqueue::{Config, SqlQueue};
+    if !url.starts_with("sqlqueue:") {
+        return Ok(());
+    }
+    let config = Config::new(url)?;
+    require_file(config.path())?;
+    if SqlQueue::exists(&config).await.map_err(CliError::context("failed to connect to the broker"))? {
+        return Ok(());
+    }
+    Err(CliError::failed(
+        format!("file {} is not a queue file", config.path().display()),
+        "check the path in the URL",
+    ))
+}
+
+#[cfg(not(feature = "sqlqueue"))]
+pub(crate) async fn require_queue_file(_: &str) -> Result<(), CliError> {
+    Ok(())
 }

@@ -13,6 +13,7 @@ use aftercommit::{RetryPolicy, Subscription};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{DlqCommand, LettersArgs};
+use crate::database::require_queue_file;
 use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 
@@ -39,27 +40,12 @@ async fn unless_stopped<T>(
 
 async fn open(args: &LettersArgs) -> Result<DeadLetters, CliError> {
     let url = args.broker()?;
-    require_queue_file(&url)?;
+    require_queue_file(&url).await?;
     // An empty policy, because dead letters need no retry tiers.
     let subscription = Subscription::new(&args.consumer, &args.source)?.with_retry(RetryPolicy::new([])?);
     let broker =
         aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))?;
     Ok(DeadLetters::new(broker, subscription).silence(args.wait).look_at(args.look_at))
-}
-
-/// Connecting would create the queue file, even if its name is mistyped.
-#[cfg(feature = "sqlqueue")]
-fn require_queue_file(url: &str) -> Result<(), CliError> {
-    if !url.starts_with("sqlqueue:") {
-        return Ok(());
-    }
-    let config = aftercommit::sqlqueue::Config::new(url)?;
-    crate::database::require_file(config.path())
-}
-
-#[cfg(not(feature = "sqlqueue"))]
-fn require_queue_file(_: &str) -> Result<(), CliError> {
-    Ok(())
 }
 
 const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; its dead-letter queue is \

@@ -2,7 +2,8 @@
 
 use std::error::Error;
 
-use aftercommit::core::ConfigError;
+use aftercommit::ConnectError;
+use aftercommit::core::{BrokerError, ConfigError, StoreError};
 use aftercommit_diagnostics::{Advice, UrlError, describe};
 
 pub(crate) const USAGE_ADVICE: &str = "run `aftercommit --help` for usage";
@@ -18,19 +19,24 @@ pub(crate) enum CliError {
     NotCompiled(Vec<&'static str>),
     /// A server, file or process failed. `message` includes the causes.
     #[error("{message}")]
-    Failed { message: String, advice: String },
+    Failed { message: String, advice: String, is_unavailable: bool },
     #[error("interrupted")]
     Interrupted,
 }
 
 impl CliError {
     pub(crate) fn failed(message: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self::Failed { message: message.into(), advice: advice.into() }
+        Self::Failed { message: message.into(), advice: advice.into(), is_unavailable: false }
+    }
+
+    fn caused_by(message: String, cause: &(dyn Error + 'static), fallback: Option<&'static str>) -> Self {
+        let advice = Advice::of(Some(cause), fallback).text.to_owned();
+        Self::Failed { message, advice, is_unavailable: is_unavailable(cause) }
     }
 
     /// Wraps an error that names the failed operation. `fallback` is the advice if the cause has none of its own.
     pub(crate) fn new(error: impl Error + 'static, fallback: Option<&'static str>) -> Self {
-        Self::failed(describe(&error), Advice::of(Some(&error), fallback).text)
+        Self::caused_by(describe(&error), &error, fallback)
     }
 
     /// For `map_err`: prefixes an error with the operation that failed.
@@ -44,8 +50,7 @@ impl CliError {
         fallback: impl Into<Option<&'static str>>,
     ) -> impl FnOnce(E) -> Self {
         move |error| {
-            let advice = Advice::of(Some(&error), fallback.into());
-            Self::failed(format!("{}: {}", what.into(), describe(&error)), advice.text)
+            Self::caused_by(format!("{}: {}", what.into(), describe(&error)), &error, fallback.into())
         }
     }
 
@@ -60,6 +65,31 @@ impl CliError {
             Self::Interrupted => None,
         }
     }
+}
+
+/// Whether the cause is a server that is not up, as opposed to a wrong setting or password.
+fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
+    let mut links = std::iter::successors(Some(error), |&link| link.source());
+    let is_retryable = |link: &(dyn Error + 'static)| match link.downcast_ref() {
+        Some(ConnectError::Broker(error)) => error.is_retryable(),
+        _ => {
+            link.downcast_ref().is_some_and(BrokerError::is_retryable)
+                || link.downcast_ref().is_some_and(StoreError::is_retryable)
+        }
+    };
+    !links.clone().any(is_refused_login) && links.any(is_retryable)
+}
+
+/// A running store pauses for a refused login (SQLSTATE class 28), so it counts as retryable there.
+#[cfg(feature = "postgres")]
+fn is_refused_login(error: &(dyn Error + 'static)) -> bool {
+    let database = error.downcast_ref().and_then(aftercommit::sql::sqlx::Error::as_database_error);
+    database.and_then(|error| error.code()).is_some_and(|code| code.len() == 5 && code.starts_with("28"))
+}
+
+#[cfg(not(feature = "postgres"))]
+fn is_refused_login(_: &(dyn Error + 'static)) -> bool {
+    false
 }
 
 impl From<ConfigError> for CliError {

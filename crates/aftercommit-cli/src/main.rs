@@ -1,23 +1,35 @@
-//! The `aftercommit` program: migrations, a relay, operator commands for inboxes, outboxes and dead letters, a demo and
-//! crash experiments.
+//! The `aftercommit` program: a consumer, a publisher, a relay, migrations, operator commands for inboxes, outboxes and
+//! dead letters, a demo and crash experiments.
+#![cfg_attr(
+    not(all(feature = "config", feature = "endpoints", any(feature = "postgres", feature = "sqlite"))),
+    allow(unused, reason = "without these features, some commands only report that they need them")
+)]
 
 mod args;
+mod config;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod consume;
 mod database;
 mod demo;
 mod dlq;
+mod doctor;
 mod error;
 mod exit;
 mod inbox;
 mod interrupt;
+mod json;
 mod lab;
+mod logging;
 mod message;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migrate;
 mod outbox;
 mod output;
+mod publish;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod reconcile;
 mod relay;
+mod service;
 mod shell;
 mod table;
 
@@ -33,7 +45,9 @@ fn main() -> ExitCode {
         Ok(args) => args.command,
         Err(error) => return report_parse_error(&error),
     };
-    log_to_stderr(&command);
+    if let Err(error) = logging::init(&command) {
+        return ExitCode::from(exit::report(&error, false, &[]));
+    }
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -56,6 +70,12 @@ async fn run(command: Command) -> ExitCode {
         Command::Migrate(args) => migrate::run(&args).await,
         #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
         Command::Migrate(args) => args.database().and(Err(CliError::NotCompiled(vec!["postgres", "sqlite"]))),
+        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        Command::Consume(args) => consume::run(&args).await,
+        #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
+        Command::Consume(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
+        Command::Publish(args) => publish::run(&args).await,
+        Command::Doctor(args) => doctor::run(&args).await,
         Command::Relay(args) => relay::run(&args).await,
         Command::Dlq(args) => dlq::run(args.command).await,
         Command::Outbox(args) => outbox::run(&args.command).await,
@@ -108,29 +128,4 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
         output::out(exit::error_object(message.trim_start_matches("error: "), Some(USAGE_ADVICE), code));
     }
     finish(code)
-}
-
-const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info,aftercommit_sql::url=warn";
-
-/// The log is the only way that a relay's warnings reach the operator.
-const RELAY_FILTER: &str = "aftercommit=warn";
-
-/// Logs errors, stalled destinations and warnings about a database URL, unless `RUST_LOG` is set. By default lapin is off because it logs intentional
-/// disconnects as errors, and so are failed events, which `relay` prints in more detail.
-fn log_to_stderr(command: &Command) {
-    use tracing_subscriber::EnvFilter;
-    let more = if matches!(command, Command::Relay(_)) { RELAY_FILTER } else { "" };
-    let default = || EnvFilter::new(format!("{DEFAULT_FILTER},{more}"));
-    let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());
-    let filter = match value.map(|value| value.to_str().and_then(|value| EnvFilter::try_new(value).ok())) {
-        None => default(),
-        Some(Some(filter)) => filter,
-        // The parent process has already warned.
-        Some(None) if matches!(command, Command::Role) => default(),
-        Some(None) => {
-            output::err("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
-            default()
-        }
-    };
-    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr).init();
 }

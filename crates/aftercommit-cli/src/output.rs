@@ -1,8 +1,13 @@
 //! Prints without panicking on a closed pipe (`| head`), so that a command still finishes and cleans up.
+//! Terminal controls are escaped, because much of what is printed quotes a message.
 
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::sync::Mutex;
+
+use aftercommit::core::is_terminal_control;
+
+use crate::logging::{STATUS, is_json};
 
 /// The first error writing to stdout, other than a closed pipe.
 static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
@@ -10,7 +15,7 @@ static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
 /// Prints a line to stdout.
 pub(crate) fn out(text: impl Display) {
     let mut stdout = std::io::stdout().lock();
-    record_write(writeln!(stdout, "{text}").and_then(|()| stdout.flush()));
+    record_write(writeln!(stdout, "{}", escaped(text)).and_then(|()| stdout.flush()));
 }
 
 /// Writes bytes to stdout.
@@ -30,7 +35,33 @@ pub(crate) fn record_write(written: std::io::Result<()>) {
 
 /// Prints a line to stderr.
 pub(crate) fn err(text: impl Display) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    if is_json() {
+        tracing::info!(target: STATUS, "{text}");
+    } else {
+        let _ = writeln!(std::io::stderr().lock(), "{}", escaped(text));
+    }
+}
+
+/// Like [`err`], but a JSON log marks it as a warning.
+pub(crate) fn warn(text: impl Display) {
+    if is_json() {
+        tracing::warn!(target: STATUS, "{text}");
+    } else {
+        err(text);
+    }
+}
+
+/// Escapes each terminal control except newline and tab. Inside a JSON string, the escape denotes the same character.
+pub(crate) fn escaped(text: impl Display) -> String {
+    let mut safe = String::new();
+    for character in text.to_string().chars() {
+        if is_terminal_control(character) && !matches!(character, '\n' | '\t') {
+            safe.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            safe.push(character);
+        }
+    }
+    safe
 }
 
 /// Takes the recorded write error, if any.

@@ -31,9 +31,9 @@ pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CliError> {
 async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
     let [first, second] = args.databases()?;
     let mut findings = Findings::new(args.limit);
+    let mut left = KeyQuery::open(&first, "--keys", &args.keys).await?;
+    let mut right = KeyQuery::open(&second, "--with-keys", &args.with_keys).await?;
     {
-        let mut left = KeyQuery::open(&first, "--keys", &args.keys).await?;
-        let mut right = KeyQuery::open(&second, "--with-keys", &args.with_keys).await?;
         let (mut left, mut right) = (left.keys(), right.keys());
         let read = [left.count(), right.count()];
         let progress = async {
@@ -50,6 +50,8 @@ async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
             () = progress => {}
         }
     }
+    left.close().await;
+    right.close().await;
     let reasons = outbox::inspect(&first, &args.store, &findings).await;
     Ok(report::print(&findings, &reasons, args))
 }

@@ -5,48 +5,81 @@ use std::time::Duration;
 
 use aftercommit::Broker;
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
-use aftercommit::core::{Fault, Signal};
-use aftercommit::outbox::{OutboxStore, Relay, RelayError};
+use aftercommit::core::{Fault, Signal, inert, is_terminal_control};
+use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
 use aftercommit_diagnostics::shell_quote;
-use tokio_util::sync::CancellationToken;
 
 use crate::args::{RelayArgs, StoreArgs};
+use crate::database::{Database, DatabaseLabel, Purpose};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
+use crate::service::Service;
 use crate::{exit, output, shell};
 
 const ON_INTERRUPT: &str = "finishing the events in flight";
 /// The store's error names the fix in terms of the library's API; this adds the CLI's equivalent.
 pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are missing, check that this is the producer's \
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
-const UNSAFE_ADVICE: &str =
+pub(crate) const UNSAFE_ADVICE: &str =
     "change the setting named above; if the storage makes it safe, pass --allow-unsafe-commit";
+
+const LABEL: DatabaseLabel = DatabaseLabel { name: "the database", advice: TABLES_ADVICE };
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
     let (broker, database) = (args.broker()?, args.database()?);
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
-        let broker = aftercommit::connect(&broker).await;
-        let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
-        if database.starts_with("sqlite:") {
-            sqlite(args, &database, broker, stop).await?;
-        } else {
-            postgres(args, &database, broker, stop).await?;
-        }
-        Ok(exit::OK)
+        let service = Service::start(&args.service).await?;
+        let started = service.retry(stop, async || start(args, &broker, &database).await).await?;
+        let Some((running, broker, database)) = started else { return Ok(exit::OK) };
+        output::err("publishing events; press Ctrl-C to stop");
+        service.watch_relay(running.health());
+        let signals = running.signals().to_vec();
+        let until = async {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = report_health_changes(&signals) => {}
+                () = service.probe("broker", || broker.publisher()) => {}
+            }
+        };
+        let done = running.until(until).await;
+        database.close().await;
+        done.map(|()| exit::OK).map_err(failed)
     })
     .await
 }
 
-async fn relay<S: OutboxStore>(
+async fn start(
+    args: &RelayArgs,
+    broker: &str,
+    database: &str,
+) -> Result<(Running, Arc<dyn Broker>, Database), CliError> {
+    let broker =
+        aftercommit::connect(broker).await.map_err(CliError::context("failed to connect to the broker"))?;
+    let database = Database::open_for(Purpose::Service, database, &args.store, LABEL).await?;
+    let running: Result<Running, CliError> = match database {
+        #[cfg(feature = "postgres")]
+        Database::Postgres(ref inbox) => start_on(args, inbox.outbox(), &broker).await,
+        #[cfg(feature = "sqlite")]
+        Database::Sqlite(ref inbox) => start_on(args, inbox.outbox(), &broker).await,
+    };
+    match running {
+        Ok(running) => Ok((running, broker, database)),
+        Err(error) => {
+            database.close().await;
+            Err(error)
+        }
+    }
+}
+
+async fn start_on<S: OutboxStore>(
     args: &RelayArgs,
     outbox: S,
-    broker: Arc<dyn Broker>,
-    stop: &CancellationToken,
-) -> Result<(), CliError> {
+    broker: &Arc<dyn Broker>,
+) -> Result<Running, CliError> {
     let store = args.store.clone();
     let mut relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
-        output::err(format!(
+        output::warn(format!(
             "event {} failed and remains in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
             readable(&event.error, MAX_ERROR),
@@ -56,21 +89,12 @@ async fn relay<S: OutboxStore>(
     if let Some(consumer) = args.subscription()? {
         relay = relay.reaching(consumer);
     }
-    let running = relay.start(broker).await.map_err(failed)?;
-    output::err("publishing events; press Ctrl-C to stop");
-    let signals = running.signals().to_vec();
-    let until = async {
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = report_health_changes(&signals) => {}
-        }
-    };
-    running.until(until).await.map_err(failed)
+    relay.start(Arc::clone(broker)).await.map_err(failed)
 }
 
 /// Suggests a command for a failed event. The id is untrusted and the operator pastes the command into a shell.
 fn retry_advice(id: &str, store: &StoreArgs) -> String {
-    if id.chars().any(char::is_control) {
+    if id.chars().any(is_terminal_control) {
         return format!("see {}", shell::outbox(store, "list --status failed"));
     }
     let option = if id.starts_with('-') { "--id=" } else { "--id " };
@@ -87,7 +111,9 @@ async fn report_health_changes(signals: &[Signal]) {
             match &reason {
                 // Report an outage once, although its reason may change with each attempt.
                 Some(_) if known.is_some() => continue,
-                Some(reason) => output::err(format!("publishing paused: {}: {reason}", signal.part())),
+                Some(reason) => {
+                    output::warn(format!("publishing paused: {}: {}", signal.part(), inert(reason)))
+                }
                 None if known.is_some() => output::err(format!("publishing resumed: {}", signal.part())),
                 None => {}
             }
@@ -106,50 +132,6 @@ fn failed(error: RelayError) -> CliError {
         RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
         _ => CliError::new(error, None),
     }
-}
-
-#[cfg(feature = "postgres")]
-async fn postgres(
-    args: &RelayArgs,
-    url: &str,
-    broker: Arc<dyn Broker>,
-    stop: &CancellationToken,
-) -> Result<(), CliError> {
-    use aftercommit::sql::PgInbox;
-    let inbox = PgInbox::connect_with(url, args.store.postgres()?).await;
-    let inbox = inbox.map_err(CliError::context("failed to connect to the database"))?;
-    relay(args, inbox.outbox(), broker, stop).await
-}
-
-#[cfg(feature = "sqlite")]
-async fn sqlite(
-    args: &RelayArgs,
-    url: &str,
-    broker: Arc<dyn Broker>,
-    stop: &CancellationToken,
-) -> Result<(), CliError> {
-    use aftercommit::sql::{SqliteInbox, sqlite_file};
-    let options = args.store.sqlite()?;
-    let path = sqlite_file(url)?;
-    if !path.exists() {
-        return Err(CliError::failed(format!("file {} does not exist", path.display()), TABLES_ADVICE));
-    }
-    let inbox = SqliteInbox::open(path, options).await;
-    let inbox = inbox.map_err(CliError::context("failed to open the database"))?;
-    let done = relay(args, inbox.outbox(), broker, stop).await;
-    // Closing the last connection removes the write-ahead log.
-    inbox.pool().close().await;
-    done
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn postgres(_: &RelayArgs, _: &str, _: Arc<dyn Broker>, _: &CancellationToken) -> Result<(), CliError> {
-    Err(CliError::NotCompiled(vec!["postgres"]))
-}
-
-#[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &RelayArgs, _: &str, _: Arc<dyn Broker>, _: &CancellationToken) -> Result<(), CliError> {
-    Err(CliError::NotCompiled(vec!["sqlite"]))
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         });
     }
     steps.deny();
-    steps.actionlint();
+    steps.optional("actionlint", &[".github/workflows/ci.yml"]);
+    steps.optional("promtool", &["test", "rules", "docker/prometheus/alerts.test.yml"]);
     steps.step("build and clippy", lints::check);
     steps.step("doc", check_docs);
     steps.tests(&Selection { full, ..Selection::default() });
@@ -110,12 +111,12 @@ impl Steps {
         }
     }
 
-    /// Neither Debian 12 nor cargo has actionlint, so setup installs it only from conda-forge.
-    fn actionlint(&mut self) {
-        if conda::TOOLS.is_available() || on_path("actionlint") {
-            self.command("actionlint", &mut tool("actionlint", &[".github/workflows/ci.yml"]));
+    /// Runs a tool that setup installs only from conda-forge.
+    fn optional(&mut self, name: &str, args: &[&str]) {
+        if conda::TOOLS.is_available() || on_path(name) {
+            self.command(name, &mut tool(name, args));
         } else {
-            println!("ci: {:40} NOT CHECKED: install actionlint or micromamba", "actionlint");
+            println!("ci: {name:40} NOT CHECKED: install {name} or micromamba");
         }
     }
 

@@ -7,7 +7,8 @@ use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
 use super::duration::parse_duration;
-use super::{StoreArgs, url};
+use super::{ServiceArgs, StoreArgs, url};
+use crate::config::parse_binding;
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -52,6 +53,8 @@ pub(crate) struct RelayArgs {
     /// How long to keep published events, such as 12h or 30d
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
     keep_published: Duration,
+    #[command(flatten)]
+    pub(crate) service: ServiceArgs,
 }
 
 impl RelayArgs {
@@ -74,10 +77,9 @@ impl RelayArgs {
         // An empty policy, because the consumer's retry tiers do not concern the relay.
         let mut subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
         for binding in &self.binding {
-            let (from, key) = binding.split_once('/').ok_or_else(|| {
-                CliError::Usage(format!("--binding {binding} has no routing key; expected EXCHANGE/KEY, such as orders.events/order.created"))
-            })?;
-            subscription = subscription.with_binding(from, key);
+            let binding =
+                parse_binding(binding).map_err(|reason| CliError::Usage(format!("--binding {reason}")))?;
+            subscription.bindings.push(binding);
         }
         Ok(Some(subscription))
     }

@@ -10,7 +10,7 @@ pub(crate) const WITH: UrlSetting = UrlSetting { option: "--with", variable: "AF
 
 /// The value of a URL option. `Debug` omits it, because it may contain a password.
 #[derive(Clone)]
-pub(super) struct SecretUrl(String);
+pub(crate) struct SecretUrl(String);
 
 impl From<String> for SecretUrl {
     fn from(url: String) -> Self {

@@ -66,6 +66,16 @@ impl KeyQuery {
         let rows = self.connection.rows(&self.sql);
         Keys { rows, next: None, read: Rc::default(), null_keys: 0, option: self.option }
     }
+
+    pub(super) async fn close(self) {
+        // Nothing was written, so an error is not actionable.
+        let _ = match self.connection {
+            #[cfg(feature = "postgres")]
+            Reader::Postgres(connection) => connection.close().await,
+            #[cfg(feature = "sqlite")]
+            Reader::Sqlite(connection) => connection.close().await,
+        };
+    }
 }
 
 impl Keys<'_> {
@@ -169,7 +179,8 @@ fn unavailable(source: sqlx::Error) -> StoreError {
 async fn sqlite(url: &str) -> Result<Result<Reader, StoreError>, CliError> {
     let path = aftercommit::sql::sqlite_file(url)?;
     crate::database::require_file(&path)?;
-    let file = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).read_only(true);
+    // Not `read_only`: such a connection creates the files of the write-ahead log and cannot remove them.
+    let file = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).pragma("query_only", "1");
     Ok(sqlx::SqliteConnection::connect_with(&file).await.map(Reader::Sqlite).map_err(unavailable))
 }
 

@@ -6,8 +6,12 @@ use aftercommit::outbox::admin::{Entry, Filter, Status};
 
 use super::compare::Findings;
 use crate::args::StoreArgs;
+use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::output;
+use crate::relay::TABLES_ADVICE;
+
+const LABEL: DatabaseLabel = DatabaseLabel { name: "the first database's outbox", advice: TABLES_ADVICE };
 
 #[derive(Default)]
 pub(super) struct Reasons {
@@ -23,8 +27,10 @@ pub(super) async fn inspect(url: &str, store: &StoreArgs, findings: &Findings) -
         return Reasons::default();
     }
     let result = async {
-        let outbox = open(url, store).await?;
-        query_outbox(&*outbox, findings).await.map_err(|error| match error.fault() {
+        let database = Database::open(url, store, LABEL).await?;
+        let reasons = query_outbox(&*database.outbox(), findings).await;
+        database.close().await;
+        reasons.map_err(|error| match error.fault() {
             // A missing outbox is an error only if an option named one.
             Fault::Schema if store.schema.is_none() && store.table_prefix.is_none() => None,
             _ => Some(CliError::context("failed to query the first database's outbox")(error)),
@@ -61,37 +67,4 @@ async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<Entry>, 
     let mut filter = Filter::default();
     filter.id = Some(key.to_owned());
     Ok(outbox.list(&filter, 1).await?.pop())
-}
-
-async fn open(url: &str, store: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    if url.starts_with("sqlite:") { sqlite(url, store) } else { postgres(url, store).await }
-}
-
-#[cfg(feature = "postgres")]
-async fn postgres(url: &str, store: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    use crate::database::{Database, DatabaseLabel};
-    const LABEL: DatabaseLabel =
-        DatabaseLabel { name: "the first database's outbox", advice: crate::relay::TABLES_ADVICE };
-    Ok(Database::open(url, store, LABEL).await?.outbox())
-}
-
-/// Opens the file read-only.
-#[cfg(feature = "sqlite")]
-fn sqlite(url: &str, store: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    use aftercommit::sql::SqliteInbox;
-    use aftercommit::sql::sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
-    let path = aftercommit::sql::sqlite_file(url).map_err(CliError::from)?;
-    let file = SqliteConnectOptions::new().filename(path).read_only(true);
-    let pool = SqlitePoolOptions::new().max_connections(1).connect_lazy_with(file);
-    Ok(Box::new(SqliteInbox::with_options(pool, store.sqlite()?).outbox()))
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str, _: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    Err(None)
-}
-
-#[cfg(not(feature = "sqlite"))]
-fn sqlite(_: &str, _: &StoreArgs) -> Result<Box<dyn OutboxAdmin>, Option<CliError>> {
-    Err(None)
 }

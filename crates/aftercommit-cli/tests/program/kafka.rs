@@ -69,3 +69,10 @@ impl Broker for Kafka {
 fn dead_letters_go_to_their_consumer_alone() {
     crate::letters::scenario(&Home::new(), &format!("{}&partitions=1", node::url()));
 }
+
+#[cfg(feature = "config")]
+#[test]
+fn ten_thousand_orders_leave_the_stock_exact() {
+    let database = crate::database::Database::new();
+    crate::stock::stays_exact(&node::url(), &database.url(), 10_000);
+}

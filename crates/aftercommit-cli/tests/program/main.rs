@@ -13,6 +13,8 @@
     allow(dead_code, unused_imports, reason = "with fewer features there are fewer tests")
 )]
 
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod consume;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod consumer_crash;
 mod crash;
@@ -20,6 +22,16 @@ mod crash;
 mod database;
 mod demo;
 mod dlq;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod doctor;
+#[cfg(all(
+    feature = "config",
+    feature = "endpoints",
+    feature = "json-logs",
+    feature = "sqlqueue",
+    feature = "sqlite"
+))]
+mod endpoints;
 mod errors;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod frozen;
@@ -34,11 +46,19 @@ mod lease_takeover;
 #[cfg(any(feature = "sqlqueue", feature = "rabbitmq"))]
 mod letters;
 mod migrate;
+#[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]
+mod outages;
 mod outbox;
 #[cfg(all(feature = "postgres", feature = "sqlqueue"))]
 mod pooler;
+#[cfg(all(feature = "config", feature = "endpoints", feature = "kafka", feature = "sqlite"))]
+mod prometheus;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod publish;
 #[cfg(all(feature = "pulsar", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod pulsar;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod read_only;
 mod reconcile;
 mod relay;
 #[cfg(all(feature = "rocketmq", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
@@ -47,7 +67,9 @@ mod role;
 mod run;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod servers;
+mod service;
 mod sqlqueue;
+mod stock;
 #[cfg(all(feature = "postgres", feature = "sqlqueue", feature = "sqlite"))]
 mod store_options;
 #[cfg(all(

@@ -1,7 +1,6 @@
 //! H10: library and program behind PgBouncer in transaction mode, with two server connections.
 
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
 
 use aftercommit::core::{Destination, chain};
 use aftercommit::outbox::{Event, OutboxStore as _};
@@ -11,24 +10,7 @@ use sqlx::PgConnection;
 use xtask::services::postgres::{Node, NodeOptions, Pooler};
 
 use crate::run::Home;
-
-/// A process that is killed on drop.
-pub(crate) struct Background(pub(crate) Child);
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(120);
-    while !holds() {
-        assert!(Instant::now() < end, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
+use crate::service::{Background, until};
 
 fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap()

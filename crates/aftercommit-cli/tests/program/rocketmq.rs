@@ -67,3 +67,12 @@ fn a_run_without_a_name_server_says_what_to_add() {
     let ended = Home::new().run(&["demo", "--broker", "rocketmq://127.0.0.1:1"]).expect(2);
     assert!(ended.err.contains("add nameserver=HOST:9876"), "{}", ended.all());
 }
+
+#[cfg(feature = "config")]
+#[test]
+fn ten_thousand_orders_leave_the_stock_exact() {
+    // Private, because the config file fixes the names of the topics.
+    let node = xtask::services::rocketmq::Node::start(Default::default()).unwrap();
+    let database = crate::database::Database::new();
+    crate::stock::stays_exact(&node.url(), &database.url(), 10_000);
+}

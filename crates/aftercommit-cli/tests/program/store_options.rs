@@ -5,8 +5,8 @@ use std::process::Stdio;
 use aftercommit::{Subscription, connect};
 use xtask::services::postgres::{Node, NodeOptions};
 
-use crate::pooler::{Background, until};
 use crate::run::Home;
+use crate::service::{Background, until};
 
 #[test]
 fn a_prefix_selects_the_tables_in_every_command() {

@@ -1,0 +1,76 @@
+//! The arguments of `doctor`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use aftercommit::core::Binding;
+use aftercommit::{RetryPolicy, Subscription};
+
+use super::StoreArgs;
+use super::duration::parse_duration;
+use super::url::SecretUrl;
+use crate::config::{default_prefetch, parse_binding};
+use crate::error::CliError;
+
+const EXAMPLES: &str = "\
+Examples:
+  aftercommit doctor --config stock.toml
+  aftercommit doctor --broker kafka://localhost:9092 --consumer billing --source orders --retention 7d --json
+  aftercommit doctor --database postgres://app@localhost/shop
+
+It exits with 1 if a setting can lose messages or prevents a start, and otherwise with 3 if a server could not be checked.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct DoctorArgs {
+    /// A config file of `consume`, in place of the options that describe a consumer
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["consumer", "source", "binding", "retry", "no_retries", "retention", "prefetch"])]
+    pub(crate) config: Option<PathBuf>,
+    /// Broker URL (default: the config file's `broker`, else AFTERCOMMIT_BROKER_URL)
+    #[arg(long, value_name = "URL")]
+    pub(crate) broker: Option<SecretUrl>,
+    /// Database URL (default: the config file's `database`, else AFTERCOMMIT_DATABASE_URL)
+    #[arg(long, value_name = "URL")]
+    pub(crate) database: Option<SecretUrl>,
+    /// The consumer's name
+    #[arg(long, value_name = "NAME", requires = "source")]
+    consumer: Option<String>,
+    /// The queue or topic that it reads
+    #[arg(long, value_name = "NAME", requires = "consumer")]
+    source: Option<String>,
+    /// A binding that the queue must have, as exchange and routing key (repeatable)
+    #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer", value_parser = parse_binding)]
+    binding: Vec<Binding>,
+    /// Its retry delays, separated by commas (default: 30s,5m,30m)
+    #[arg(long, value_name = "TIME", requires = "consumer", value_delimiter = ',', value_parser = parse_duration)]
+    retry: Vec<Duration>,
+    /// It has no retry tiers, because it does not retry or blocks keys
+    #[arg(long, requires = "consumer", conflicts_with = "retry")]
+    no_retries: bool,
+    /// How long it keeps inbox records, such as 7d
+    #[arg(long, value_name = "TIME", requires = "consumer", value_parser = parse_duration)]
+    pub(crate) retention: Option<Duration>,
+    /// Its prefetch (default: 100)
+    #[arg(long, value_name = "N", requires = "consumer")]
+    prefetch: Option<u16>,
+    /// Print the findings as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+impl DoctorArgs {
+    /// The subscription that the options describe, if `--consumer` is given.
+    pub(crate) fn subscription(&self) -> Result<Option<Subscription>, CliError> {
+        let (Some(consumer), Some(source)) = (&self.consumer, &self.source) else { return Ok(None) };
+        let prefetch = self.prefetch.unwrap_or_else(|| default_prefetch(None, 1));
+        let mut subscription = Subscription::new(consumer, source)?.with_prefetch(prefetch)?;
+        subscription.bindings.clone_from(&self.binding);
+        if self.no_retries || !self.retry.is_empty() {
+            subscription.retry = RetryPolicy::new(&*self.retry)?;
+        }
+        Ok(Some(subscription))
+    }
+}

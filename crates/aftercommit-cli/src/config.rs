@@ -1,0 +1,155 @@
+//! The config file of `consume`, which `publish` and `doctor` also read.
+
+mod environment;
+pub(crate) mod parameter;
+#[cfg(feature = "config")]
+mod read;
+pub(crate) mod statement;
+#[cfg(feature = "config")]
+mod table;
+#[cfg(test)]
+#[cfg(feature = "config")]
+mod tests;
+
+use std::fmt::{self, Display};
+use std::path::Path;
+use std::time::Duration;
+
+use aftercommit::core::Binding;
+use aftercommit::core::body::json_text;
+use aftercommit::{IdPolicy, Subscription};
+use aftercommit_diagnostics::{UrlError, check_broker_url, check_database_url};
+
+use self::parameter::Parameter;
+use self::statement::Statement;
+use crate::args::url::{self, SecretUrl, UrlSetting};
+use crate::error::CliError;
+use crate::json::Pointer;
+
+/// The event type of the route for all other messages.
+pub(crate) const ANY_TYPE: &str = "*";
+
+#[derive(Debug)]
+pub(crate) struct Config {
+    /// The URLs are expanded only when they are needed, because `publish` may lack the database's secrets.
+    broker: Option<(SecretUrl, Location)>,
+    database: Option<(SecretUrl, Location)>,
+    pub(crate) subscription: Subscription,
+    pub(crate) ids: IdPolicy,
+    /// Where the event type is, if it is in the body.
+    pub(crate) event_type: Option<Pointer>,
+    pub(crate) retention: Option<Duration>,
+    pub(crate) lanes: Option<(usize, Location)>,
+    pub(crate) max_batch: usize,
+    pub(crate) declare: bool,
+    pub(crate) migrate: bool,
+    pub(crate) routes: Vec<Route>,
+}
+
+/// What to do with the messages of one event type.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    pub(crate) event_type: String,
+    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) statements: Vec<Statement>,
+}
+
+/// A key in the file.
+#[derive(Clone, Debug)]
+pub(crate) struct Location {
+    file: String,
+    line: usize,
+    key: String,
+}
+
+impl Location {
+    pub(crate) fn error(&self, what: impl Display) -> CliError {
+        CliError::Usage(format!("{self}: {what}"))
+    }
+}
+
+impl Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.key.is_empty() { "" } else { ": " };
+        write!(f, "{}:{}{separator}{}", self.file, self.line, self.key)
+    }
+}
+
+impl Config {
+    pub(crate) fn load(path: &Path) -> Result<Self, CliError> {
+        let file = path.display().to_string();
+        let bytes = std::fs::read(path);
+        let bytes = bytes
+            .map_err(|error| CliError::Usage(format!("failed to read the config file {file}: {error}")))?;
+        Self::parse(&file, &bytes)
+    }
+
+    fn parse(file: &str, bytes: &[u8]) -> Result<Self, CliError> {
+        // Editors write the same byte order marks as producers do.
+        let bytes = json_text(bytes);
+        let text = std::str::from_utf8(&bytes).map_err(|error| {
+            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+            CliError::Usage(format!("{file}:{line}: the line is not valid UTF-8; save the file as UTF-8"))
+        })?;
+        #[cfg(feature = "config")]
+        return read::config(file, &text.replace("\r\n", "\n"));
+        #[cfg(not(feature = "config"))]
+        Err(CliError::NotCompiled(vec!["config"]))
+    }
+
+    /// The route for an event type.
+    pub(crate) fn route<'a>(routes: &'a [Route], event_type: Option<&str>) -> Option<(usize, &'a Route)> {
+        let find = |name: &str| routes.iter().enumerate().find(|(_, route)| route.event_type == name);
+        event_type.and_then(find).or_else(|| find(ANY_TYPE))
+    }
+}
+
+/// The broker's URL: from the option, else the file, else the environment.
+pub(crate) fn broker_url(option: Option<&str>, config: Option<&Config>) -> Result<Option<String>, CliError> {
+    choose(url::BROKER, option, config.and_then(|config| config.broker.as_ref()), check_broker_url)
+}
+
+/// Like [`broker_url`], for the database.
+pub(crate) fn database_url(
+    option: Option<&str>,
+    config: Option<&Config>,
+) -> Result<Option<String>, CliError> {
+    choose(url::DATABASE, option, config.and_then(|config| config.database.as_ref()), check_database_url)
+}
+
+fn choose(
+    setting: UrlSetting,
+    option: Option<&str>,
+    in_file: Option<&(SecretUrl, Location)>,
+    check: fn(&str) -> Result<&'static str, UrlError>,
+) -> Result<Option<String>, CliError> {
+    let (None, Some((template, at))) = (option, in_file) else {
+        return setting.given(option)?.map(|given| given.checked(check)).transpose();
+    };
+    let url =
+        environment::expand(template, |name| std::env::var(name).ok()).map_err(|what| at.error(what))?;
+    match check(&url) {
+        Ok(_) => Ok(Some(url)),
+        Err(error @ UrlError::NotCompiled(_)) => Err(error.into()),
+        Err(error) => Err(at.error(error)),
+    }
+}
+
+/// The error for a `broker` or `database` that is given nowhere.
+pub(crate) fn missing_url(key: &str) -> CliError {
+    let variable = key.to_uppercase();
+    CliError::Usage(format!(
+        "missing URL; pass --{key} URL, set `{key}` in the config file, or set AFTERCOMMIT_{variable}_URL"
+    ))
+}
+
+pub(crate) fn parse_binding(text: &str) -> Result<Binding, String> {
+    let malformed =
+        || format!("{text} has no routing key; expected EXCHANGE/KEY, such as orders.events/order.created");
+    text.split_once('/').map(|(exchange, key)| Binding::new(exchange, key)).ok_or_else(malformed)
+}
+
+/// The library's default on PostgreSQL. It is explicit here so that `doctor` checks the value that `consume` uses.
+pub(crate) fn default_prefetch(lanes: Option<usize>, max_batch: usize) -> u16 {
+    u16::try_from(lanes.unwrap_or(4) * (3 * max_batch).max(25)).unwrap_or(u16::MAX)
+}

@@ -1,0 +1,130 @@
+//! Reads TOML values and remembers where each one is, for errors.
+
+use std::fmt::Display;
+
+use toml::de::{DeTable, DeValue};
+
+use super::Location;
+use crate::error::CliError;
+
+/// The file's name and text.
+#[derive(Clone, Copy)]
+pub(super) struct File<'a> {
+    pub(super) name: &'a str,
+    pub(super) text: &'a str,
+}
+
+impl<'a> File<'a> {
+    /// The parser's own message would quote the line, which may contain a password.
+    pub(super) fn parse(self) -> Result<DeValue<'a>, CliError> {
+        let table = DeTable::parse(self.text).map_err(|error| {
+            let mut at = self.at(error.span().map_or(0, |span| span.start), String::new());
+            let line = self.text.lines().nth(at.line - 1).unwrap_or_default();
+            let key = line.split_once('=').map(|(key, _)| key.trim()).filter(|key| is_bare(key));
+            key.unwrap_or_default().clone_into(&mut at.key);
+            at.error(format!("invalid TOML: {}", error.message()))
+        })?;
+        Ok(DeValue::Table(table.into_inner()))
+    }
+
+    pub(super) fn root(self, value: &'a DeValue<'a>) -> Entry<'a> {
+        Entry { file: self, name: "", value, start: 0, at: self.at(0, String::new()) }
+    }
+
+    fn at(self, offset: usize, key: String) -> Location {
+        let line = self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+        Location { file: self.name.to_owned(), line, key }
+    }
+}
+
+fn is_bare(key: &str) -> bool {
+    !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+}
+
+/// A value and its key.
+#[derive(Clone)]
+pub(super) struct Entry<'a> {
+    file: File<'a>,
+    /// The last part of the key.
+    pub(super) name: &'a str,
+    value: &'a DeValue<'a>,
+    /// The value's offset in the file.
+    start: usize,
+    pub(super) at: Location,
+}
+
+impl<'a> Entry<'a> {
+    fn expected(&self, what: &str) -> CliError {
+        self.at.error(format!("expected {what}, found {}", self.value.type_str()))
+    }
+
+    pub(super) fn is_table(&self) -> bool {
+        self.value.is_table()
+    }
+
+    /// The entries of a table, in the order of the file.
+    pub(super) fn entries(&self) -> Result<Vec<Self>, CliError> {
+        let table = self.value.as_table().ok_or_else(|| self.expected("a table"))?;
+        let entries = table.iter().map(|(key, value)| {
+            let name: &str = key.get_ref();
+            let part = if is_bare(name) { name.to_owned() } else { format!("{name:?}") };
+            let path = if self.at.key.is_empty() { part } else { format!("{}.{part}", self.at.key) };
+            let at = self.file.at(key.span().start, path);
+            Self { file: self.file, name, value: value.get_ref(), start: value.span().start, at }
+        });
+        Ok(entries.collect())
+    }
+
+    /// The entries with these names. Any other key is an error.
+    pub(super) fn keys<const N: usize>(&self, names: [&str; N]) -> Result<[Option<Self>; N], CliError> {
+        let entries = self.entries()?;
+        if let Some(unknown) = entries.iter().find(|entry| !names.contains(&entry.name)) {
+            return Err(unknown.at.error(format!("unknown key; expected one of {}", names.join(", "))));
+        }
+        Ok(names.map(|name| entries.iter().find(|entry| entry.name == name).cloned()))
+    }
+
+    pub(super) fn missing(&self, key: &str, example: &str) -> CliError {
+        self.at.error(format!("missing key `{key}`; add, for example, {key} = {example}"))
+    }
+
+    /// The items of an array. Any other value counts as an array of one.
+    pub(super) fn items(&self) -> Vec<Self> {
+        let Some(array) = self.value.as_array() else { return vec![self.clone()] };
+        let items = array.iter().map(|item| {
+            let at = self.file.at(item.span().start, self.at.key.clone());
+            Self { value: item.get_ref(), start: item.span().start, at, ..self.clone() }
+        });
+        items.collect()
+    }
+
+    pub(super) fn text(&self) -> Result<&'a str, CliError> {
+        self.value.as_str().ok_or_else(|| self.expected("a string in quotes"))
+    }
+
+    /// Where a string's content starts: TOML drops a newline that follows the opening quotes.
+    pub(super) fn start_of_text(&self) -> Location {
+        let written = self.file.text.get(self.start..).unwrap_or_default();
+        let skips_line = written.starts_with("\"\"\"\n") || written.starts_with("'''\n");
+        Location { line: self.at.line + usize::from(skips_line), ..self.at.clone() }
+    }
+
+    pub(super) fn parse<T, E: Display>(
+        &self,
+        parse: impl FnOnce(&'a str) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        parse(self.text()?).map_err(|error| self.at.error(error))
+    }
+
+    pub(super) fn boolean(&self) -> Result<bool, CliError> {
+        self.value.as_bool().ok_or_else(|| self.expected("true or false"))
+    }
+
+    pub(super) fn count(&self, max: usize) -> Result<usize, CliError> {
+        let integer = self.value.as_integer().ok_or_else(|| self.expected("a whole number"))?;
+        let count = usize::from_str_radix(integer.as_str(), integer.radix()).ok();
+        count
+            .filter(|count| (1..=max).contains(count))
+            .ok_or_else(|| self.at.error(format!("expected 1 to {max}")))
+    }
+}

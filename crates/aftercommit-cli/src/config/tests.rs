@@ -1,0 +1,101 @@
+use aftercommit::IdSource;
+use aftercommit::core::identity::Field;
+
+use super::*;
+
+const FILE: &str = r#"consumer = "inventory"
+source = "orders"
+id = ["/orderId", "header:tenant"]
+retry = ["1s", "5m"]
+retention = "7d"
+
+[on."order.created"]
+sql = """
+UPDATE stock SET n = n - :qty WHERE sku = :sku;
+INSERT INTO notes VALUES (:sku, :note)"""
+params.sku.text = "/sku"
+params.qty.integer = "/qty"
+params.note = { text = "header:note", optional = true }
+"#;
+
+fn parsed(bytes: &[u8]) -> Config {
+    Config::parse("stock.toml", bytes).unwrap()
+}
+
+#[test]
+fn every_key_is_read() {
+    let config = parsed(FILE.as_bytes());
+    let id = [Field::Json("/orderId".to_owned()), Field::Header("tenant".to_owned())];
+    assert_eq!(config.ids.source, IdSource::Fields(id.to_vec()));
+    assert_eq!(config.subscription.retry.longest(), Duration::from_secs(301));
+    assert_eq!(config.retention, Some(Duration::from_hours(7 * 24)));
+    let (_, route) = Config::route(&config.routes, Some("order.created")).unwrap();
+    let statements: Vec<_> = route.statements.iter().map(|it| (it.at.line, it.parameters.clone())).collect();
+    assert_eq!(statements, [(9, vec![1, 0]), (10, vec![0, 2])]);
+    assert_eq!(route.parameters.iter().map(|it| it.is_optional).collect::<Vec<_>>(), [false, false, true]);
+    assert!(Config::route(&config.routes, None).is_none());
+}
+
+#[test]
+fn a_byte_order_mark_and_crlf_change_nothing() {
+    let windows = format!("\u{feff}{}\r\n\r\n", FILE.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [windows.as_bytes(), &utf16] {
+        assert_eq!(format!("{:?}", parsed(bytes)), format!("{:?}", parsed(FILE.as_bytes())));
+    }
+}
+
+#[test]
+fn an_error_names_file_line_and_key() {
+    for (old, new, expected) in [
+        ("source =", "sorce =", "stock.toml:2: sorce: unknown key; expected one of consumer, broker, source"),
+        ("source = \"orders\"", "", "stock.toml:1: missing key `source`"),
+        ("\"orders\"", "orders", "stock.toml:2: source: invalid TOML"),
+        ("\"orders\"", "7", "stock.toml:2: source: expected a string in quotes, found integer"),
+        ("\"/orderId\"", "\"orderId\"", "stock.toml:3: id: expected \"native\""),
+        ("\"5m\"", "\n\"5 min\"", "stock.toml:5: retry: expected a whole number followed by"),
+        (
+            "\"7d\"",
+            "\"1m\"",
+            "stock.toml:5: retention: the inbox retention is not valid: 60s does not exceed",
+        ),
+        ("retention = \"7d\"", "lanes = 0", "stock.toml:5: lanes: expected 1 to 64"),
+        (
+            "\"order.created\"",
+            "order.created",
+            "stock.toml:7: on.order.created: an event type with a dot needs quotes",
+        ),
+        (":note", ":notes", "stock.toml:10: on.\"order.created\".sql: :notes is not declared"),
+        (", :note", "", "stock.toml:13: on.\"order.created\".params.note: no statement uses :note"),
+        (
+            "qty.integer",
+            "qty",
+            "stock.toml:12: on.\"order.created\".params.qty: a parameter needs exactly one type",
+        ),
+        (
+            "qty.integer",
+            "qty.int",
+            "stock.toml:12: on.\"order.created\".params.qty.int: unknown key; expected one of text",
+        ),
+        (
+            "\"/qty\"",
+            "\"qty\"",
+            "stock.toml:12: on.\"order.created\".params.qty.integer: expected a JSON pointer",
+        ),
+    ] {
+        let error = Config::parse("stock.toml", FILE.replace(old, new).as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn no_error_or_debug_output_quotes_a_url() {
+    let with = |line: &str| Config::parse("stock.toml", format!("{line}\n{FILE}").as_bytes());
+    let unclosed = with("broker = \"amqp://u:hunter2@h").unwrap_err().to_string();
+    let config = with("broker = \"mqtt://u:hunter2@h\"").unwrap();
+    let unknown = broker_url(None, Some(&config)).unwrap_err().to_string();
+    for error in [unclosed, unknown] {
+        assert!(error.starts_with("stock.toml:1: broker: ") && !error.contains("hunter2"), "{error}");
+    }
+    assert!(!format!("{config:?}").contains("hunter2"));
+}

@@ -1,0 +1,114 @@
+//! The handler that runs a config file's statements.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use aftercommit::core::StoreError;
+use aftercommit::inbox::InboxStore;
+use aftercommit::sql::sqlx::{self, AssertSqlSafe, SqlSafeStr as _, SqlStr};
+use aftercommit::{Failure, Handled, Handler, Message};
+use aftercommit_diagnostics::describe;
+use async_trait::async_trait;
+
+use super::value::{self, Bound, Value};
+use crate::config::parameter::Parameter;
+use crate::config::statement::Statement;
+use crate::config::{Config, Route};
+use crate::error::CliError;
+use crate::json::Pointer;
+
+/// What differs between the databases.
+#[async_trait]
+pub(super) trait Dialect: InboxStore + Clone {
+    async fn create_tables(&self) -> Result<(), StoreError>;
+
+    /// Prepares a statement without running it, and returns its SQL. `parameters` has one entry for each occurrence.
+    async fn prepare(&self, statement: &Statement, parameters: &[&Parameter]) -> Result<String, sqlx::Error>;
+
+    async fn execute(db: &mut Self::Connection, sql: SqlStr, values: Vec<&Value>) -> Result<(), sqlx::Error>;
+
+    /// Whether the database refused a value, which a retry would not change.
+    fn is_invalid_value(error: &sqlx::Error) -> bool;
+}
+
+pub(super) struct SqlHandler<S> {
+    routes: Vec<Route>,
+    /// The SQL of each statement of each route.
+    sql: Vec<Vec<SqlStr>>,
+    event_type: Option<Pointer>,
+    store: PhantomData<fn(S)>,
+}
+
+impl<S: Dialect> SqlHandler<S> {
+    pub(super) async fn prepare(store: &S, config: &Config) -> Result<Self, CliError> {
+        let mut all = Vec::new();
+        for route in &config.routes {
+            let mut prepared = Vec::new();
+            for statement in &route.statements {
+                let parameters: Vec<_> =
+                    statement.parameters.iter().map(|index| &route.parameters[*index]).collect();
+                let sql = store.prepare(statement, &parameters).await.map_err(|error| {
+                    match store.classify(&error) {
+                        Some(fault) => CliError::new(
+                            StoreError::new(fault, "failed to prepare a statement").with_source(error),
+                            None,
+                        ),
+                        None => statement
+                            .at
+                            .error(format!("the database refuses the statement: {}", describe(&error))),
+                    }
+                })?;
+                // The text comes from the config file and from the database's catalogue, never from a message.
+                prepared.push(AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str());
+            }
+            all.push(prepared);
+        }
+        Ok(Self {
+            routes: config.routes.clone(),
+            sql: all,
+            event_type: config.event_type.clone(),
+            store: PhantomData,
+        })
+    }
+
+    fn bind(&self, message: &Message) -> Result<Arc<Bound>, Failure> {
+        message.decode_once(|message| {
+            value::bind(message, self.event_type.as_ref(), &self.routes).map_err(Failure::poison)
+        })
+    }
+}
+
+#[async_trait]
+impl<S: Dialect> Handler<S> for SqlHandler<S> {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        self.bind(message).map(drop)
+    }
+
+    async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
+        let bound = self.bind(message)?;
+        let route = &self.routes[bound.route];
+        for (statement, sql) in route.statements.iter().zip(&self.sql[bound.route]) {
+            let values = statement.parameters.iter().map(|index| &bound.values[*index]).collect();
+            S::execute(db, sql.clone(), values)
+                .await
+                .map_err(|error| failure::<S>(route, statement, error))?;
+        }
+        Ok(Handled::Applied)
+    }
+}
+
+fn failure<S: Dialect>(route: &Route, statement: &Statement, error: sqlx::Error) -> Failure {
+    if !S::is_invalid_value(&error) || statement.parameters.is_empty() {
+        // Without a stated class, so that the store recognises a deadlock or an outage.
+        return Failure::caused_by(format!("the statement at {} failed", statement.at), error);
+    }
+    // Neither database says which parameter it means.
+    let used = route.parameters.iter().enumerate().filter(|(index, _)| statement.parameters.contains(index));
+    let sources: Vec<_> = used.map(|(_, parameter)| parameter.source.to_string()).collect();
+    Failure::poison(format!(
+        "{} does not fit the statement at {}: {}",
+        sources.join(" or "),
+        statement.at,
+        describe(&error)
+    ))
+}

@@ -1,0 +1,120 @@
+//! The `doctor` command: the startup checks, without a start.
+
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod database;
+mod report;
+
+use std::time::Duration;
+
+use aftercommit::core::Finding;
+use aftercommit::{Retention, Subscription};
+
+use self::report::{Area, Report};
+use crate::args::{DoctorArgs, format_duration};
+use crate::config::{Config, broker_url, database_url};
+use crate::database::require_queue_file;
+use crate::error::CliError;
+use crate::interrupt::{stoppable, unless_stopped};
+
+const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Brokers can take this long to notice a dead consumer and redeliver its messages.
+const MIN_RETENTION: Duration = Duration::from_hours(1);
+
+pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
+    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let broker = broker_url(args.broker.as_deref(), config.as_ref())?;
+    let database = database_url(args.database.as_deref(), config.as_ref())?;
+    if broker.is_none() && database.is_none() {
+        return Err(CliError::Usage(
+            "nothing to check; pass --broker URL, --database URL or --config FILE".to_owned(),
+        ));
+    }
+    let (mut subscription, retention) = match config {
+        Some(config) => (Some(config.subscription), config.retention),
+        None => (args.subscription()?, args.retention),
+    };
+    // Safe to abort at any point, because it only reads.
+    stoppable("stopping", async |stop| {
+        let mut report = Report::default();
+        // First, because the broker's check compares the retention with its own.
+        if let Some(subscription) = &mut subscription {
+            report.add(Area::Retention, check_retention(retention, subscription));
+        }
+        match &broker {
+            Some(url) => {
+                let checked =
+                    unless_stopped(stop, "the broker", check_broker(url, subscription.as_ref())).await;
+                report.add_result(Area::Broker, checked)?;
+            }
+            None => report.add(Area::Broker, [not_given("broker")]),
+        }
+        match &database {
+            #[cfg(any(feature = "postgres", feature = "sqlite"))]
+            Some(url) => {
+                let uses =
+                    database::Uses { consumer: subscription.is_some(), retention: retention.is_some() };
+                let checked =
+                    unless_stopped(stop, "the database", database::check(url, &args.store, uses)).await;
+                report.add_result(Area::Database, checked)?;
+            }
+            _ => report.add(Area::Database, [not_given("database")]),
+        }
+        Ok(report.print(args.json))
+    })
+    .await
+}
+
+fn not_given(what: &str) -> Finding {
+    Finding::unchecked(
+        format!("the {what}"),
+        "no URL was given, so its settings are unknown",
+        format!("pass --{what} URL"),
+    )
+}
+
+fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Option<Finding> {
+    let Some(age) = age else {
+        let what =
+            "none is set: inbox records are kept for ever, which is safe, and their table keeps growing";
+        return Some(Finding::warn(
+            "the inbox retention",
+            what,
+            "set `retention`, such as 7d; for a Rust consumer that has one, pass --retention",
+        ));
+    };
+    let place = format!("the inbox retention of {}", format_duration(age));
+    if let Err(error) = Retention::new(age).apply_to(subscription) {
+        return Some(Finding::refuse(place, error.to_string(), "choose another retention, such as 7d"));
+    }
+    let what = "a message that the broker redelivers later than that is handled twice";
+    (age < MIN_RETENTION)
+        .then(|| Finding::risk(place, what, "raise it to more than the longest outage, such as 7d"))
+}
+
+async fn check_broker(url: &str, subscription: Option<&Subscription>) -> Result<Vec<Finding>, CliError> {
+    require_queue_file(url).await?;
+    let broker =
+        aftercommit::connect(url).await.map_err(CliError::context("failed to connect to the broker"))?;
+    let Some(subscription) = subscription else {
+        let what = "the broker accepts connections, but no consumer was named, so a limit that drops messages would not be noticed";
+        return Ok(vec![Finding::unchecked(
+            "queues and topics",
+            what,
+            "pass --consumer and --source, or --config",
+        )]);
+    };
+    let timed_out =
+        |_| CliError::failed(format!("no response within {BROKER_TIMEOUT:?}"), "check the broker's health");
+    let checked =
+        tokio::time::timeout(BROKER_TIMEOUT, broker.check(subscription)).await.map_err(timed_out)?;
+    let mut findings = checked.map_err(CliError::context("failed to check the broker"))?;
+    if broker.product() == "pulsar" {
+        findings.push(Finding::unchecked(
+            "batch index acknowledgements",
+            "if another client has acknowledged part of a batch, that part is handled again unless the inbox has its ids",
+            "let other clients drain the subscription before this consumer takes it over",
+        ));
+    }
+    Ok(findings)
+}

@@ -1,0 +1,114 @@
+//! Collects and prints the findings.
+
+use aftercommit::core::{Concern, Finding, Severity, inert};
+use serde_json::json;
+
+use crate::error::CliError;
+use crate::{exit, output};
+
+#[derive(Clone, Copy)]
+pub(super) enum Area {
+    Broker,
+    Database,
+    Retention,
+}
+
+impl Area {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Broker => "broker",
+            Self::Database => "database",
+            Self::Retention => "retention",
+        }
+    }
+}
+
+/// In the order of the output.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Level {
+    /// A consumer refuses to start.
+    Error,
+    Risk,
+    Warning,
+    Unchecked,
+}
+
+impl Level {
+    const ALL: [Self; 4] = [Self::Error, Self::Risk, Self::Warning, Self::Unchecked];
+
+    const fn of(finding: &Finding) -> Self {
+        match (finding.severity, finding.concern) {
+            (Severity::Refuse, _) => Self::Error,
+            (_, Concern::Loss) => Self::Risk,
+            (_, Concern::Unchecked) => Self::Unchecked,
+            _ => Self::Warning,
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Risk => "risk",
+            Self::Warning => "warning",
+            Self::Unchecked => "unchecked",
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Report {
+    findings: Vec<(Area, Finding)>,
+    /// Whether a server could not be checked at all.
+    is_incomplete: bool,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, area: Area, findings: impl IntoIterator<Item = Finding>) {
+        self.findings.extend(findings.into_iter().map(|finding| (area, finding)));
+    }
+
+    /// A server that fails becomes a finding, so that the other checks still run.
+    pub(super) fn add_result(
+        &mut self,
+        area: Area,
+        checked: Result<Vec<Finding>, CliError>,
+    ) -> Result<(), CliError> {
+        match checked {
+            Ok(findings) => self.add(area, findings),
+            Err(CliError::Failed { message, advice, .. }) => {
+                self.is_incomplete = true;
+                self.add(area, [Finding::unchecked(format!("the {}", area.name()), message, advice)]);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns the exit code.
+    pub(super) fn print(mut self, as_json: bool) -> u8 {
+        self.findings.sort_by_key(|(_, finding)| Level::of(finding));
+        let count = |level| self.findings.iter().filter(|(_, finding)| Level::of(finding) == level).count();
+        let [errors, risks, warnings, unchecked] = Level::ALL.map(count);
+        let (code, verdict) = match (errors + risks, self.is_incomplete) {
+            (0, false) => (exit::OK, "no risk of loss in what was checked"),
+            (0, true) => (exit::NOT_RUN, "a server could not be checked"),
+            _ => (exit::FAILED, "fix the errors and risks"),
+        };
+        if as_json {
+            let findings = self.findings.iter().map(|(area, finding)| {
+                let (level, Finding { place, what, mend, .. }) = (Level::of(finding).name(), finding);
+                json!({ "level": level, "area": area.name(), "place": place, "consequence": what, "fix": mend })
+            });
+            output::out(json!({ "findings": findings.collect::<Vec<_>>(), "exitCode": code }));
+            return code;
+        }
+        for (_, finding) in &self.findings {
+            let [place, what, fix] = [&finding.place, &finding.what, &finding.mend].map(inert);
+            output::out(format!("{}: {place}\n  {what}\n  fix: {fix}\n", Level::of(finding).name()));
+        }
+        output::out(format!(
+            "errors {errors}, risks {risks}, warnings {warnings}, unchecked {unchecked}: {verdict}"
+        ));
+        code
+    }
+}

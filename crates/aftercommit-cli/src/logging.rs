@@ -1,0 +1,69 @@
+//! Sends the log to stderr, as text or as JSON.
+
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tracing_subscriber::EnvFilter;
+
+use crate::args::{Command, LogFormat};
+use crate::error::CliError;
+use crate::output;
+
+/// Errors, stalled destinations and warnings about a database URL. lapin is off because it logs intentional disconnects
+/// as errors, and so are failed events, which `relay` prints in more detail.
+const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info,aftercommit_sql::url=warn";
+
+/// The log is the only way that the warnings of `relay` and `consume` reach the operator.
+const SERVICE_FILTER: &str = "aftercommit=warn";
+
+/// The target of the program's own messages in a JSON log.
+pub(crate) const STATUS: &str = "aftercommit::status";
+
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Whether every line on stderr must be a JSON object.
+pub(crate) fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
+/// `RUST_LOG` replaces the default filter.
+pub(crate) fn init(command: &Command) -> Result<(), CliError> {
+    let more = if command.service().is_some() { SERVICE_FILTER } else { "" };
+    let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());
+    let parse = |filter: &str| EnvFilter::try_new(format!("{filter},{STATUS}=info")).ok();
+    let given = value.map(|value| value.to_str().and_then(parse));
+    let is_invalid = matches!(given, Some(None));
+    let filter =
+        given.flatten().unwrap_or_else(|| EnvFilter::new(format!("{STATUS}=info,{DEFAULT_FILTER},{more}")));
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(|| EventWriter);
+    match command.service().map(|service| service.log_format).unwrap_or_default() {
+        LogFormat::Text => log.init(),
+        #[cfg(feature = "json-logs")]
+        LogFormat::Json => {
+            log.json().flatten_event(true).with_span_list(false).init();
+            IS_JSON.store(true, Ordering::Relaxed);
+        }
+        #[cfg(not(feature = "json-logs"))]
+        LogFormat::Json => return Err(CliError::NotCompiled(vec!["json-logs"])),
+    }
+    // The parent of a child process has already warned.
+    if is_invalid && !matches!(command, Command::Role) {
+        output::warn("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
+    }
+    Ok(())
+}
+
+/// Writes each event as one line, whatever a client library has put in it. The formatter writes an event in one call.
+struct EventWriter;
+
+impl Write for EventWriter {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = String::from_utf8_lossy(event).trim_end_matches('\n').replace('\n', r"\n");
+        io::stderr().write_all(format!("{}\n", output::escaped(line)).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}

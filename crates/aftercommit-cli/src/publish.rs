@@ -1,0 +1,180 @@
+//! The `publish` command.
+
+mod lines;
+mod template;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit::core::{PublishError, inert};
+use aftercommit::{Destination, Message, Outgoing, Publisher, product_of};
+use aftercommit_diagnostics::describe;
+use futures_util::stream::{FuturesOrdered, StreamExt as _};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use self::lines::Input;
+use self::template::Template;
+use crate::args::PublishArgs;
+use crate::config::{Config, broker_url, missing_url};
+use crate::error::CliError;
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::{exit, output};
+
+const ON_INTERRUPT: &str = "waiting for the confirmations of the messages in flight";
+const MAX_IN_FLIGHT: usize = 200;
+const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A message and its line number, or why the input ends early.
+type Item = Result<(u64, Message), CliError>;
+
+pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
+    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
+    let to = destination(args, config.as_ref(), &url)?;
+    let template = Arc::new(Template::new(args, config.as_ref())?);
+    let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
+    // Safe to abort at any point: it only leaves open whether the messages in flight were stored.
+    stoppable(ON_INTERRUPT, async |stop| {
+        // A pipe can be read only once.
+        if file.is_some_and(Path::is_file) {
+            validate(read(file, &template)?, stop).await?;
+        }
+        let items = read(file, &template)?;
+        let publisher = unless_stopped(stop, "the broker", connect(&url, config.as_ref())).await?;
+        let (published, ended) = send(items, &*publisher, &to, stop).await;
+        let plural = if published == 1 { "" } else { "s" };
+        let summary = format!("published {published} message{plural}, confirmed by the broker");
+        match ended {
+            Ok(()) if args.json => output::out(serde_json::json!({ "published": published })),
+            Ok(()) => output::out(summary),
+            Err(_) => output::err(summary),
+        }
+        ended.map(|()| exit::OK)
+    })
+    .await
+}
+
+fn destination(args: &PublishArgs, config: Option<&Config>, url: &str) -> Result<Destination, CliError> {
+    let name = args.to.as_ref().or_else(|| config.map(|config| &config.subscription.source));
+    let name = name
+        .ok_or_else(|| CliError::Usage("missing destination; pass --to NAME or --config FILE".to_owned()))?;
+    let broker = product_of(url).map_err(|error| CliError::new(error, None))?;
+    match (&args.exchange, broker.routes) {
+        // The default exchange routes by queue name.
+        (exchange, true) => Ok(Destination::new(exchange.clone().unwrap_or_default()).with_routing_key(name)),
+        (None, false) => Ok(Destination::new(name)),
+        (Some(_), false) => {
+            Err(CliError::Usage(format!("{} has no exchanges; omit --exchange", broker.name)))
+        }
+    }
+}
+
+async fn connect(url: &str, config: Option<&Config>) -> Result<Box<dyn Publisher>, CliError> {
+    const FAILED: &str = "failed to connect to the broker";
+    let broker = aftercommit::connect(url).await.map_err(CliError::context(FAILED))?;
+    if let Some(config) = config.filter(|config| config.declare) {
+        broker
+            .declare(&config.subscription)
+            .await
+            .map_err(CliError::context("failed to create the source"))?;
+    }
+    broker.publisher().await.map_err(CliError::context(FAILED))
+}
+
+/// Reads on a thread of its own, because standard input can block for ever.
+fn read(file: Option<&Path>, template: &Arc<Template>) -> Result<mpsc::Receiver<Item>, CliError> {
+    let (input, template) = (Input::open(file)?, Arc::clone(template));
+    let (sender, receiver) = mpsc::channel(16);
+    let reading = move || {
+        let ended = input
+            .for_each(|number, line| Ok(sender.blocking_send(Ok((number, template.message(line)?))).is_ok()));
+        ended.or_else(|error| sender.blocking_send(Err(error)).map_err(drop))
+    };
+    std::thread::Builder::new().spawn(reading).map_err(CliError::context("failed to start a thread"))?;
+    Ok(receiver)
+}
+
+async fn validate(mut items: mpsc::Receiver<Item>, stop: &CancellationToken) -> Result<(), CliError> {
+    let mut progress = Progress::new("checked");
+    while let Some(item) = stop.run_until_cancelled(items.recv()).await.ok_or(CliError::Interrupted)? {
+        item.inspect_err(|_| output::err("nothing was published"))?;
+        progress.advance();
+    }
+    Ok(())
+}
+
+/// Publishes in order until the input ends or something fails, and then waits for the messages in flight. Returns how many
+/// were confirmed.
+async fn send(
+    mut items: mpsc::Receiver<Item>,
+    publisher: &dyn Publisher,
+    to: &Destination,
+    stop: &CancellationToken,
+) -> (u64, Result<(), CliError>) {
+    let (mut in_flight, mut bytes) = (FuturesOrdered::new(), 0);
+    let mut progress = Progress::new("published");
+    let (mut input_ended, mut first_failure) = (None, None);
+    loop {
+        let is_open = input_ended.is_none() && first_failure.is_none();
+        let has_room = in_flight.len() < MAX_IN_FLIGHT && bytes < MAX_BYTES_IN_FLIGHT;
+        tokio::select! {
+            item = stop.run_until_cancelled(items.recv()), if is_open && has_room => match item {
+                Some(Some(Ok((number, message)))) => {
+                    let size = message.size();
+                    bytes += size;
+                    in_flight.push_back(async move { (number, size, publisher.publish(Outgoing::new(to.clone(), message)).await) });
+                }
+                Some(Some(Err(error))) => input_ended = Some(Err(error)),
+                Some(None) => input_ended = Some(Ok(())),
+                None => input_ended = Some(Err(CliError::Interrupted)),
+            },
+            Some((number, size, result)) = in_flight.next() => {
+                bytes -= size;
+                match result {
+                    Ok(_) => progress.advance(),
+                    Err(error) => drop(first_failure.get_or_insert_with(|| not_confirmed(number, &error))),
+                }
+            }
+            else => return (progress.count, first_failure.map(Err).or(input_ended).unwrap_or(Ok(()))),
+        }
+    }
+}
+
+fn not_confirmed(line: u64, error: &PublishError) -> CliError {
+    let fix = match error {
+        PublishError::Unroutable { .. } => {
+            "check --to, or pass --config FILE, which creates the consumer's queue"
+        }
+        _ => "fix the cause named above",
+    };
+    CliError::failed(
+        format!("failed to publish line {line}: {}", inert(describe(error))),
+        format!(
+            "{fix}; the lines before it are confirmed, and some after it may be. Consumers skip an id that is published again"
+        ),
+    )
+}
+
+/// Counts messages, and prints the count every few seconds.
+struct Progress {
+    verb: &'static str,
+    count: u64,
+    printed_at: Instant,
+}
+
+impl Progress {
+    fn new(verb: &'static str) -> Self {
+        Self { verb, count: 0, printed_at: Instant::now() }
+    }
+
+    fn advance(&mut self) {
+        self.count += 1;
+        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
+            output::err(format!("{} {} messages so far", self.verb, self.count));
+            self.printed_at = Instant::now();
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Reads JSON Lines as editors and shells save them.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Cursor, IsTerminal as _, Read};
+use std::path::Path;
+
+use aftercommit::core::body::json_text;
+use aftercommit::core::inert;
+
+use crate::error::CliError;
+use crate::output;
+
+/// No broker accepts more by default, so a longer line is not read into memory.
+const MAX_LINE: u64 = 128 << 20;
+
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+
+/// A file or standard input.
+pub(super) struct Input {
+    name: String,
+    reader: Box<dyn BufRead + Send>,
+}
+
+impl Input {
+    pub(super) fn open(file: Option<&Path>) -> Result<Self, CliError> {
+        let Some(path) = file else {
+            if io::stdin().is_terminal() {
+                output::err("reading one JSON value per line from standard input; press Ctrl-D to finish");
+            }
+            return Ok(Self {
+                name: "standard input".to_owned(),
+                reader: Box::new(BufReader::new(io::stdin())),
+            });
+        };
+        let name = path.display().to_string();
+        let file = File::open(path).map_err(|error| unreadable(&name, &error))?;
+        Ok(Self { name, reader: Box::new(BufReader::new(file)) })
+    }
+
+    /// Calls `each` with the number and text of every line that is not blank, until it returns `false` or an error.
+    pub(super) fn for_each(
+        self,
+        mut each: impl FnMut(u64, &[u8]) -> Result<bool, String>,
+    ) -> Result<(), CliError> {
+        let Self { name, reader } = self;
+        let mut reader = as_utf8(reader).map_err(|error| unreadable(&name, &error))?;
+        let mut line = Vec::new();
+        for number in 1.. {
+            let invalid = |what: String| CliError::Usage(format!("{name}:{number}: {}", inert(what)));
+            line.clear();
+            let length = (&mut reader)
+                .take(MAX_LINE)
+                .read_until(b'\n', &mut line)
+                .map_err(|error| unreadable(&name, &error))?;
+            if length as u64 == MAX_LINE {
+                return Err(invalid(format!(
+                    "the line has {} MiB or more; write one message per line",
+                    MAX_LINE >> 20
+                )));
+            }
+            // Concatenated files have a byte order mark at the start of each.
+            let text = line.strip_prefix(UTF8_BOM).unwrap_or(&line).trim_ascii();
+            if length == 0 || !text.is_empty() && !each(number, text).map_err(invalid)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Converts UTF-16, which Windows PowerShell writes when output is redirected.
+fn as_utf8(mut reader: Box<dyn BufRead + Send>) -> io::Result<Box<dyn BufRead + Send>> {
+    if !matches!(reader.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Ok(reader);
+    }
+    let mut all = Vec::new();
+    reader.read_to_end(&mut all)?;
+    Ok(Box::new(Cursor::new(json_text(&all).into_owned())))
+}
+
+fn unreadable(name: &str, error: &io::Error) -> CliError {
+    CliError::Usage(format!("failed to read {name}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(bytes: Vec<u8>) -> Vec<(u64, String)> {
+        let (input, mut lines) =
+            (Input { name: "f".to_owned(), reader: Box::new(Cursor::new(bytes)) }, Vec::new());
+        let collect = |number, line: &[u8]| {
+            lines.push((number, String::from_utf8(line.to_vec()).unwrap()));
+            Ok(true)
+        };
+        input.for_each(collect).unwrap();
+        lines
+    }
+
+    #[test]
+    fn marks_line_ends_and_blank_lines_change_no_message() {
+        let windows = "\u{feff}{\"a\":\"é\"}\r\n \t\r\n\r\n\u{feff}[2]";
+        let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in ["{\"a\":\"é\"}\n\n\n[2]\n\n".into(), windows.into(), utf16] {
+            assert_eq!(lines(bytes), [(1, "{\"a\":\"é\"}".to_owned()), (4, "[2]".to_owned())]);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! `doctor` names the broker settings that are known to lose or block messages.
+
+use std::time::Duration;
+
+use aftercommit::{RetryPolicy, Subscription, connect};
+use serde_json::json;
+use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
+
+use super::{assert_named, findings};
+use crate::run::Home;
+
+fn unique() -> String {
+    format!("doctor-{}", uuid::Uuid::new_v4().simple())
+}
+
+fn declare(url: &str, source: &str) {
+    let subscription = Subscription::new("c", source).unwrap().with_retry(RetryPolicy::new([]).unwrap());
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(async { connect(url).await.unwrap().declare(&subscription).await.unwrap() });
+}
+
+fn check(url: &str, source: &str, code: i32) -> Vec<String> {
+    findings(&["--broker", url, "--consumer", "c", "--source", source, "--no-retries"], code)
+}
+
+#[test]
+fn rabbitmq_delivery_limits_and_overflow() {
+    let (operator, queue, plain) = (rabbitmq::operator().unwrap(), unique(), rabbitmq::url().unwrap());
+    let management =
+        rabbitmq::management_url().unwrap().replace(':', "%3A").replace('/', "%2F").replace('@', "%40");
+    let (url, dead) = (format!("{plain}?management={management}"), format!("{queue}.c.dead"));
+    let arguments = json!({"x-queue-type": "quorum", "x-max-length": 10, "x-overflow": "reject-publish-dlx", "x-delivery-limit": 20});
+    operator.create_queue(&queue, &arguments).unwrap();
+    declare(&plain, &queue);
+    operator.set_policy(&dead, &json!({"delivery-limit": 5})).unwrap();
+    operator.await_policy(&dead, "delivery-limit").unwrap();
+
+    let found = check(&url, &queue, 1);
+    assert_named(&found, "error", &[&queue, "dropped after 20 deliveries", "x-delivery-limit"]);
+    assert_named(&found, "error", &[&queue, "reject-publish-dlx"]);
+    assert_named(&found, "error", &[&dead, "dropped after 5 deliveries", "policy"]);
+    assert_named(&check(&plain, &queue, 0), "unchecked", &[&queue, "cannot be seen over AMQP", "management"]);
+    operator.delete_policy(&dead).unwrap();
+    [queue, dead].iter().for_each(|queue| operator.delete_queue(queue).unwrap());
+}
+
+#[test]
+fn kafka_replication_retention_size_start_and_checksums() {
+    let cluster = kafka::Cluster::start().unwrap();
+    let (url, operator) = (
+        format!("kafka://{}", cluster.bootstrap()),
+        kafka::Operator::at(&cluster.nodes()[0].bootstrap(), Duration::from_secs(60)).unwrap(),
+    );
+    let create = [
+        "--bootstrap-server",
+        &cluster.bootstrap(),
+        "--create",
+        "--topic",
+        "orders",
+        "--replication-factor",
+        "3",
+    ];
+    cluster.nodes()[0].tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
+    operator
+        .configure_topic(
+            "orders",
+            &[("retention.ms", "3600000"), ("max.message.bytes", "8000000"), ("min.insync.replicas", "1")],
+        )
+        .unwrap();
+    let create = [
+        "--bootstrap-server",
+        &cluster.bootstrap(),
+        "--create",
+        "--topic",
+        "orders.c.dead",
+        "--replication-factor",
+        "1",
+    ];
+    cluster.nodes()[0].tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
+
+    let found = check(&format!("{url}?start=latest"), "orders", 1);
+    assert_named(&found, "risk", &["orders.c.dead", "replica"]);
+    assert_named(&found, "risk", &["topic orders:", "min.insync.replicas is 1"]);
+    assert_named(&found, "risk", &["topic orders:", "kept for 1 h only"]);
+    assert_named(&found, "risk", &["orders.c.dead", "dead letters are deleted after"]);
+    assert_named(&found, "risk", &["start=latest"]);
+    assert_named(&found, "warning", &["orders.c.dead", "max.message.bytes"]);
+    assert!(operator.group("orders.c").unwrap().is_none());
+    let refused = Home::new().run(&["doctor", "--broker", &format!("{url}?check.crcs=false")]).expect(2);
+    assert!(refused.err.contains("check.crcs cannot be changed, because corrupt records would be applied"));
+}
+
+#[test]
+fn pulsar_expiry_and_batch_acknowledgements() {
+    let (url, topic, operator) = (pulsar::url().unwrap(), unique(), pulsar::operator().unwrap());
+    declare(&url, &topic);
+    assert_named(&check(&url, &topic, 0), "unchecked", &["batch index acknowledgements"]);
+    operator.set_on_topic(&topic, "messageTTL", &json!(60)).unwrap();
+    assert_named(&check(&url, &topic, 1), "risk", &[&topic, "messageTTL"]);
+    ["", ".c.dead", ".c.retry"]
+        .iter()
+        .for_each(|suffix| operator.delete_topic(&format!("{topic}{suffix}")).unwrap());
+}
+
+#[test]
+fn rocketmq_is_checked_without_creating_a_group() {
+    let (url, topic, operator) = (rocketmq::url().unwrap(), unique(), rocketmq::operator().unwrap());
+    operator.mqadmin(&format!("updateTopic -c DefaultCluster -t {topic} -a +message.type=NORMAL")).unwrap();
+    let found = check(&url, &topic, 1);
+    assert_named(&found, "error", &["--c--dead", "does not exist"]);
+    assert_named(&found, "risk", &["fileReservedTime"]);
+    let ours: Vec<_> = operator.names().unwrap().into_iter().filter(|name| name.contains(&topic)).collect();
+    assert_eq!(ours, [&*topic]);
+    operator.delete_topic(&topic).unwrap();
+}

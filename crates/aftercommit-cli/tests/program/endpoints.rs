@@ -1,0 +1,94 @@
+//! `--listen`, `--log-format` and `--wait`, without a server.
+
+use std::net::TcpListener;
+
+use crate::service::{Service, example_home, get};
+
+#[test]
+fn a_consumer_serves_its_metrics_and_logs_only_json() {
+    let (home, _) = example_home();
+    home.run(&["publish", "orders.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
+    std::fs::write(home.path("bad.jsonl"), r#"{"orderId": "a\nb\u009b"}"#).unwrap();
+    home.run(&["publish", "bad.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
+    let mut consumer = Service::start(
+        &home,
+        &["consume", "--config", "stock.toml", "--listen", "127.0.0.1:0", "--log-format", "json"],
+    );
+    let address = consumer.address();
+    consumer.until_logged("applied 3, duplicates 1, retried 0, dead-lettered 1");
+    assert_eq!(["/healthz", "/readyz", "/"].map(|path| get(&address, path).0), [200, 200, 404]);
+    let metrics = get(&address, "/metrics").1;
+    for line in [
+        r#"aftercommit_messages_total{consumer="inventory",product="sqlqueue",outcome="applied"} 3"#,
+        "aftercommit_ready 1",
+    ] {
+        assert!(metrics.lines().any(|known| known == line), "{metrics}");
+    }
+    let events: Vec<serde_json::Value> =
+        consumer.stop().lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+    let error = events.iter().find(|event| event["level"] == "ERROR").unwrap();
+    assert_eq!([&error["message_id"], &error["error"]], [r"a\nb\u{9b}", "the field /sku is missing or null"]);
+}
+
+#[test]
+fn a_relay_is_not_ready_while_its_consumer_has_no_queue() {
+    let (home, _) = example_home();
+    home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
+    let relay = [
+        "relay",
+        "--database",
+        "sqlite:stock.db",
+        "--broker",
+        "sqlqueue:queue.db",
+        "--consumer",
+        "c",
+        "--source",
+        "s",
+    ];
+    let mut relay = Service::start(&home, &[&relay[..], &["--listen", "127.0.0.1:0"]].concat());
+    let address = relay.address();
+    relay.until("the reason", |_| get(&address, "/readyz").1.starts_with("routes: "));
+    assert_eq!(["/healthz", "/readyz"].map(|path| get(&address, path).0), [200, 503]);
+    assert!(get(&address, "/metrics").1.contains("\naftercommit_ready 0\n"));
+    relay.stop();
+}
+
+#[test]
+fn an_unusable_address_is_named() {
+    let ((home, _), taken) = (example_home(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let listen = |address: &str| {
+        home.run(&["consume", "--config", "stock.toml", "--log-format", "json", "--listen", address])
+    };
+    let error: serde_json::Value =
+        serde_json::from_str(&listen(&taken.local_addr().unwrap().to_string()).expect(3).err).unwrap();
+    assert!(error["message"].as_str().unwrap().starts_with("failed to listen on 127.0.0.1:"), "{error}");
+    assert!(listen("9464").expect(2).err.contains("expected HOST:PORT"));
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn waiting_ends_at_its_limit_or_at_a_signal_and_not_for_a_wrong_login() {
+    let ((home, _), port) = (example_home(), xtask::ports::reserve().unwrap());
+    let relay = [
+        "relay",
+        "--broker",
+        "sqlqueue:queue.db",
+        "--database",
+        &format!("postgres://127.0.0.1:{}/db", port.get()),
+    ];
+    assert!(
+        home.run(&[&relay[..], &["--wait", "1s"]].concat()).expect(3).err.contains("waiting for a server")
+    );
+    assert!(!home.run(&relay).expect(3).err.contains("waiting"));
+    let mut waiting = Service::start(&home, &[&relay[..], &["--wait"]].concat());
+    waiting.until_logged("waiting for a server");
+    waiting.stop();
+    let unknown_role = xtask::services::postgres::url().unwrap().replacen("://", "://no-such-", 1);
+    assert!(
+        !home
+            .run(&[&relay[..4], &[&unknown_role, "--wait", "20s"]].concat())
+            .expect(3)
+            .err
+            .contains("waiting")
+    );
+}

@@ -1,0 +1,71 @@
+//! `/readyz` of an idle relay and consumer follows servers that stop and start.
+
+use xtask::services::postgres::Shutdown;
+use xtask::services::{postgres, rabbitmq};
+
+use crate::run::Home;
+use crate::service::{Service, example, get, query};
+
+fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn()) {
+    let (home, database) = (Home::new(), postgres::Node::start(Default::default()).unwrap());
+    std::fs::write(home.path("stock.toml"), example("stock.toml")).unwrap();
+    let url = database.url();
+    query(&url, &example("schema.sql"));
+    home.run(&["migrate", "--database", &url]).expect(0);
+    stop_broker();
+    database.stop(Shutdown::Fast).unwrap();
+    let options = ["--broker", broker, "--database", &url, "--listen", "127.0.0.1:0", "--wait"];
+    let commands = [&["relay"][..], &["consume", "--config", "stock.toml"]];
+    let mut services = commands.map(|command| Service::start(&home, &[command, &options].concat()));
+    let mut expect = |status: u16, parts: [&str; 2]| {
+        for (service, part) in services.iter_mut().zip(parts) {
+            let address = service.address();
+            service.until(part, |_| matches!(get(&address, "/readyz"), (found, body) if found == status && body.contains(part)));
+            assert_eq!(get(&address, "/healthz").0, 200);
+        }
+    };
+    expect(503, ["startup: failed to connect"; 2]);
+    database.start_again().unwrap();
+    start_broker();
+    expect(200, ["ok"; 2]);
+    stop_broker();
+    expect(503, ["broker: ", "source: "]);
+    start_broker();
+    expect(200, ["ok"; 2]);
+    database.stop(Shutdown::Immediate).unwrap();
+    expect(503, ["database: "; 2]);
+    database.start_again().unwrap();
+    expect(200, ["ok"; 2]);
+    services.into_iter().for_each(|service| drop(service.stop()));
+}
+
+#[test]
+fn on_rabbitmq() {
+    let node = rabbitmq::Node::start(Default::default()).unwrap();
+    readiness_follows(&node.amqp_url(), || node.kill().unwrap(), || node.start_again().unwrap());
+}
+
+#[cfg(feature = "kafka")]
+#[test]
+fn on_kafka() {
+    let node = xtask::services::kafka::Node::start(Default::default()).unwrap();
+    readiness_follows(
+        &format!("kafka://{}", node.bootstrap()),
+        || node.kill().unwrap(),
+        || node.start_again().unwrap(),
+    );
+}
+
+#[cfg(feature = "pulsar")]
+#[test]
+fn on_pulsar() {
+    let node = xtask::services::pulsar::Node::start(Default::default()).unwrap();
+    readiness_follows(&node.url(), || node.kill().unwrap(), || node.start_again().unwrap());
+}
+
+#[cfg(feature = "rocketmq")]
+#[test]
+fn on_rocketmq() {
+    let node = xtask::services::rocketmq::Node::start(Default::default()).unwrap();
+    readiness_follows(&node.url(), || node.kill().unwrap(), || node.start_again().unwrap());
+}

@@ -1,0 +1,31 @@
+//! Commands that read leave every file as it is, whether or not it is aftercommit's.
+
+use crate::service::{example_home, files};
+
+#[test]
+fn no_file_is_changed_or_created() {
+    let (home, _) = example_home();
+    home.run(&["migrate", "--database", "sqlite:ours.db"]).expect(0);
+    let before = files(&home);
+    for (file, code) in [("stock.db", 3), ("ours.db", 0)] {
+        let url = format!("sqlite:{file}");
+        for (command, code) in [
+            (vec!["outbox", "list"], code),
+            (vec!["outbox", "stats"], code),
+            (vec!["inbox", "list"], code),
+            (vec!["inbox", "stats"], code),
+            (vec!["inbox", "reconcile", "--keys", "SELECT 1", "--with", &url, "--with-keys", "SELECT 2"], 1),
+            (vec!["doctor"], code.min(1)),
+        ] {
+            home.run(&[&command[..], &["--database", &url]].concat()).expect(code);
+            assert!(files(&home) == before, "{command:?} changed {file}");
+        }
+        for command in [&["dlq", "list"][..], &["doctor"]] {
+            let queue = format!("sqlqueue:{file}");
+            let ended =
+                home.run(&[command, &["--broker", &queue, "--consumer", "c", "--source", "s"]].concat());
+            assert!(ended.expect(3).all().contains("is not a queue file"));
+            assert!(files(&home) == before, "{command:?} changed {file}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Runs `consume` or `relay` in the background, and queries its database.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row as _, SqliteConnection};
+
+use crate::run::Home;
+
+/// A process that is killed with SIGKILL on drop.
+pub(crate) struct Background(pub(crate) Child);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
+    assert!(eventually(holds), "timed out waiting for {what}");
+}
+
+fn eventually(mut holds: impl FnMut() -> bool) -> bool {
+    let end = Instant::now() + Duration::from_secs(180);
+    while !holds() {
+        if Instant::now() >= end {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    true
+}
+
+pub(crate) struct Service {
+    process: Background,
+    log: PathBuf,
+}
+
+impl Service {
+    pub(crate) fn start(home: &Home, arguments: &[&str]) -> Self {
+        let log = home.path(&format!("{}.log", uuid::Uuid::new_v4()));
+        Self {
+            process: Background(home.command(arguments).stderr(File::create(&log).unwrap()).spawn().unwrap()),
+            log,
+        }
+    }
+
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// Fails with the log if the process exits first.
+    pub(crate) fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+        eventually(|| holds(self) || self.process.0.try_wait().unwrap().is_some());
+        assert!(holds(self), "waited in vain for {what}:\n{}", self.log());
+    }
+
+    pub(crate) fn until_logged(&mut self, text: &str) {
+        self.until(text, |service| service.log().contains(text));
+    }
+
+    /// The host and port of `--listen 127.0.0.1:0`.
+    pub(crate) fn address(&mut self) -> String {
+        self.until_logged("http://");
+        self.log().split("http://").nth(1).unwrap().split(['"', '\n']).next().unwrap().to_owned()
+    }
+
+    /// Shuts down gracefully, and returns the log.
+    pub(crate) fn stop(mut self) -> String {
+        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
+        assert_eq!(self.process.0.wait().unwrap().code(), Some(0), "{}", self.log());
+        self.log()
+    }
+}
+
+/// The status and body of a response; status 0 if there is none.
+pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
+    let request =
+        ureq::get(format!("http://{address}{path}")).config().proxy(None).http_status_as_error(false).build();
+    request
+        .call()
+        .map_or((0, String::new()), |mut it| (it.status().as_u16(), it.body_mut().read_to_string().unwrap()))
+}
+
+/// Runs SQL on either database, and returns the first column, which must be text.
+pub(crate) fn query(url: &str, sql: &str) -> Vec<String> {
+    let sql = sqlx::raw_sql(AssertSqlSafe(sql));
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        if url.starts_with("sqlite:") {
+            let mut conn = SqliteConnection::connect(&format!("{url}?mode=rwc")).await.unwrap();
+            let rows = sql.fetch_all(&mut conn).await.unwrap();
+            conn.close().await.unwrap();
+            rows.iter().map(|row| row.get(0)).collect()
+        } else {
+            let rows = sql.fetch_all(&mut PgConnection::connect(url).await.unwrap()).await.unwrap();
+            rows.iter().map(|row| row.get(0)).collect()
+        }
+    })
+}
+
+/// The files of examples/consume, which the README shows.
+pub(crate) fn example(name: &str) -> String {
+    fs::read_to_string(format!("{}/../../examples/consume/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
+/// A home with the example's files and its database, and that database's URL.
+pub(crate) fn example_home() -> (Home, String) {
+    let home = Home::new();
+    for name in ["stock.toml", "orders.jsonl"] {
+        fs::write(home.path(name), example(name)).unwrap();
+    }
+    let url = format!("sqlite:{}", home.path("stock.db").display());
+    query(&url, &example("schema.sql"));
+    (home, url)
+}
+
+/// The name and content of each file in a home.
+pub(crate) fn files(home: &Home) -> Vec<(PathBuf, Vec<u8>)> {
+    let paths =
+        fs::read_dir(home.path("")).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    let mut files: Vec<_> = paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect();
+    files.sort();
+    files
+}

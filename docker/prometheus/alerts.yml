@@ -1,0 +1,64 @@
+# Alert rules for `aftercommit relay` and `aftercommit consume`, and for programs that use the library's endpoints.
+# Adjust the lag thresholds to your traffic. They are above 0 because Kafka counts transaction markers as lag.
+groups:
+  - name: aftercommit
+    rules:
+      - alert: AftercommitDown
+        expr: up{job="aftercommit"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check that the process runs with --listen.
+      - alert: AftercommitNotReady
+        expr: aftercommit_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+          description: Its /readyz names the cause.
+      - alert: AftercommitDeadLetters
+        expr: sum by (consumer) (increase(aftercommit_parked_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has dead-lettered messages"
+          description: Run aftercommit dlq list, fix the cause and replay them.
+      - alert: AftercommitDeadLetterRefused
+        expr: sum by (consumer) (increase(aftercommit_parking_failures_total[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The broker refuses dead letters or retries of {{ $labels.consumer }}"
+          description: Run aftercommit doctor. The messages stay unacknowledged meanwhile.
+      - alert: AftercommitMessagesDeletedUnread
+        expr: sum by (topic, group) (increase(aftercommit_deleted_unread_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The broker deleted unread messages of {{ $labels.topic }}"
+          description: Raise the topic's retention, and publish the lost messages again.
+      - alert: AftercommitConsumerStalled
+        expr: max by (consumer) (aftercommit_consumer_lag) > 100 and sum by (consumer) (rate(aftercommit_messages_total[5m])) == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.consumer }} has a backlog and handles nothing"
+          description: Read its log and /readyz.
+      - alert: AftercommitConsumerLagHigh
+        expr: max by (consumer, source) (aftercommit_consumer_lag) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} is far behind on {{ $labels.source }}"
+          description: Add instances, lanes or max_batch.
+      - alert: AftercommitOutboxDelayed
+        expr: max by (job) (aftercommit_outbox_oldest_seconds) > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "An outbox event is more than 5 minutes overdue"
+          description: Run aftercommit outbox list.
+      - alert: AftercommitOutboxEventsFailed
+        expr: max by (job) (aftercommit_outbox_failed) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Outbox events have failed"
+          description: Run aftercommit outbox list --status failed, fix the cause and retry them.
