@@ -1,5 +1,6 @@
 //! The cells: one comparison each.
 
+mod config;
 mod contended;
 mod large;
 mod latency;
@@ -43,6 +44,8 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
             Cell::Published => rows.push(relay::published(target, options).await?),
             Cell::Held => rows.push(relay::held(target, options).await?),
             Cell::Stuck => rows.push(relay::stuck(target, options).await?),
+            Cell::Stale => rows.push(relay::stale(target, options).await?),
+            Cell::Config => rows.push(config::against_rust(target, options).await?),
             Cell::Handlers => rows.push(lease::slow_handlers(target, options).await?),
             Cell::Large => rows.extend(large::large_inbox(target, options).await?),
             Cell::Bodies => rows.extend(memory::bodies(target, options).await?),

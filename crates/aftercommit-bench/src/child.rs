@@ -27,6 +27,8 @@ pub enum Work {
     Insert,
     /// Waits 20 ms for each megabyte of the body.
     Wait,
+    /// Decodes a JSON order and inserts one row.
+    Order,
 }
 
 /// The parent's handle. Dropping it kills the child with SIGKILL.
@@ -39,7 +41,11 @@ impl ChildConsumer {
             COMMAND,
             fixture.target.product.name(),
             &fixture.name,
-            if work == Work::Insert { "insert" } else { "wait" },
+            match work {
+                Work::Insert => "insert",
+                Work::Wait => "wait",
+                Work::Order => "order",
+            },
         ]);
         Ok(Self(command.stdin(Stdio::piped()).spawn()?))
     }
@@ -90,7 +96,11 @@ pub async fn consume(broker: Product, queue: &str, work: Work) -> Result<()> {
     // Not `spawn_blocking`: after an error the runtime would wait for the read.
     std::thread::Builder::new().spawn(move || close.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
     let store = ours::store(&target, queue, MAX_LANES).await?;
-    let consumer = if work == Work::Insert { ours::inserting(store) } else { ours::waiting(store) };
+    let consumer = match work {
+        Work::Insert => ours::inserting(store),
+        Work::Wait => ours::waiting(store),
+        Work::Order => ours::ordering(store),
+    };
     let broker = ours::broker(&target, queue).await?;
     Ok(consumer.run(broker, ours::subscription(queue)?, async { drop(closed.await) }).await?)
 }

@@ -20,7 +20,7 @@ AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts 
 
 /// The options that only some benchmarks accept, by field name.
 const SPECIFIC: [(&str, &[Subject]); 8] = [
-    ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention]),
+    ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention, Subject::Cli]),
     ("keys", &[Subject::Inbox]),
     ("prefetch", &[Subject::Inbox]),
     ("events", &[Subject::Relay]),
@@ -44,6 +44,9 @@ enum Cli {
     Retention(Options),
     /// Measure the peak memory of a consumer with default settings
     Memory(Options),
+    /// Compare `aftercommit consume` with the same consumer in Rust
+    #[command(name = "cli")]
+    Program(Options),
     #[command(name = child::COMMAND, hide = true)]
     Consume { broker: Product, queue: String, work: Work },
 }
@@ -82,7 +85,7 @@ pub struct Options {
     /// Rounds, in which aftercommit and the baseline alternate
     #[arg(long, default_value_t = 5, value_parser = at_least::<usize>(1))]
     pub rounds: usize,
-    /// Messages per unbatched inbox run; other runs scale with it (lease and retention: three times as many)
+    /// Messages per unbatched inbox run; other runs scale with it (lease, retention and cli: three times as many)
     #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
     pub messages: u32,
     /// Distinct message keys on Kafka; 0 for no keys
@@ -144,6 +147,7 @@ impl Options {
             Cli::Lease(options) => Self { subject: Subject::Lease, ..options },
             Cli::Retention(options) => Self { subject: Subject::Retention, ..options },
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
+            Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
             Cli::Consume { broker, queue, work } => return Ok(Call::Consume { broker, queue, work }),
         };
         let name = options.subject.name();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Failure, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::{Consumer, Handled, Running, batch_fn, handler_fn};
+use aftercommit_inbox::{Consumer, Handled, Running, batch_fn, handler_fn, typed};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use futures_util::future::try_join_all;
 use sqlx::postgres::{PgConnection, PgPoolOptions};
@@ -54,6 +54,25 @@ pub(crate) async fn start(
 /// A consumer with default settings that inserts one row per message.
 pub(crate) fn inserting(store: PgInbox) -> Consumer<PgInbox> {
     Consumer::new(store, handler_fn(|db, message| Box::pin(apply(db, message))))
+}
+
+#[derive(serde::Deserialize)]
+struct Order {
+    id: String,
+    sku: String,
+    qty: i64,
+}
+
+/// A consumer with default settings that decodes an order and inserts it.
+pub(crate) fn ordering(store: PgInbox) -> Consumer<PgInbox> {
+    let handler = typed(|db: &mut PgConnection, order: &Order, _| {
+        Box::pin(async move {
+            let insert = sqlx::query("INSERT INTO orders (id, sku, qty) VALUES ($1, $2, $3)");
+            insert.bind(&order.id).bind(&order.sku).bind(order.qty).execute(db).await?;
+            Ok(Handled::Applied)
+        })
+    });
+    Consumer::new(store, handler)
 }
 
 /// A consumer with default settings that is slower than its broker.

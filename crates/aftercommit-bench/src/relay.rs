@@ -45,6 +45,8 @@ pub(crate) enum Variant<'a> {
     Held,
     /// One relay on an outbox with many blocked aggregates.
     Stuck,
+    /// One relay on an outbox that held only published events before the backlog.
+    Backlog { is_analysed: bool },
 }
 
 /// One side of a comparison.
@@ -104,7 +106,13 @@ impl Load {
         if matches!(variant, Variant::Stuck) {
             outbox.add_stuck().await?;
         }
+        if matches!(variant, Variant::Backlog { .. }) {
+            outbox.add_analysed_history().await?;
+        }
         outbox.append(self.events, fixture).await?;
+        if !matches!(variant, Variant::Backlog { is_analysed: false }) {
+            outbox.analyse().await?;
+        }
         fixture.mark_wal().await?;
         let held = if matches!(variant, Variant::Held) { Some(outbox.hold().await?) } else { None };
         let shared = &*fixture;

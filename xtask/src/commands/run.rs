@@ -1,5 +1,7 @@
 //! Commands that hand over to a program of the workspace.
 
+use std::process::Command;
+
 use xtask::Result;
 
 use super::cargo::{cargo, root, succeeds};
@@ -7,9 +9,16 @@ use super::servers;
 
 /// `cargo xtask bench [ARGS...]`
 pub(crate) fn bench(args: &[String]) -> Result<bool> {
-    let mut cargo = cargo(&["run", "--release", "--package", "aftercommit-bench", "--"]);
-    servers::provide(&mut cargo)?;
-    succeeds(cargo.args(args))
+    // One build for both programs, so that they share their dependencies. `cargo run` takes only one package.
+    let mut build =
+        cargo(&["build", "--release", "--package", "aftercommit-bench", "--package", "aftercommit-cli"]);
+    if !succeeds(build.args(["--features", "rabbitmq,kafka,pulsar,rocketmq,postgres"]))? {
+        return Ok(false);
+    }
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let mut bench = Command::new(root().join(target).join("release/aftercommit-bench"));
+    servers::provide(&mut bench)?;
+    succeeds(bench.args(args).current_dir(root()))
 }
 
 /// `cargo xtask soak [--product rabbitmq|kafka|pulsar|rocketmq] [--minutes N] [--messages N] [--seed S]`, on servers of its own.

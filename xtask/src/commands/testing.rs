@@ -20,8 +20,11 @@ use super::{facade, metadata, servers, setup};
 use binary::Binary;
 pub(crate) use tiers::Selection;
 
-/// The id of the comparison of the public API with the last release.
-const SEMVER: &str = "workspace/semver";
+/// The tests that are scripts: id, path and what each does.
+const SCRIPTS: [[&str; 3]; 2] = [
+    ["workspace/semver", "xtask/semver-check", "comparing with the last release"],
+    ["workspace/package", "xtask/package-check", "packaging and installing"],
+];
 
 /// `cargo xtask test [--full] [--list] [FILTER...]`, or with arguments for `cargo test`.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
@@ -57,10 +60,9 @@ pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
     for (id, feature) in catalog.builds.iter().filter(|(id, _)| selection.includes(id)) {
         record(id, facade::build(feature.as_deref()));
     }
-    if selection.includes(SEMVER) {
-        println!("tests: {SEMVER}: comparing with the last release; the first run takes several minutes");
-        let checked = output(&mut Command::new(root().join("xtask/semver-check")));
-        record(SEMVER, checked.map(drop));
+    for [id, script, action] in SCRIPTS.into_iter().filter(|[id, ..]| selection.includes(id)) {
+        println!("tests: {id}: {action}; the first run takes several minutes");
+        record(id, output(&mut Command::new(root().join(script))).map(drop));
     }
     println!("tests: finished in {} s, not counting the build", start.elapsed().as_secs());
     let omitted =
@@ -102,7 +104,8 @@ impl Catalog {
             .collect();
         let tests = binaries.iter().flat_map(|binary| binary.tests.iter().map(|test| binary.id(test)));
         let ids: Vec<_> = tests
-            .chain([plan::DOCTESTS, SEMVER].map(str::to_owned))
+            .chain([plan::DOCTESTS.to_owned()])
+            .chain(SCRIPTS.map(|[id, ..]| id.to_owned()))
             .chain(builds.iter().map(|(id, _)| id.clone()))
             .collect();
         tiers::check_patterns(&ids)?;

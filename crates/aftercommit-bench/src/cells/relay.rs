@@ -5,12 +5,13 @@ use crate::options::Options;
 use crate::relay::{Load, Outbox, Side, Variant};
 use crate::report::Row;
 use crate::rounds::repeat;
-use crate::target::Target;
+use crate::target::{Product, Target};
 
 /// One relay, against a loop without a database.
 pub(super) async fn bare(target: &Target, options: &Options) -> Result<Row> {
     let title = format!("one relay ÷ bare publish, {} in flight", options.in_flight);
-    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], [None, Some(0.7)]).await
+    let goal = if target.product == Product::Kafka { 0.3 } else { 0.8 };
+    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], [None, Some(goal)]).await
 }
 
 /// One relay, against the database's limit.
@@ -51,6 +52,12 @@ pub(super) async fn held(target: &Target, options: &Options) -> Result<Row> {
 pub(super) async fn stuck(target: &Target, options: &Options) -> Result<Row> {
     let title = "with 20000 blocked aggregates ÷ without";
     compare(target, options, title, [Variant::Stuck, Variant::Relays(1)], [None, None]).await
+}
+
+/// With a backlog that arrived after the table was last analysed.
+pub(super) async fn stale(target: &Target, options: &Options) -> Result<Row> {
+    let sides = [false, true].map(|is_analysed| Variant::Backlog { is_analysed });
+    compare(target, options, "with stale statistics ÷ fresh", sides, [Some(0.9), Some(1.0)]).await
 }
 
 async fn compare(

@@ -12,6 +12,8 @@ pub enum Subject {
     Retention,
     /// The peak memory of a consumer.
     Memory,
+    /// `aftercommit consume`.
+    Cli,
 }
 
 /// One comparison within a benchmark.
@@ -49,6 +51,10 @@ pub enum Cell {
     Held,
     /// With 100000 events of 20000 blocked aggregates ÷ without
     Stuck,
+    /// A backlog that the table's statistics do not show ÷ one that they do
+    Stale,
+    /// `aftercommit consume` ÷ the same consumer in Rust
+    Config,
     /// Slow handlers in lease mode ÷ the ideal rate
     Handlers,
     /// With --rows inbox records ÷ without, also during pruning
@@ -61,7 +67,8 @@ pub enum Cell {
 
 impl Subject {
     /// All benchmarks.
-    pub const ALL: [Self; 5] = [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory];
+    pub const ALL: [Self; 6] =
+        [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory, Self::Cli];
 
     /// The name on the command line.
     #[must_use]
@@ -72,6 +79,7 @@ impl Subject {
             Self::Lease => "lease",
             Self::Retention => "retention",
             Self::Memory => "memory",
+            Self::Cli => "cli",
         }
     }
 
@@ -88,9 +96,17 @@ impl Subject {
                 Cell::Duplicates,
                 Cell::Growth,
             ],
-            Self::Relay => {
-                &[Cell::Bare, Cell::Alone, Cell::Halves, Cell::Two, Cell::Published, Cell::Held, Cell::Stuck]
-            }
+            Self::Relay => &[
+                Cell::Bare,
+                Cell::Alone,
+                Cell::Halves,
+                Cell::Two,
+                Cell::Published,
+                Cell::Held,
+                Cell::Stuck,
+                Cell::Stale,
+            ],
+            Self::Cli => &[Cell::Config],
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],

@@ -83,10 +83,24 @@ impl Outbox {
         };
         let append = sqlx::query(PENDING).bind(name).bind(routing_key).bind(body()).bind(i64::from(events));
         append.execute(&mut self.database).await?;
-        // Otherwise autovacuum would do this during the run.
-        raw_sql("VACUUM (ANALYZE) outbox_events").execute(&mut self.database).await?;
         self.since = sqlx::query_scalar("SELECT now()::text").fetch_one(&mut self.database).await?;
         Ok(())
+    }
+
+    /// Otherwise autovacuum would do this during the run.
+    pub(crate) async fn analyse(&mut self) -> Result<()> {
+        raw_sql("VACUUM (ANALYZE) outbox_events").execute(&mut self.database).await?;
+        Ok(())
+    }
+
+    /// Gives the table the statistics of a healthy outbox, and keeps them, as autovacuum does until a tenth of a large
+    /// table has changed.
+    pub(crate) async fn add_analysed_history(&mut self) -> Result<()> {
+        raw_sql("ALTER TABLE outbox_events SET (autovacuum_enabled = off)")
+            .execute(&mut self.database)
+            .await?;
+        sqlx::query(PUBLISHED).bind(1_i64).bind(20_000_i64).execute(&mut self.database).await?;
+        self.analyse().await
     }
 
     /// Opens an idle transaction that blocks vacuum until the connection is dropped.
