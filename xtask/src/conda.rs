@@ -13,9 +13,9 @@ use crate::wait::Say;
 pub const SERVERS: Environment =
     Environment { name: "conda-servers", packages: &["rabbitmq-server=4", "postgresql=18"] };
 
-/// The tools of `cargo xtask ci`, and Prometheus for the full tier. Compiling cargo-deny instead takes minutes.
+/// The tools of `cargo xtask ci`. Compiling cargo-deny instead takes minutes.
 pub const TOOLS: Environment =
-    Environment { name: "conda-tools", packages: &["cargo-deny=0.19", "actionlint=1.7", "prometheus=2"] };
+    Environment { name: "conda-tools", packages: &["cargo-deny=0.19", "actionlint=1.7"] };
 
 /// Written last, to mark an installation as complete. An environment contains absolute paths, so it cannot be built
 /// under a temporary name and renamed.

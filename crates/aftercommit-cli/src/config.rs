@@ -64,7 +64,7 @@ pub(crate) struct Location {
 
 impl Location {
     pub(crate) fn error(&self, what: impl Display) -> CliError {
-        CliError::Usage(format!("{self}: {what}"))
+        CliError::InvalidLine(format!("{self}: {what}"))
     }
 }
 
@@ -89,7 +89,9 @@ impl Config {
         let bytes = json_text(bytes);
         let text = std::str::from_utf8(&bytes).map_err(|error| {
             let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            CliError::Usage(format!("{file}:{line}: the line is not valid UTF-8; save the file as UTF-8"))
+            CliError::InvalidLine(format!(
+                "{file}:{line}: the line is not valid UTF-8; save the file as UTF-8"
+            ))
         })?;
         #[cfg(feature = "config")]
         return read::config(file, &text.replace("\r\n", "\n"));

@@ -58,6 +58,16 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
     .await
 }
 
+/// Prepares every statement without running it.
+pub(crate) async fn check_statements(database: &Database, config: &Config) -> Result<(), CliError> {
+    match database {
+        #[cfg(feature = "postgres")]
+        Database::Postgres(store) => SqlHandler::prepare(store, config).await.map(drop),
+        #[cfg(feature = "sqlite")]
+        Database::Sqlite(store) => SqlHandler::prepare(store, config).await.map(drop),
+    }
+}
+
 struct Job<'a> {
     args: &'a ConsumeArgs,
     config: &'a Config,
@@ -69,9 +79,6 @@ struct Job<'a> {
 impl Job<'_> {
     async fn run<S: Dialect + RetentionStore>(&self, store: &S) -> Result<(), CliError> {
         let Self { args, config, service, stop, .. } = *self;
-        if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > store.max_sessions()) {
-            return Err(at.error(format!("the maximum on {} is {}", store.product(), store.max_sessions())));
-        }
         if args.check {
             SqlHandler::prepare(store, config).await?;
             let count: usize = config.routes.iter().map(|route| route.statements.len()).sum();

@@ -30,8 +30,8 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
             "nothing to check; pass --broker URL, --database URL or --config FILE".to_owned(),
         ));
     }
-    let (mut subscription, retention) = match config {
-        Some(config) => (Some(config.subscription), config.retention),
+    let (mut subscription, retention) = match &config {
+        Some(config) => (Some(config.subscription.clone()), config.retention),
         None => (args.subscription()?, args.retention),
     };
     // Safe to abort at any point, because it only reads.
@@ -52,8 +52,11 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
         match &database {
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
             Some(url) => {
-                let uses =
-                    database::Uses { consumer: subscription.is_some(), retention: retention.is_some() };
+                let uses = database::Uses {
+                    consumer: subscription.is_some(),
+                    retention: retention.is_some(),
+                    config: config.as_ref(),
+                };
                 let checked =
                     unless_stopped(stop, "the database", database::check(url, &args.store, uses)).await;
                 report.add_result(Area::Database, checked)?;

@@ -14,6 +14,9 @@ pub(crate) enum CliError {
     /// An argument or environment variable is invalid.
     #[error("{0}")]
     Usage(String),
+    /// A line of a config file or of the input is invalid. The text starts with its place.
+    #[error("{0}")]
+    InvalidLine(String),
     /// The command needs these Cargo features.
     #[error("{} {} not in this build", .0.join(" and "), if .0.len() == 1 { "is" } else { "are" })]
     NotCompiled(Vec<&'static str>),
@@ -58,6 +61,7 @@ impl CliError {
     pub(crate) fn advice(&self) -> Option<String> {
         match self {
             Self::Usage(_) => Some(USAGE_ADVICE.to_owned()),
+            Self::InvalidLine(_) => Some("correct that line, then run the command again".to_owned()),
             Self::NotCompiled(features) => {
                 Some(format!("reinstall or rebuild aftercommit-cli with `--features {}`", features.join(",")))
             }

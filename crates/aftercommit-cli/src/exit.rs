@@ -41,7 +41,7 @@ pub(crate) fn print_error(error: &CliError, notes: &[String]) -> u8 {
 
 pub(crate) const fn code(error: &CliError) -> u8 {
     match error {
-        CliError::Usage(_) => USAGE,
+        CliError::Usage(_) | CliError::InvalidLine(_) => USAGE,
         CliError::Interrupted => INTERRUPTED,
         _ => NOT_RUN,
     }

@@ -30,8 +30,11 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         });
     }
     steps.deny();
-    steps.optional("actionlint", &[".github/workflows/ci.yml"]);
-    steps.optional("promtool", &["test", "rules", "docker/prometheus/alerts.test.yml"]);
+    steps.actionlint();
+    steps.command(
+        "alert rules",
+        &mut tool("promtool", &["test", "rules", "docker/prometheus/alerts.test.yml"]),
+    );
     steps.step("build and clippy", lints::check);
     steps.step("doc", check_docs);
     steps.tests(&Selection { full, ..Selection::default() });
@@ -54,7 +57,8 @@ fn check_docs() -> Result<()> {
 
 /// A tool from conda-forge if setup installed it, else from `PATH`.
 fn tool(name: &str, args: &[&str]) -> Command {
-    let program = conda::TOOLS.prefix().map_or_else(|_| name.into(), |prefix| prefix.join("bin").join(name));
+    let installed = conda::TOOLS.prefix().ok().map(|prefix| prefix.join("bin").join(name));
+    let program = installed.filter(|program| program.exists()).unwrap_or_else(|| name.into());
     let mut command = Command::new(program);
     command.args(args).current_dir(root());
     command
@@ -111,12 +115,12 @@ impl Steps {
         }
     }
 
-    /// Runs a tool that setup installs only from conda-forge.
-    fn optional(&mut self, name: &str, args: &[&str]) {
-        if conda::TOOLS.is_available() || on_path(name) {
-            self.command(name, &mut tool(name, args));
+    /// Neither Debian 12 nor cargo has actionlint, so setup installs it only from conda-forge.
+    fn actionlint(&mut self) {
+        if conda::TOOLS.is_available() || on_path("actionlint") {
+            self.command("actionlint", &mut tool("actionlint", &[".github/workflows/ci.yml"]));
         } else {
-            println!("ci: {name:40} NOT CHECKED: install {name} or micromamba");
+            println!("ci: {:40} NOT CHECKED: install actionlint or micromamba", "actionlint");
         }
     }
 

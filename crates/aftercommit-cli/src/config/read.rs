@@ -8,7 +8,7 @@ use aftercommit::{IdPolicy, IdSource, Retention, RetryPolicy, Subscription};
 
 use super::parameter::{Kind, Parameter, Source};
 use super::table::{Entry, File};
-use super::{Config, Route, default_prefetch, parse_binding, statement};
+use super::{ANY_TYPE, Config, Route, default_prefetch, parse_binding, statement};
 use crate::args::parse_duration;
 use crate::error::CliError;
 use crate::json::Pointer;
@@ -137,6 +137,11 @@ fn route(entry: &Entry<'_>) -> Result<Route, CliError> {
     if let Some(inner) = entry.entries()?.iter().find(|inner| inner.name != "params" && is_nested(inner)) {
         let quoted = format!("[on.\"{}.{}\"]", entry.name, inner.name);
         return Err(inner.at.error(format!("an event type with a dot needs quotes: {quoted}")));
+    }
+    if entry.name != ANY_TYPE && entry.name.contains('*') {
+        return Err(entry
+            .at
+            .error("event types are not patterns; write a table for each, or [on.\"*\"] for all others"));
     }
     let [sql, params] = entry.keys(["sql", "params"])?;
     let sql = sql.ok_or_else(|| entry.missing("sql", "\"UPDATE …\", or sql = [] to skip these messages"))?;

@@ -27,6 +27,12 @@ impl Statement {
         }
         sql
     }
+
+    /// Whether this occurrence of a parameter is next to `<`, `<=`, `>` or `>=`.
+    pub(crate) fn is_compared(&self, occurrence: usize) -> bool {
+        let (before, after) = (self.pieces[occurrence].trim_end(), self.pieces[occurrence + 1].trim_start());
+        before.trim_end_matches('=').ends_with(['<', '>']) || after.starts_with(['<', '>'])
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -65,6 +65,7 @@ fn an_error_names_file_line_and_key() {
             "order.created",
             "stock.toml:7: on.order.created: an event type with a dot needs quotes",
         ),
+        ("order.created", "order.*", "stock.toml:7: on.\"order.*\": event types are not patterns"),
         (":note", ":notes", "stock.toml:10: on.\"order.created\".sql: :notes is not declared"),
         (", :note", "", "stock.toml:13: on.\"order.created\".params.note: no statement uses :note"),
         (

@@ -1,6 +1,5 @@
 //! The handler that runs a config file's statements.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use aftercommit::core::StoreError;
@@ -36,11 +35,15 @@ pub(super) struct SqlHandler<S> {
     /// The SQL of each statement of each route.
     sql: Vec<Vec<SqlStr>>,
     event_type: Option<Pointer>,
-    store: PhantomData<fn(S)>,
+    store: S,
 }
 
 impl<S: Dialect> SqlHandler<S> {
+    /// Checks the config file against the database.
     pub(super) async fn prepare(store: &S, config: &Config) -> Result<Self, CliError> {
+        if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > store.max_sessions()) {
+            return Err(at.error(format!("the maximum on {} is {}", store.product(), store.max_sessions())));
+        }
         let mut all = Vec::new();
         for route in &config.routes {
             let mut prepared = Vec::new();
@@ -67,7 +70,7 @@ impl<S: Dialect> SqlHandler<S> {
             routes: config.routes.clone(),
             sql: all,
             event_type: config.event_type.clone(),
-            store: PhantomData,
+            store: store.clone(),
         })
     }
 
@@ -75,6 +78,24 @@ impl<S: Dialect> SqlHandler<S> {
         message.decode_once(|message| {
             value::bind(message, self.event_type.as_ref(), &self.routes).map_err(Failure::poison)
         })
+    }
+
+    /// The database's words come first, because `dlq list` shows only the start of a reason.
+    fn failure(&self, bound: &Bound, statement: &Statement, error: sqlx::Error) -> Failure {
+        let at = &statement.at;
+        if self.store.classify(&error).is_some() {
+            // Without a stated class, so that the consumer treats it as the deadlock or outage that it is.
+            return Failure::caused_by(format!("the statement at {at} failed"), error);
+        }
+        let reason = format!("{} (the statement at {at}", describe(&error));
+        if !S::is_invalid_value(&error) || statement.parameters.is_empty() {
+            return Failure::transient(format!("{reason})"));
+        }
+        // Neither database says which parameter it means.
+        let parameters = self.routes[bound.route].parameters.iter().enumerate();
+        let used = parameters.filter(|(index, _)| statement.parameters.contains(index));
+        let sources: Vec<_> = used.map(|(_, parameter)| parameter.source.to_string()).collect();
+        Failure::poison(format!("{reason}, which binds {})", sources.join(", ")))
     }
 }
 
@@ -86,29 +107,12 @@ impl<S: Dialect> Handler<S> for SqlHandler<S> {
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let bound = self.bind(message)?;
-        let route = &self.routes[bound.route];
-        for (statement, sql) in route.statements.iter().zip(&self.sql[bound.route]) {
+        for (statement, sql) in self.routes[bound.route].statements.iter().zip(&self.sql[bound.route]) {
             let values = statement.parameters.iter().map(|index| &bound.values[*index]).collect();
             S::execute(db, sql.clone(), values)
                 .await
-                .map_err(|error| failure::<S>(route, statement, error))?;
+                .map_err(|error| self.failure(&bound, statement, error))?;
         }
         Ok(Handled::Applied)
     }
-}
-
-fn failure<S: Dialect>(route: &Route, statement: &Statement, error: sqlx::Error) -> Failure {
-    if !S::is_invalid_value(&error) || statement.parameters.is_empty() {
-        // Without a stated class, so that the store recognises a deadlock or an outage.
-        return Failure::caused_by(format!("the statement at {} failed", statement.at), error);
-    }
-    // Neither database says which parameter it means.
-    let used = route.parameters.iter().enumerate().filter(|(index, _)| statement.parameters.contains(index));
-    let sources: Vec<_> = used.map(|(_, parameter)| parameter.source.to_string()).collect();
-    Failure::poison(format!(
-        "{} does not fit the statement at {}: {}",
-        sources.join(" or "),
-        statement.at,
-        describe(&error)
-    ))
 }

@@ -15,6 +15,12 @@ use super::value::Value;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 
+/// Names a type without any length limit, because a cast would truncate where an assignment fails. So it resolves a domain,
+/// and passes -1, which names `char(n)` as `bpchar`.
+const BASE_TYPE: &str = "WITH RECURSIVE types (id, depth) AS (SELECT $1::oid, 0 UNION ALL \
+    SELECT typbasetype, depth + 1 FROM types JOIN pg_type ON oid = id AND typtype = 'd') \
+    SELECT format_type(id, -1) FROM types ORDER BY depth DESC LIMIT 1";
+
 #[async_trait]
 impl Dialect for PgInbox {
     async fn create_tables(&self) -> Result<(), StoreError> {
@@ -25,16 +31,16 @@ impl Dialect for PgInbox {
         // Detached, so that no lane finds these statements in its cache.
         let mut conn = self.pool().acquire().await?.detach();
         let kinds: Vec<_> = parameters.iter().map(|parameter| parameter.kind).collect();
-        let mut placeholders = Vec::new();
+        let mut casts = Vec::new();
         for (index, kind) in kinds.iter().enumerate() {
-            let cast = match cast(*kind) {
+            casts.push(match cast(*kind) {
                 Some(cast) => cast.to_owned(),
                 None => format!("text::{}", text_type(&mut conn, statement, &kinds, index).await?),
-            };
-            placeholders.push(format!("(${}::{cast})", index + 1));
+            });
         }
-        let sql = statement.render(|index| placeholders[index].clone());
+        let sql = statement.render(|index| format!("(${}::{})", index + 1, casts[index]));
         describe(&mut conn, sql.clone()).await?;
+        plan(&mut conn, &statement.render(|index| format!("(NULL::{})", casts[index]))).await?;
         conn.close().await?;
         Ok(sql)
     }
@@ -89,8 +95,7 @@ async fn text_type(
     };
     let Some(oid) = oid else { return Ok("text".to_owned()) };
     let mut tx = conn.begin().await?;
-    // With -1, `char(n)` is named `bpchar`. A cast to `character` would keep only the first letter.
-    let name = sqlx::query_scalar("SELECT format_type($1, -1)").bind(oid).fetch_one(&mut *tx).await?;
+    let name = sqlx::query_scalar(BASE_TYPE).bind(oid).fetch_one(&mut *tx).await?;
     tx.rollback().await.map(|()| name)
 }
 
@@ -99,6 +104,18 @@ async fn describe(conn: &mut PgConnection, sql: String) -> Result<PgStatement, s
     let mut tx = conn.begin().await?;
     let described = tx.prepare(AssertSqlSafe(sql).into_sql_str()).await;
     tx.rollback().await.and(described)
+}
+
+/// Finds what only planning shows: a missing privilege, or an `ON CONFLICT` without its index. Other errors may come from
+/// the NULLs, or from `CALL`, which cannot be explained.
+async fn plan(conn: &mut PgConnection, sql: &str) -> Result<(), sqlx::Error> {
+    let mut tx = conn.begin().await?;
+    let planned = sqlx::query(AssertSqlSafe(format!("EXPLAIN {sql}"))).execute(&mut *tx).await;
+    tx.rollback().await?;
+    match planned {
+        Err(error) if code(&error).is_some_and(|code| code == "42501" || code == "42P10") => Err(error),
+        _ => Ok(()),
+    }
 }
 
 fn code(error: &sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {

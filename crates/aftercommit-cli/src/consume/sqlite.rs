@@ -9,7 +9,7 @@ use async_trait::async_trait;
 
 use super::handler::Dialect;
 use super::value::Value;
-use crate::config::parameter::Parameter;
+use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 
 /// The result codes TOOBIG, MISMATCH, CONSTRAINT_NOTNULL and CONSTRAINT_DATATYPE.
@@ -22,6 +22,15 @@ impl Dialect for SqliteInbox {
     }
 
     async fn prepare(&self, statement: &Statement, parameters: &[&Parameter]) -> Result<String, sqlx::Error> {
+        // It is bound as text to keep its digits, and in SQLite any text is greater than any number.
+        if parameters
+            .iter()
+            .enumerate()
+            .any(|(index, it)| it.kind == Kind::Decimal && statement.is_compared(index))
+        {
+            let fix = "SQLite would compare a decimal as text; write CAST(:name AS NUMERIC)";
+            return Err(sqlx::Error::InvalidArgument(fix.to_owned()));
+        }
         let sql = statement.render(|_| "?".to_owned());
         let prepared = self.pool().prepare(AssertSqlSafe(sql.clone()).into_sql_str()).await?;
         // SQLite would bind NULL to a parameter in one of its other forms.

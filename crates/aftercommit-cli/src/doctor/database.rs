@@ -6,20 +6,24 @@ use aftercommit::outbox::OutboxStore;
 use aftercommit_diagnostics::{Advice, describe};
 
 use crate::args::StoreArgs;
+use crate::config::Config;
+use crate::consume::check_statements;
 use crate::database::{Database, DatabaseLabel, Purpose};
 use crate::error::CliError;
 
 const LABEL: DatabaseLabel = DatabaseLabel { name: "the database", advice: "check the database URL" };
-const FIX: &str = "fix the cause named; `aftercommit migrate` creates missing tables";
+const FIX: &str =
+    "fix the cause named; `aftercommit migrate` creates missing tables, as does the first start of `consume`";
 
 /// What is known to use the database.
 #[derive(Clone, Copy)]
-pub(super) struct Uses {
+pub(super) struct Uses<'a> {
+    pub(super) config: Option<&'a Config>,
     pub(super) consumer: bool,
     pub(super) retention: bool,
 }
 
-pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses) -> Result<Vec<Finding>, CliError> {
+pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses<'_>) -> Result<Vec<Finding>, CliError> {
     let database = Database::open_for(Purpose::Check, url, store, LABEL).await?;
     let findings = match &database {
         #[cfg(feature = "postgres")]
@@ -31,8 +35,19 @@ pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses) -> Result<Ve
         #[cfg(feature = "sqlite")]
         Database::Sqlite(inbox) => Ok(tables(inbox, &inbox.outbox(), uses).await),
     };
+    let prepared = match uses.config {
+        Some(config) => check_statements(&database, config).await,
+        None => Ok(()),
+    };
     database.close().await;
-    findings
+    let mut findings = findings?;
+    match prepared {
+        Err(CliError::InvalidLine(what)) => {
+            findings.push(Finding::refuse("the config file", what, "correct that line"))
+        }
+        other => other?,
+    }
+    Ok(findings)
 }
 
 #[cfg(feature = "postgres")]
@@ -56,22 +71,22 @@ async fn durability(inbox: &aftercommit::sql::PgInbox, store: &StoreArgs) -> Res
 async fn tables(
     inbox: &(impl InboxStore + RetentionStore),
     outbox: &impl OutboxStore,
-    uses: Uses,
+    uses: Uses<'_>,
 ) -> Vec<Finding> {
     let mut consumer = inbox.check().await;
     if consumer.is_ok() && uses.retention {
         consumer = inbox.check_retention().await;
     }
-    let relay = outbox.check().await;
+    let relay = if uses.config.is_some() { Ok(()) } else { outbox.check().await };
     // A service may need only one of the two, and have no privileges on the other.
     let is_needed = [uses.consumer || relay.is_err(), !uses.consumer && consumer.is_err()];
-    let checks = [("the inbox", "a consumer", consumer), ("the outbox", "a relay", relay)];
-    let finding = |((place, who, checked), is_needed): ((_, _, Result<(), StoreError>), bool)| {
+    let checks = [("the inbox", consumer), ("the outbox", relay)];
+    let finding = |((place, checked), is_needed): ((_, Result<(), StoreError>), bool)| {
         let error = checked.err()?;
         let create = if is_needed { Finding::refuse } else { Finding::warn };
         Some(create(
             place,
-            format!("{who} would not start: {}", describe(&error)),
+            format!("it cannot be used as it is: {}", describe(&error)),
             Advice::of(Some(&error), Some(FIX)).text,
         ))
     };

@@ -46,7 +46,7 @@ impl Input {
         let mut reader = as_utf8(reader).map_err(|error| unreadable(&name, &error))?;
         let mut line = Vec::new();
         for number in 1.. {
-            let invalid = |what: String| CliError::Usage(format!("{name}:{number}: {}", inert(what)));
+            let invalid = |what: String| CliError::InvalidLine(format!("{name}:{number}: {}", inert(what)));
             line.clear();
             let length = (&mut reader)
                 .take(MAX_LINE)

@@ -31,6 +31,7 @@ enum EventType {
 
 impl Template {
     pub(super) fn new(args: &PublishArgs, config: Option<&Config>) -> Result<Self, CliError> {
+        config.map_or(Ok(()), |config| check_agreement(args, config))?;
         let id = match (&args.id, config.map(|config| &config.ids)) {
             (Some(pointer), _) => Id::Field(pointer.clone()),
             _ if args.random_ids => Id::Random,
@@ -86,6 +87,21 @@ impl Template {
         };
         Ok(message.with_id(id))
     }
+}
+
+/// Refuses an option that the config file's consumer would ignore.
+fn check_agreement(args: &PublishArgs, config: &Config) -> Result<(), CliError> {
+    let sets_id = args.id.is_some() || args.random_ids;
+    let (key, options) = if sets_id && config.ids.source != IdSource::Native {
+        ("id", "--id and --random-ids")
+    } else if args.event_type.is_some() && config.event_type.is_some() {
+        ("type", "--type")
+    } else {
+        return Ok(());
+    };
+    Err(CliError::Usage(format!(
+        "the config file sets `{key}`, so its consumer would ignore {options}; remove one of them"
+    )))
 }
 
 fn not_json(line: &[u8], error: &serde_json::Error) -> String {

@@ -46,6 +46,11 @@ fn check_prepares_every_statement_and_changes_nothing() {
             "stock.toml:9: on.\"order.created\".sql: the database refuses the statement: write each parameter as :name",
         ),
         (
+            ":sku\"\nparams = { sku.text",
+            ":sku OR :sku > 1\"\nparams = { sku.decimal",
+            "would compare a decimal as text",
+        ),
+        (
             "sqlqueue:queue.db",
             "${AFTERCOMMIT_UNSET}",
             "stock.toml:2: broker: the environment variable AFTERCOMMIT_UNSET is not set",
@@ -171,7 +176,10 @@ fn on_postgres_values_are_exact_and_misfits_are_named() {
     let database = crate::database::Database::new();
     values_are_exact_and_misfits_are_named(&database.url(), ["numeric", "uuid", "jsonb"]);
     // Neither truncated nor retried.
-    query(&database.url(), "DELETE FROM inbox_messages; ALTER TABLE payments ALTER note TYPE char(40)");
+    query(
+        &database.url(),
+        "DELETE FROM inbox_messages; CREATE DOMAIN note AS char(40); ALTER TABLE payments ALTER note TYPE note",
+    );
     let changes = [("DROP", "a note that is longer than its column"), ("", "")];
     let reasons =
         consume_payments(&database.url(), &changes, "applied 1, duplicates 0, retried 0, dead-lettered 1");
@@ -180,4 +188,27 @@ fn on_postgres_values_are_exact_and_misfits_are_named() {
         query(&database.url(), "SELECT id FROM payments WHERE note LIKE '%DROP TABLE%' ORDER BY id"),
         ["p-0", "p-1"]
     );
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn on_postgres_check_plans_each_statement() {
+    let (home, database) = (Home::new(), crate::database::Database::new());
+    query(
+        &database.url(),
+        "CREATE TABLE stock (sku text, n int); CREATE PROCEDURE sell(text, int) LANGUAGE sql AS ''",
+    );
+    let check = |sql: &str| {
+        let config = example("stock.toml").replace("UPDATE stock SET n = n - :qty WHERE sku = :sku", sql);
+        fs::write(home.path("stock.toml"), config).unwrap();
+        home.run(&[&CONSUME[..], &["--check", "--database", &database.url()]].concat())
+    };
+    check("CALL sell(:sku, :qty::int); INSERT INTO stock VALUES (concat(:sku, '!'), 1)").expect(0);
+    assert!(
+        check("INSERT INTO stock VALUES (:sku, :qty) ON CONFLICT (sku) DO NOTHING")
+            .expect(2)
+            .err
+            .contains("stock.toml:9")
+    );
+    assert!(query(&database.url(), "SELECT sku FROM stock").is_empty());
 }

@@ -10,7 +10,7 @@
 mod brokers;
 
 use crate::run::Home;
-use crate::service::{example_home, files};
+use crate::service::{example, example_home, files};
 
 /// Each finding as `level: place: consequence: fix`.
 fn findings(arguments: &[&str], code: i32) -> Vec<String> {
@@ -44,6 +44,9 @@ fn a_sound_installation_passes_and_is_not_changed() {
         files.into_iter().filter(|(path, _)| !path.to_str().unwrap().contains("queue.db"))
     };
     assert!(others(files(&home)).eq(others(before)));
+    std::fs::write(home.path("stock.toml"), example("stock.toml").replace("UPDATE stock", "UPDATE stok"))
+        .unwrap();
+    assert!(home.run(&["doctor", "--config", "stock.toml"]).expect(1).out.contains("no such table: stok"));
 }
 
 #[test]
@@ -77,7 +80,7 @@ fn settings_of_postgres_that_lose_commits_are_named_even_without_tables() {
         "error",
         &["synchronous_commit = off: a server crash can lose recent commits: ALTER ROLE"],
     );
-    assert_named(&found, "error", &["the inbox: a consumer would not start"]);
+    assert_named(&found, "error", &["the inbox: it cannot be used as it is"]);
     assert!(query(&url, "SELECT tablename::text FROM pg_tables WHERE schemaname = 'public'").is_empty());
 
     Home::new().run(&["migrate", "--database", &url]).expect(0);

@@ -11,21 +11,15 @@ use crate::service::{Background, Service, example_home, get, query, until};
 const DOCKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docker");
 
 fn start_prometheus(home: &crate::run::Home, address: &str, targets: &[String]) -> Background {
-    let tools = &xtask::conda::TOOLS;
-    let program = if tools.is_available() {
-        tools.install(&|progress| println!("{progress}")).unwrap();
-        tools.prefix().unwrap().join("bin/prometheus")
-    } else {
-        "prometheus".into()
-    };
     let config = fs::read_to_string(format!("{DOCKER}/prometheus/prometheus.yml")).unwrap();
     let config =
         config.replace("15s", "1s").replace("alerts.yml", &format!("{DOCKER}/prometheus/alerts.yml"));
     fs::write(home.path("prometheus.yml"), config.replace(r#"["127.0.0.1:9464"]"#, &format!("{targets:?}")))
         .unwrap();
-    let mut command = Command::new(program);
+    let mut command = Command::new("prometheus");
+    command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
     command.arg(format!("--web.listen-address={address}")).current_dir(home.path("")).stderr(Stdio::null());
-    Background(command.spawn().expect("install Prometheus or micromamba"))
+    Background(command.spawn().expect("no Prometheus; `cargo xtask setup` installs it"))
 }
 
 /// The series that an expression returns.

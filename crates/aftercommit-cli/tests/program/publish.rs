@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use aftercommit::{Message, Subscription, connect};
 
 use crate::run::Home;
-use crate::service::example_home;
+use crate::service::{example, example_home};
 
 /// Receives everything that is queued.
 fn queued(home: &Home) -> Vec<Message> {
@@ -24,6 +24,7 @@ fn queued(home: &Home) -> Vec<Message> {
 #[test]
 fn lines_arrive_unchanged_and_in_order() {
     let (home, _) = example_home();
+    fs::write(home.path("stock.toml"), example("stock.toml").replace("id = \"/orderId\"", "")).unwrap();
     let lines: Vec<_> =
         (0..500).map(|number| format!(r#"{{"n": {number}, "kind": "k", "price": 1.10}}"#)).collect();
     fs::write(home.path("in.jsonl"), lines.join("\n")).unwrap();
@@ -73,6 +74,7 @@ fn what_cannot_be_delivered_is_refused() {
         ([&direct[..], &["--id", "/id"]].concat(), 2, "orders.jsonl:1: the field /id is missing"),
         ([&direct[..], &["--random-ids"]].concat(), 3, "failed to publish line 1: no queue is bound"),
         (vec!["publish", "orders.jsonl", "--config", "stock.toml"], 2, "needs an event type"),
+        (vec!["publish", "--config", "stock.toml", "--random-ids"], 2, "its consumer would ignore"),
     ] {
         let ended = home.run(&arguments).expect(code);
         assert!(ended.err.contains(expected), "{}", ended.all());
