@@ -105,7 +105,7 @@ pub struct Options {
     #[arg(long, default_value_t = 2, value_parser = at_least::<usize>(1))]
     pub lanes: usize,
     /// Events per claim
-    #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]
+    #[arg(long, default_value_t = 1000, value_parser = at_least::<usize>(1))]
     pub batch: usize,
     /// Publishes in flight, for both the relay and the baseline
     #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]

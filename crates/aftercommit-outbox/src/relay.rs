@@ -32,6 +32,9 @@ use crate::relay::settings::Settings;
 use crate::sender::Sender;
 use crate::store::OutboxStore;
 
+/// The first claims are small, because the broker's speed is not known yet.
+const INITIAL_BATCH: usize = 200;
+
 /// Publishes the events of an outbox to a broker.
 ///
 /// The relay claims events in a short transaction, publishes them outside it, and marks each as published once the
@@ -79,7 +82,9 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets the maximum number of events per claim. Default: 200. A claim also stops at 8 MiB of payloads.
+    /// Sets the maximum number of events per claim. Default: 1000. A claim also stops at 8 MiB of payloads.
+    ///
+    /// Claims start at 200 events, and double while they are full and quickly confirmed.
     #[must_use]
     pub const fn batch(mut self, events: usize) -> Self {
         self.settings.batch = events;
@@ -236,7 +241,7 @@ impl<S: OutboxStore> Relay<S> {
             last_active: Instant::now(),
             refusals: Arc::clone(&refusals),
             stalled: Vec::new(),
-            batch_size: settings.batch,
+            batch_size: settings.batch.min(INITIAL_BATCH),
             wake: Arc::clone(&wake),
             on_failed: on_failed.clone(),
             batches: InFlightBatches::default(),

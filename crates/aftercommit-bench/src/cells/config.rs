@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use sqlx::{Connection as _, PgConnection};
 use tempfile::NamedTempFile;
 
-use crate::child::{ChildConsumer, KAFKA_QUERY, Work};
+use crate::child::{ChildConsumer, Work};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
@@ -56,13 +56,13 @@ async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
     wait_until_idle().await?;
     match side {
         Side::Config => {
-            let program = Program::spawn(&fixture)?;
-            until_written(&mut database, messages).await?;
+            let mut program = Program::spawn(&fixture)?;
+            until_written(&mut database, messages, || program.check_running()).await?;
             program.shut_down()?;
         }
         Side::Rust => {
-            let child = ChildConsumer::spawn(&fixture, Work::Order)?;
-            until_written(&mut database, messages).await?;
+            let mut child = ChildConsumer::spawn(&fixture, Work::Order)?;
+            until_written(&mut database, messages, || child.check_running()).await?;
             child.shut_down()?;
         }
     }
@@ -92,7 +92,11 @@ async fn fill(fixture: &Fixture, messages: u32) -> Result<()> {
     Ok(stream::iter(0..messages).map(publish).buffer_unordered(200).try_for_each(async |_| Ok(())).await?)
 }
 
-async fn until_written(database: &mut PgConnection, messages: u32) -> Result<()> {
+async fn until_written(
+    database: &mut PgConnection,
+    messages: u32,
+    mut check_running: impl FnMut() -> Result<()>,
+) -> Result<()> {
     let started = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -100,6 +104,7 @@ async fn until_written(database: &mut PgConnection, messages: u32) -> Result<()>
         if rows >= i64::from(messages) {
             return Ok(());
         }
+        check_running()?;
         if started.elapsed() > STALLED {
             return Err(Error::new(format!("stalled with {rows} orders written")));
         }
@@ -126,7 +131,7 @@ impl Program {
             params = {{ id.text = "/id", sku.text = "/sku", qty.integer = "/qty" }}"#
         )?;
         let broker = match target.product {
-            Product::Kafka => format!("{}?{KAFKA_QUERY}&group={}", target.url, group(name)),
+            Product::Kafka => format!("{}?{}&group={}", target.url, target.kafka_query, group(name)),
             Product::RabbitMq | Product::Pulsar | Product::RocketMq => target.url.clone(),
         };
         // `cargo xtask bench` builds it next to this program.
@@ -135,7 +140,13 @@ impl Program {
             .args(["consume", "--schema", name, "--config"])
             .arg(config.path())
             .env("AFTERCOMMIT_BROKER_URL", broker);
-        Ok(Self { child: command.env("RUST_LOG", "error").stdin(Stdio::null()).spawn()?, _config: config })
+        Ok(Self { child: command.stdin(Stdio::null()).spawn()?, _config: config })
+    }
+
+    fn check_running(&mut self) -> Result<()> {
+        let ended = self.child.try_wait()?;
+        ended
+            .map_or(Ok(()), |status| Err(Error::new(format!("`aftercommit consume` ended early ({status})"))))
     }
 
     fn shut_down(mut self) -> Result<()> {
