@@ -28,7 +28,6 @@ use crate::{exit, output};
 const ON_INTERRUPT: &str = "finishing the messages in flight";
 const TABLES_ADVICE: &str = "fix the cause named above; `aftercommit migrate` creates the inbox tables";
 const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor --config FILE` lists them";
-const LABEL: DatabaseLabel = DatabaseLabel { name: "the database", advice: "check the database URL" };
 
 /// Within Prometheus's usual scrape interval.
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
@@ -42,7 +41,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
-        let open = async || Database::open_for(purpose, &url, &args.store, LABEL).await;
+        let open = async || Database::open_for(purpose, &url, &args.store, DatabaseLabel::ONLY).await;
         let Some(database) = service.retry(stop, open).await? else { return Ok(exit::OK) };
         let job = Job { args, config: &config, broker: &broker, service: &service, stop };
         let done = match &database {
@@ -51,8 +50,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
             #[cfg(feature = "sqlite")]
             Database::Sqlite(store) => job.run(store).await,
         };
-        // After a shutdown timeout, closing would wait for the transactions that caused it.
-        let _ = tokio::time::timeout(Duration::from_secs(5), database.close()).await;
+        database.close().await;
         done.map(|()| exit::OK)
     })
     .await

@@ -2,7 +2,6 @@
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
 use std::path::Path;
-#[cfg(feature = "postgres")]
 use std::time::Duration;
 
 use aftercommit::inbox::InboxAdmin;
@@ -18,6 +17,8 @@ use crate::error::CliError;
 /// Generous, because a query may scan millions of rows and the operator can interrupt it.
 #[cfg(feature = "postgres")]
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
+
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a database is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +43,11 @@ pub(crate) enum Database {
 pub(crate) struct DatabaseLabel {
     pub(crate) name: &'static str,
     pub(crate) advice: &'static str,
+}
+
+impl DatabaseLabel {
+    /// For a command that has only one database.
+    pub(crate) const ONLY: Self = Self { name: "the database", advice: "check the database URL" };
 }
 
 impl Database {
@@ -80,7 +86,12 @@ impl Database {
         }
     }
 
+    /// Gives up after a few seconds, because closing waits for every connection that is still in use.
     pub(crate) async fn close(self) {
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.close_pool()).await;
+    }
+
+    async fn close_pool(self) {
         match self {
             #[cfg(feature = "postgres")]
             Self::Postgres(inbox) => inbox.pool().close().await,

@@ -23,8 +23,6 @@ pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are
 pub(crate) const UNSAFE_ADVICE: &str =
     "change the setting named above; if the storage makes it safe, pass --allow-unsafe-commit";
 
-const LABEL: DatabaseLabel = DatabaseLabel { name: "the database", advice: TABLES_ADVICE };
-
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
     let (broker, database) = (args.broker()?, args.database()?);
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
@@ -56,7 +54,7 @@ async fn start(
 ) -> Result<(Running, Arc<dyn Broker>, Database), CliError> {
     let broker =
         aftercommit::connect(broker).await.map_err(CliError::context("failed to connect to the broker"))?;
-    let database = Database::open_for(Purpose::Service, database, &args.store, LABEL).await?;
+    let database = Database::open_for(Purpose::Service, database, &args.store, DatabaseLabel::ONLY).await?;
     let running: Result<Running, CliError> = match database {
         #[cfg(feature = "postgres")]
         Database::Postgres(ref inbox) => start_on(args, inbox.outbox(), &broker).await,

@@ -16,6 +16,9 @@ use crate::config::{Config, Route};
 use crate::error::CliError;
 use crate::json::Pointer;
 
+const POOLER_ADVICE: &str =
+    "check the database; behind PgBouncer in transaction mode, add pgbouncer=true to its URL";
+
 /// What differs between the databases.
 #[async_trait]
 pub(super) trait Dialect: InboxStore + Clone {
@@ -54,7 +57,7 @@ impl<S: Dialect> SqlHandler<S> {
                     match store.classify(&error) {
                         Some(fault) => CliError::new(
                             StoreError::new(fault, "failed to prepare a statement").with_source(error),
-                            None,
+                            Some(POOLER_ADVICE),
                         ),
                         None => statement
                             .at

@@ -11,7 +11,6 @@ use crate::consume::check_statements;
 use crate::database::{Database, DatabaseLabel, Purpose};
 use crate::error::CliError;
 
-const LABEL: DatabaseLabel = DatabaseLabel { name: "the database", advice: "check the database URL" };
 const FIX: &str =
     "fix the cause named; `aftercommit migrate` creates missing tables, as does the first start of `consume`";
 
@@ -24,7 +23,7 @@ pub(super) struct Uses<'a> {
 }
 
 pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses<'_>) -> Result<Vec<Finding>, CliError> {
-    let database = Database::open_for(Purpose::Check, url, store, LABEL).await?;
+    let database = Database::open_for(Purpose::Check, url, store, DatabaseLabel::ONLY).await?;
     let findings = match &database {
         #[cfg(feature = "postgres")]
         Database::Postgres(inbox) => {

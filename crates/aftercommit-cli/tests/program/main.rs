@@ -49,7 +49,7 @@ mod migrate;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]
 mod outages;
 mod outbox;
-#[cfg(all(feature = "postgres", feature = "sqlqueue"))]
+#[cfg(all(feature = "config", feature = "postgres", feature = "sqlqueue"))]
 mod pooler;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "kafka", feature = "sqlite"))]
 mod prometheus;

@@ -10,7 +10,7 @@ use sqlx::PgConnection;
 use xtask::services::postgres::{Node, NodeOptions, Pooler};
 
 use crate::run::Home;
-use crate::service::{Background, until};
+use crate::service::{Background, Service, until};
 
 fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap()
@@ -78,6 +78,14 @@ fn h10_four_consumers_two_relays_and_the_commands_share_two_connections() {
     });
     let start = || runtime.block_on(consumer(&url, &queue)).unwrap();
     let mut consumers = vec![start(), start(), start(), start()];
+    let config = "consumer = 'billing'\nsource = 'orders'\n\
+        [on.'*']\nsql = 'INSERT INTO invoices (id) VALUES (:id)'\nparams.id.text = 'id'";
+    std::fs::write(home.path("billing.toml"), config).unwrap();
+    let mut program = Service::start(
+        &home,
+        &["consume", "--config", "billing.toml", "--broker", &queue, "--database", &url],
+    );
+    program.until_logged("consuming from");
     runtime.block_on(produce(&url, 0..10));
     until("a quarter of the messages", || count("invoices") >= 500);
     runtime.block_on(consumers.remove(0).until(async {})).unwrap();
@@ -100,6 +108,7 @@ fn h10_four_consumers_two_relays_and_the_commands_share_two_connections() {
         "SELECT id FROM invoices",
     ]);
 
+    program.stop();
     for mut relay in relays {
         assert_eq!(relay.0.try_wait().unwrap(), None, "a relay has stopped");
     }

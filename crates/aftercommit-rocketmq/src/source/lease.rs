@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Message, Outgoing, Publisher as _, SettleError, Settled};
+use aftercommit_core::{Message, Outgoing, Publisher as _, SettleError, Settled, inert};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -159,14 +159,14 @@ impl Lease {
     pub(super) async fn copy(&self, copy: Outgoing) -> bool {
         let published = self.feed.shared.publisher.publish(copy).await;
         published
-            .inspect_err(|error| tracing::warn!(%error, "failed to copy a message; the original is kept"))
+            .inspect_err(|error| tracing::warn!(error = %inert(&error), "failed to copy a message; the original is kept"))
             .is_ok()
     }
 
     /// Acknowledges the message after its [`copy`](Self::copy) was confirmed.
     pub(super) async fn ack_original(self) {
         if let Err(error) = self.ack().await {
-            tracing::warn!(%error, "failed to acknowledge a message that was copied; it may be delivered twice");
+            tracing::warn!(error = %inert(&error), "failed to acknowledge a message that was copied; it may be delivered twice");
         }
     }
 
