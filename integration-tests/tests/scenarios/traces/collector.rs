@@ -1,6 +1,7 @@
 //! Collects the spans and the log of the current thread, as an application's subscriber would.
 
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use opentelemetry::trace::{SpanKind, TracerProvider as _};
 use opentelemetry_sdk::error::OTelSdkResult;

@@ -184,6 +184,8 @@ async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestConte
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
     ctx.send(message(&id(1))).await?;
+    // A broker's depth can miss a message at the moment of its first delivery.
+    ctx.until_effects(1).await?;
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 1)?;
     consumer.counted(Outcome::Retried, 2)?;
