@@ -24,7 +24,7 @@ pub(super) struct Uses<'a> {
 
 pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses<'_>) -> Result<Vec<Finding>, CliError> {
     let database = Database::open_for(Purpose::Check, url, store, DatabaseLabel::ONLY).await?;
-    let findings = match &database {
+    let findings: Result<_, CliError> = match &database {
         #[cfg(feature = "postgres")]
         Database::Postgres(inbox) => {
             let tables = tables(inbox, &inbox.outbox(), uses).await;

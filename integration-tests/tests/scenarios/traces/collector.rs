@@ -56,16 +56,15 @@ impl Collector {
 
     #[track_caller]
     fn select<const N: usize>(&self, is_wanted: impl Fn(&&SpanData) -> bool) -> [SpanData; N] {
-        self.exported
-            .0
-            .lock()
-            .unwrap()
-            .iter()
-            .filter(is_wanted)
-            .cloned()
-            .collect::<Vec<_>>()
-            .try_into()
-            .unwrap()
+        let end = Instant::now() + Duration::from_secs(60);
+        loop {
+            let spans: Vec<_> = self.exported.0.lock().unwrap().iter().filter(&is_wanted).cloned().collect();
+            // SQLite's worker thread can hold a span a moment longer than its caller.
+            if spans.len() >= N || Instant::now() > end {
+                return spans.try_into().unwrap();
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 }
 
