@@ -10,7 +10,7 @@ use aftercommit_sql::{PgOutbox, SqliteOutbox};
 
 use crate::books::{PostgresBooks, SqliteBooks};
 
-#[path = "../../crates/aftercommit-sql/tests/stage/mod.rs"]
+// A link to aftercommit-sql's fixtures. Unlike `#[path]`, a link is followed by `cargo package`.
 mod database;
 
 /// The inbox and relay suites with PostgreSQL and with SQLite. The two broker fixtures may be the same.

@@ -4,6 +4,10 @@ mod acker;
 mod assignment;
 mod broker;
 mod consumer;
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "sqlite")),
+    expect(dead_code, reason = "needs a database")
+)]
 mod holder;
 mod journal;
 mod naive;
