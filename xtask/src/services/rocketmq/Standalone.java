@@ -15,6 +15,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.commons.cli.DefaultParser;
 import org.apache.commons.cli.Options;
 import org.apache.rocketmq.acl.common.AclClientRPCHook;
@@ -176,9 +177,21 @@ public final class Standalone extends ProxyStartup {
             if (now.equals(before) || attempt == 20) {
                 return now;
             }
-            before = now;
+            before = isPopping(group) ? null : now;
             Thread.sleep(5);
         }
+    }
+
+    /** A pop advances the offset before it counts its messages as invisible, and holds the queue's lock during both. */
+    private static boolean isPopping(String group) throws IllegalAccessException {
+        Object manager = broker.getPopMessageProcessor().getQueueLockManager();
+        for (var entry : ((Map<?, ?>) field(manager, "expiredLocalCache").get(manager)).entrySet()) {
+            if (entry.getKey().toString().contains("@" + group + "@")
+                    && ((AtomicBoolean) field(entry.getValue(), "lock").get(entry.getValue())).get()) {
+                return true;
+            }
+        }
+        return false;
     }
 
     private static Map<String, Long> count(String topic, String group) throws Exception {
