@@ -110,14 +110,6 @@ async fn check_broker(url: &str, subscription: Option<&Subscription>) -> Result<
     let timed_out =
         |_| CliError::failed(format!("no response within {BROKER_TIMEOUT:?}"), "check the broker's health");
     let checked =
-        tokio::time::timeout(BROKER_TIMEOUT, broker.check(subscription)).await.map_err(timed_out)?;
-    let mut findings = checked.map_err(CliError::context("failed to check the broker"))?;
-    if broker.product() == "pulsar" {
-        findings.push(Finding::unchecked(
-            "batch index acknowledgements",
-            "if another client has acknowledged part of a batch, that part is handled again unless the inbox has its ids",
-            "let other clients drain the subscription before this consumer takes it over",
-        ));
-    }
-    Ok(findings)
+        tokio::time::timeout(BROKER_TIMEOUT, broker.diagnose(subscription)).await.map_err(timed_out)?;
+    checked.map_err(CliError::context("failed to check the broker"))
 }

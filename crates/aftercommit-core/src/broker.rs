@@ -40,6 +40,18 @@ pub trait Broker: Send + Sync {
     /// Cancel safe: it is read-only.
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError>;
 
+    /// Like [`check`](Self::check), which it calls by default, but for an operator instead of a starting consumer. It skips
+    /// any request that the broker could take for the consumer's first start, and lists the risks that no check can see.
+    ///
+    /// # Errors
+    /// As [`check`](Self::check).
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it is read-only.
+    async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        self.check(subscription).await
+    }
+
     /// Opens the subscription.
     ///
     /// # Errors

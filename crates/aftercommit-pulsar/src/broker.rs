@@ -70,6 +70,16 @@ impl Broker for Pulsar {
         topology::check(&self.config, subscription).await
     }
 
+    async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        let mut findings = self.check(subscription).await?;
+        findings.push(Finding::unchecked(
+            "batch index acknowledgements",
+            "if another client has acknowledged part of a batch, that part is handled again unless the inbox has its ids",
+            "let other clients drain the subscription before this consumer takes it over",
+        ));
+        Ok(findings)
+    }
+
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { source, retry, .. } = topology::names(&self.config, subscription)?;
         let topic = TopicSpec { place: source, kind: self.config.subscription_type };

@@ -67,7 +67,11 @@ impl Broker for RocketMq {
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        topology::check(&*self.client().await?, subscription).await
+        topology::check(&*self.client().await?, subscription, topology::Caller::Consumer).await
+    }
+
+    async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        topology::check(&*self.client().await?, subscription, topology::Caller::Operator).await
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {

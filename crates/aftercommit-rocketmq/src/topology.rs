@@ -8,7 +8,7 @@ mod remoting;
 use aftercommit_core::{BrokerError, ConfigError, Destination, Finding, Subscription};
 
 pub use admin::Admin;
-pub(crate) use check::check;
+pub(crate) use check::{Caller, check};
 pub(crate) use declare::{declare, set_positions};
 
 use crate::client::proto::message_type;

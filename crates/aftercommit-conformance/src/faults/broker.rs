@@ -46,6 +46,10 @@ impl Broker for FaultyBroker {
         self.inner.check(subscription).await
     }
 
+    async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        self.inner.diagnose(subscription).await
+    }
+
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         Ok(self.wrap(self.inner.source(subscription).await?))
     }

@@ -19,10 +19,24 @@ const MIN_ORDERLY_DELIVERIES: i32 = 1000;
 /// A week, in hours.
 const MIN_RETENTION: u64 = 168;
 
-pub(crate) async fn check(client: &Client, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+/// The proxy reveals a group's settings only to a member, and joining a missing group can create it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// Is about to join its groups anyway.
+    Consumer,
+    /// Joins only groups that are known to exist.
+    Operator,
+}
+
+pub(crate) async fn check(
+    client: &Client,
+    subscription: &Subscription,
+    caller: Caller,
+) -> Result<Vec<Finding>, BrokerError> {
     let names = Names::new(&client.config, subscription)?;
-    let mut findings =
-        check_proxy(client, &names).await.map_err(|error| error.into_broker_error("check the topology"))?;
+    let mut findings = check_proxy(client, &names, caller)
+        .await
+        .map_err(|error| error.into_broker_error("check the topology"))?;
     if subscription.retry.tiers().iter().any(|delay| *delay > MAX_DELAY) {
         let what = "RocketMQ delays a message for less than 24 h, so a longer retry delay is shortened";
         findings.push(Finding::warn(names.retry.place(), what, "use more retries with shorter delays"));
@@ -76,7 +90,7 @@ pub(super) async fn check_topics<'a>(
     Ok((routes, findings))
 }
 
-async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, ClientError> {
+async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<Vec<Finding>, ClientError> {
     let config = &client.config;
     let (routes, mut findings) = check_topics(client, names).await?;
     let is_complete = routes.len() == names.all().len();
@@ -94,8 +108,17 @@ async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, Cli
         }
         // Reading dead letters adds no deliveries.
         let Some(broker) = route.brokers.first().filter(|_| *topic != names.dead.topic) else { continue };
-        // Registering would create a missing group. A subscription with a missing topic is refused anyway.
-        if !is_complete || is_missing(config, topic, group).await {
+        // A subscription with a missing topic is refused anyway.
+        if !is_complete {
+            continue;
+        }
+        if !group_exists(config, topic, group).await.unwrap_or(caller == Caller::Consumer) {
+            if caller == Caller::Operator {
+                let what = "it is not known to exist, and reading its retryMaxTimes could create it; with a low \
+                    value, the broker moves unprocessed messages to a topic that aftercommit does not read";
+                let fix = "create the group or start the consumer, and add nameserver=HOST:9876 to the URL";
+                findings.push(Finding::unchecked(format!("consumer group {group}"), what, fix));
+            }
             continue;
         }
         let tags = if *topic == names.source.topic { &config.tags } else { "*" };
@@ -113,13 +136,11 @@ async fn check_proxy(client: &Client, names: &Names) -> Result<Vec<Finding>, Cli
     Ok(findings)
 }
 
-/// Whether a broker is known to lack the group. `check_brokers` reports a name server that fails.
-async fn is_missing(config: &Arc<Config>, topic: &str, group: &str) -> bool {
-    let Some(admin) = Admin::new(config) else { return false };
-    let Some(master) = admin.masters(topic).await.unwrap_or_default().into_iter().next() else {
-        return false;
-    };
-    admin.has_group(&master, group).await.is_ok_and(|exists| !exists)
+/// `None` without access to the name server, which [`check`] reports.
+async fn group_exists(config: &Arc<Config>, topic: &str, group: &str) -> Option<bool> {
+    let admin = Admin::new(config)?;
+    let master = admin.masters(topic).await.ok()?.into_iter().next()?;
+    admin.has_group(&master, group).await.ok()
 }
 
 fn check_group(

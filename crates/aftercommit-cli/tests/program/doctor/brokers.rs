@@ -114,3 +114,28 @@ fn rocketmq_is_checked_without_creating_a_group() {
     assert_eq!(ours, [&*topic]);
     operator.delete_topic(&topic).unwrap();
 }
+
+#[test]
+fn rocketmq_is_checked_without_creating_a_group_when_only_the_topics_exist() {
+    // A proxy in its own process asks the broker for a group's settings, which creates the group.
+    let options =
+        rocketmq::NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..Default::default() };
+    let node = rocketmq::Node::start(options).unwrap();
+    let (url, topic, operator) = (node.url(), unique(), node.operator());
+    let topics = [("", "NORMAL"), ("--c--dead", "NORMAL"), ("--c--retry", "DELAY")].map(|(suffix, kind)| {
+        let name = format!("{topic}{suffix}");
+        operator
+            .mqadmin(&format!("updateTopic -c DefaultCluster -t {name} -a +message.type={kind}"))
+            .unwrap();
+        name
+    });
+    let proxy_only = url.split_once('?').unwrap().0;
+    let found = [check(&url, &topic, 1), check(proxy_only, &topic, 0)];
+    let mut ours = operator.names().unwrap();
+    ours.retain(|name| name.contains(&topic));
+    ours.sort();
+    assert_eq!(ours, topics);
+    for found in found {
+        assert_named(&found, "unchecked", &[&format!("consumer group {topic}--c:"), "retryMaxTimes"]);
+    }
+}
