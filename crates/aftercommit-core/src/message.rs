@@ -67,6 +67,8 @@ pub struct Message {
     pub body: Option<Bytes>,
     /// Where the message came from.
     pub origin: Origin,
+    /// See [`set_origins`](crate::identity::position::set_origins).
+    pub(crate) id_origins: Vec<Origin>,
     resolved_id: Option<MessageId>,
     decoded: Decoded,
     stand_in: OnceLock<MessageId>,

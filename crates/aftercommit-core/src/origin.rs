@@ -39,6 +39,7 @@ pub(crate) fn restore(message: &mut Arc<Message>) {
     if let Some(origin) = read(&message.headers, CARRIED) {
         let message = Arc::make_mut(message);
         message.origin = origin;
+        message.id_origins.clear();
         message.headers.retain(|name, _| !CARRIED.contains(&name));
     }
 }

@@ -4,7 +4,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{IdError, MessageId};
 use crate::headers::{HeaderValue, Headers};
-use crate::message::Message;
+use crate::message::{Message, Origin};
 
 /// The header in which a retry, dead letter or replay carries the id of its original, because a copy has another position.
 pub const HEADER: &str = "aftercommit-position-id";
@@ -16,17 +16,42 @@ pub fn carry(original: &Message, copy: &mut Headers) {
     }
 }
 
+/// For sources: derives the position id from `current` instead of [`Message::origin`]. `former` lists the origins from which
+/// an earlier release may have derived it.
+pub fn set_origins(message: &mut Message, current: Origin, former: impl IntoIterator<Item = Origin>) {
+    message.id_origins = std::iter::once(current).chain(former).collect();
+}
+
+/// Returns the other ids that an earlier release may have given this message. It is a duplicate if the inbox has any of them.
+#[must_use]
+pub fn former_ids(message: &Message) -> Vec<MessageId> {
+    let (None, [current, former @ ..]) = (carried(message), &message.id_origins[..]) else {
+        return Vec::new();
+    };
+    let differs =
+        |origin: &&Origin| origin.destination != current.destination || origin.position != current.position;
+    former.iter().filter(differs).filter_map(|origin| id_at(origin, message).ok()).collect()
+}
+
+pub(super) fn id(message: &Message) -> Result<MessageId, IdError> {
+    match carried(message) {
+        Some(id) => MessageId::checked(id),
+        None => id_at(message.id_origins.first().unwrap_or(&message.origin), message),
+    }
+}
+
+fn carried(message: &Message) -> Option<&str> {
+    message.headers.get(HEADER).and_then(HeaderValue::as_str)
+}
+
 /// Returns `position:<position>:<digest>`. Inboxes store this form, so it must not change.
 ///
 /// A recreated topic reuses its positions, and clients cannot tell it from its predecessor. The digest therefore covers the
 /// topic, the publish time and the content.
-pub(super) fn id(message: &Message) -> Result<MessageId, IdError> {
-    if let Some(carried) = message.headers.get(HEADER).and_then(HeaderValue::as_str) {
-        return MessageId::checked(carried);
-    }
-    let position = message.origin.position.as_deref().ok_or(IdError::Missing)?;
+fn id_at(origin: &Origin, message: &Message) -> Result<MessageId, IdError> {
+    let position = origin.position.as_deref().ok_or(IdError::Missing)?;
     let time = message.published_at.map(|at| at.unix_timestamp_nanos().to_be_bytes());
-    let topic = message.origin.destination.as_bytes();
+    let topic = origin.destination.as_bytes();
     let mut hasher = Sha256::new();
     for part in
         [Some(topic), time.as_ref().map(|time| &time[..]), message.key.as_deref(), message.body.as_deref()]
@@ -44,7 +69,7 @@ mod tests {
     use time::OffsetDateTime;
 
     use super::*;
-    use crate::{ConsumerName, Detail, Diagnostics, FailureClass, Origin};
+    use crate::{ConsumerName, Detail, Diagnostics, FailureClass};
 
     fn record() -> Message {
         let mut record = Message::new("body").with_key("key");
@@ -57,6 +82,17 @@ mod tests {
     fn the_stored_form_is_stable() {
         assert_eq!(id(&record()).unwrap().as_str(), "position:3/17:a91e3a194470b8333a3cc30216853180");
         assert_eq!(id(&Message::new("body")), Err(IdError::Missing));
+    }
+
+    #[test]
+    fn a_changed_origin_keeps_the_released_id_as_a_former_id() {
+        let (mut changed, released) = (record(), id(&record()).unwrap());
+        let current = Origin { destination: "shop/orders".into(), ..record().origin };
+        set_origins(&mut changed, current.clone(), [current, record().origin]);
+        assert_ne!(id(&changed).unwrap(), released);
+        assert_eq!(former_ids(&changed), [released]);
+        changed.headers.set(HEADER, "carried");
+        assert_eq!(former_ids(&changed), [], "a copy has only its original's id");
     }
 
     #[test]
