@@ -130,6 +130,16 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
     }
 }
 
+/// Connects to a server with no settings but those of the URL.
+pub async fn connect_with_defaults(url: &str) -> Result<Arc<dyn Broker>, BrokerError> {
+    match url.split(':').next() {
+        Some("kafka") => aftercommit_kafka::connect(aftercommit_kafka::Config::new(url)?).await,
+        Some("pulsar") => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await,
+        Some("rocketmq") => aftercommit_rocketmq::connect(aftercommit_rocketmq::Config::new(url)?).await,
+        _ => aftercommit_rabbitmq::connect(aftercommit_rabbitmq::Config::new(url)?).await,
+    }
+}
+
 /// Publishes these messages concurrently and asserts that all are confirmed.
 pub async fn publish(
     publisher: &dyn Publisher,

@@ -14,6 +14,7 @@ mod history;
 mod kafka;
 mod letters;
 mod load;
+pub mod operations;
 mod process;
 mod pulsar;
 mod rabbitmq;

@@ -1,10 +1,10 @@
-//! The program behind `cargo xtask soak`. See the library's `soak`, `soak::services` and `outage` modules.
+//! The program behind `cargo xtask soak`. See the library's `soak`, `soak::operations`, `soak::services` and `outage` modules.
 
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use aftercommit_integration_tests::soak::{self, Plan, Product, services};
+use aftercommit_integration_tests::soak::{self, Plan, Product, operations, services};
 use aftercommit_integration_tests::{outage, products};
 use clap::{CommandFactory as _, Parser};
 
@@ -20,7 +20,13 @@ struct Args {
     /// Stop the database for two minutes, and likewise the brokers that --services supports
     #[arg(long, conflicts_with_all = ["services", "minutes", "messages", "orders", "seed"])]
     outage: bool,
-    /// Use only this broker: rabbitmq, kafka or pulsar; with --outage also sqlqueue or rabbitmq_classic
+    /// Deploy, scale and kill instances that have default settings and a backlog
+    #[arg(long, conflicts_with_all = ["services", "outage", "minutes", "messages", "orders"])]
+    operations: bool,
+    /// How many consecutive seeds to run with --operations (default: 10; with --seed 1)
+    #[arg(long, requires = "operations", value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: Option<u64>,
+    /// Use only this broker: rabbitmq, kafka, pulsar or rocketmq; with --outage also sqlqueue or rabbitmq_classic
     #[arg(long)]
     product: Option<String>,
     /// How long to inject faults (default: 10; with --services 5)
@@ -63,12 +69,14 @@ async fn main() -> ExitCode {
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("consumer", rest)) => return soak::consumer::main(rest).await,
         Some(("service", rest)) => return services::main(rest).await,
+        Some((operations::instance::MODE, rest)) => return operations::instance::main(rest).await,
         Some(("outage-consumer", rest)) => return outage::consumer::main(rest).await,
         _ => {}
     }
     let args = Args::parse();
     match std::env::current_exe() {
         Ok(program) if args.outage => outages(&args, &program).await,
+        Ok(program) if args.operations => operations_soaks(&args, &program).await,
         Ok(program) => soaks(&args, &program).await,
         Err(error) => {
             eprintln!("failed to locate this program: {error}");
@@ -102,6 +110,23 @@ async fn soaks(args: &Args, program: &Path) -> ExitCode {
         }
     }
     ExitCode::SUCCESS
+}
+
+async fn operations_soaks(args: &Args, program: &Path) -> ExitCode {
+    let count = args.seeds.unwrap_or(if args.seed.is_some() { 1 } else { 10 });
+    let first = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let mut code = ExitCode::SUCCESS;
+    for product in args.select(&Product::ALL, Product::name) {
+        let seeds = (0..count).map(|offset| first.wrapping_add(offset));
+        for seed in operations::run(product, seeds, program.to_owned()).await {
+            let name = product.name();
+            eprintln!(
+                "soak: FAILED; to repeat these steps, run: cargo xtask soak --operations --product {name} --seed {seed}"
+            );
+            code = ExitCode::FAILURE;
+        }
+    }
+    code
 }
 
 /// Runs all brokers concurrently, since they mostly wait.

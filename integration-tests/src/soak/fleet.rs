@@ -40,12 +40,16 @@ struct Slot {
 impl Fleet {
     pub(super) fn start(program: &Path, roles: impl IntoIterator<Item = Role>) -> Self {
         let logs = tempfile::tempdir().expect("a folder for logs").keep();
-        let start = |Role { name, command }| {
-            let log = logs.join(format!("{name}.log"));
-            let child = Some(launch(program, &command, &log));
-            Mutex::new(Slot { name, command, program: program.to_owned(), log, child })
-        };
-        Self { slots: roles.into_iter().map(start).collect(), logs }
+        let mut fleet = Self { slots: Vec::new(), logs };
+        roles.into_iter().for_each(|role| fleet.add(program, role));
+        fleet
+    }
+
+    /// Starts one more process, which gets the next number.
+    pub(super) fn add(&mut self, program: &Path, Role { name, command }: Role) {
+        let log = self.logs.join(format!("{name}.log"));
+        let child = Some(launch(program, &command, &log));
+        self.slots.push(Mutex::new(Slot { name, command, program: program.to_owned(), log, child }));
     }
 
     pub(super) fn len(&self) -> usize {
@@ -55,10 +59,14 @@ impl Fleet {
     /// Kills a process and starts its successor.
     pub(super) async fn kill(&self, number: usize) {
         let mut slot = self.slots[number].lock().await;
-        slot.check_running();
-        let Some(child) = &mut slot.child else { return };
-        child.kill().await.expect("a child process");
-        slot.start_again();
+        if slot.kill().await {
+            slot.start_again();
+        }
+    }
+
+    /// Kills a process without a successor.
+    pub(super) async fn kill_permanently(&self, number: usize) {
+        self.slots[number].lock().await.kill().await;
     }
 
     /// Stops the last process gracefully, or starts it if it is stopped.
@@ -136,6 +144,14 @@ impl Slot {
         let Some(child) = &mut self.child else { return };
         let Some(status) = child.try_wait().expect("a child process") else { return };
         panic!("{} exited unexpectedly: {status}\n{}", self.name, self.tail());
+    }
+
+    /// Returns whether it was running.
+    async fn kill(&mut self) -> bool {
+        self.check_running();
+        let Some(mut child) = self.child.take() else { return false };
+        child.kill().await.expect("a child process");
+        true
     }
 
     fn start_again(&mut self) {

@@ -10,6 +10,7 @@ mod killed;
 mod postgres_faults;
 mod relay_cases;
 mod soak_kafka;
+mod soak_operations;
 mod soak_pulsar;
 mod soak_rabbitmq;
 mod soak_rocketmq;

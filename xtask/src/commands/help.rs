@@ -43,6 +43,11 @@ const SOAK: &[(&str, &str, &str)] = &[
         "cargo xtask soak --product kafka --minutes 5",
     ),
     (
+        "soak --operations [--product rabbitmq|kafka|pulsar|rocketmq] [--seed S] [--seeds N]",
+        "deploys, scaling, kills and one slow key, with default settings and a backlog",
+        "cargo xtask soak --operations --product kafka",
+    ),
+    (
         "soak --services [--product rabbitmq|kafka] [--minutes N] [--orders N] [--seed S]",
         "the same for two services that send each other events: 20,000 orders through outboxes, relays and inboxes",
         "cargo xtask soak --services --product kafka --orders 5000",

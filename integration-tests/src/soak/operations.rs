@@ -1,0 +1,162 @@
+//! Deploys, scaling, kills and one slow key, with default settings and a backlog.
+//!
+//! No server and no handler fails here. Every message must therefore have one effect, in the order of its key, every partition
+//! must make progress after each step, and no instance may publish a message.
+
+mod backlog;
+mod broker;
+pub mod instance;
+mod instances;
+mod schedule;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use tokio::time::{Instant, sleep};
+
+use super::Product;
+use super::history::listed;
+use crate::database::Database;
+use crate::node;
+use backlog::Backlog;
+use broker::OrderedBroker;
+use instances::Instances;
+use schedule::Step;
+
+/// How long a partition may take to show progress, including a rebalance.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
+/// Progress is this many messages. A partition that moves only as fast as the slow key does not reach it in time.
+const PROGRESS: usize = 30;
+/// After this many messages of the slow key, its backlog has had time to fill the prefetch.
+const SLOW_MESSAGES: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The handlers mostly wait, so several seeds share the servers.
+const CONCURRENT_SEEDS: usize = 5;
+
+/// Runs each seed on a source of its own, and returns the seeds that violated a guarantee. `program` is the soak binary.
+pub async fn run(product: Product, seeds: impl IntoIterator<Item = u64>, program: PathBuf) -> Vec<u64> {
+    let (broker, postgres) =
+        tokio::join!(OrderedBroker::start(product), node::postgres("max_connections = 300\n"));
+    let broker = Arc::new(broker);
+    let runs = seeds.into_iter().map(|seed| {
+        let run = tokio::spawn(run_seed(Arc::clone(&broker), postgres.url(), seed, program.clone()));
+        async move { run.await.is_err().then_some(seed) }
+    });
+    let results: Vec<_> = futures_util::stream::iter(runs).buffer_unordered(CONCURRENT_SEEDS).collect().await;
+    results.into_iter().flatten().collect()
+}
+
+async fn run_seed(broker: Arc<OrderedBroker>, database: String, seed: u64, program: PathBuf) {
+    let (name, source) = (format!("{} seed {seed}", broker.product.name()), format!("orders-{seed}"));
+    let db = Database::create(&database, "operations").await;
+    db.run(instance::TABLES).await;
+    let mut backlog = Backlog::new(&broker, &source, db.clone()).await;
+    backlog.refill().await;
+    let published = broker.detect_publish(&backlog.body);
+    let arguments = [instance::MODE, &db.url(), db.schema(), &broker.instance_url, &source];
+    let instances = Instances::start(program, &arguments).await;
+    println!("soak: {name}: the instances log to {}", instances.fleet.logs().display());
+    let mut run = Run { name, broker, db, backlog, instances, has_slow_key: false };
+    run.expect_progress(PROGRESS_TIMEOUT).await;
+    for step in schedule::steps(seed) {
+        run.apply(step).await;
+        assert!(!published.has_fired(), "{}: an instance published a message in {step:?}", run.name);
+    }
+    run.drain().await;
+    assert!(!published.has_fired(), "{}: an instance published a message", run.name);
+    run.broker.check_detection(&source, &run.backlog.body, &published).await;
+    run.instances.fleet.remove_logs();
+    println!("soak: {}: {} messages applied once and in order", run.name, run.backlog.total());
+}
+
+struct Run {
+    name: String,
+    broker: Arc<OrderedBroker>,
+    db: Database,
+    backlog: Backlog,
+    instances: Instances,
+    has_slow_key: bool,
+}
+
+impl Run {
+    async fn apply(&mut self, step: Step) {
+        let (began, mut timeout) = (Instant::now(), PROGRESS_TIMEOUT);
+        match step {
+            Step::Deploy { surge } => self.instances.deploy(surge).await,
+            Step::Scale { to, pick } => self.instances.scale(to, pick).await,
+            Step::Kill => {
+                self.instances.kill(&self.backlog.latest_instance).await;
+                timeout += self.broker.failure_detection();
+            }
+            Step::SlowKey(is_slow) => {
+                self.has_slow_key = is_slow;
+                instance::set_slow_key(&self.db, is_slow).await;
+                self.backlog.read_effects().await;
+                let wanted = self.backlog.applied_of_slow_key + SLOW_MESSAGES;
+                self.wait(2 * timeout, |backlog| {
+                    Vec::from_iter((backlog.applied_of_slow_key < wanted).then_some(0))
+                })
+                .await;
+            }
+        }
+        let took = began.elapsed();
+        self.expect_progress(timeout).await;
+        println!(
+            "soak: {}: {step:?} took {took:.1?}; progress after {:.1?}",
+            self.name,
+            began.elapsed() - took
+        );
+        let reordered = self.backlog.reordered();
+        assert!(reordered.is_empty(), "{}: {}", self.name, listed(&reordered));
+    }
+
+    /// Nothing is unavailable, so a stall is a violation whatever the instances' health reports.
+    async fn expect_progress(&mut self, timeout: Duration) {
+        self.backlog.read_effects().await;
+        let is_slow =
+            |partition| self.has_slow_key && (partition == 0 || !self.broker.has_numbered_partitions());
+        let applied = self.backlog.applied.iter().enumerate();
+        let wanted: Vec<_> =
+            applied.map(|(partition, count)| count + if is_slow(partition) { 2 } else { PROGRESS }).collect();
+        self.wait(timeout, |backlog| {
+            (0..wanted.len()).filter(|&at| backlog.applied[at] < wanted[at]).collect()
+        })
+        .await;
+    }
+
+    /// Keeps the backlog full until `pending` returns no partition.
+    async fn wait(&mut self, timeout: Duration, pending: impl Fn(&Backlog) -> Vec<usize>) {
+        let (deadline, before) = (Instant::now() + timeout, self.backlog.applied.clone());
+        while !pending(&self.backlog).is_empty() {
+            assert!(
+                Instant::now() < deadline,
+                "{}: partitions {:?} stalled for {timeout:?}: applied {before:?}, then {:?}; health: {:?}",
+                self.name,
+                pending(&self.backlog),
+                self.backlog.applied,
+                self.instances.health(),
+            );
+            self.instances.fleet.check_running().await;
+            tokio::join!(self.backlog.refill(), sleep(POLL_INTERVAL));
+            self.backlog.read_effects().await;
+        }
+    }
+
+    async fn drain(&mut self) {
+        instance::remove_delays(&self.db).await;
+        let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
+        while !self.backlog.is_empty() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            if self.backlog.read_effects().await > 0 {
+                deadline = Instant::now() + PROGRESS_TIMEOUT;
+            }
+        }
+        self.instances.fleet.stop().await;
+        self.backlog.read_effects().await;
+        let findings = [self.backlog.lost_or_doubled(), self.backlog.reordered()].concat();
+        assert!(findings.is_empty(), "{}: {}", self.name, listed(&findings));
+        self.db.no_attempt_was_spent().await;
+    }
+}

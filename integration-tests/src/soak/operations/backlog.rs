@@ -1,0 +1,115 @@
+//! Keeps a backlog in every partition, and compares the effects with what was published.
+//!
+//! A message's number determines its partition and its key, as remainders.
+
+use aftercommit_core::{Destination, Message, Outgoing, Publisher};
+use futures_util::future::join_all;
+use sqlx::postgres::PgConnection;
+
+use super::broker::OrderedBroker;
+use super::instance::SLOW_KEY;
+use crate::database::Database;
+use crate::soak::history::{self, Finding};
+use crate::soak::load;
+
+/// Several times the prefetch of all instances.
+const SIZE: usize = 2400;
+
+/// Removes the effects that it returns. A cursor would skip those that commit out of order.
+const TAKE_EFFECTS: &str =
+    "WITH taken AS (DELETE FROM effects RETURNING *) SELECT message_id, note FROM taken ORDER BY number";
+
+pub(super) struct Backlog {
+    publisher: Box<dyn Publisher>,
+    conn: PgConnection,
+    partitions: Vec<Destination>,
+    keys: usize,
+    /// The body of all messages, which differs for each source.
+    pub(super) body: String,
+    /// The number of messages of each partition.
+    published: Vec<usize>,
+    pub(super) applied: Vec<usize>,
+    pub(super) applied_of_slow_key: usize,
+    /// The messages in the order of their effects.
+    effects: Vec<usize>,
+    /// The instance that wrote the latest effect.
+    pub(super) latest_instance: String,
+}
+
+impl Backlog {
+    pub(super) async fn new(broker: &OrderedBroker, source: &str, db: Database) -> Self {
+        let partitions = broker.partitions(source);
+        Self {
+            publisher: broker.declare(source).await,
+            conn: db.connect().await,
+            keys: broker.keys(),
+            body: format!("\"a message of {source}\""),
+            published: vec![0; partitions.len()],
+            applied: vec![0; partitions.len()],
+            applied_of_slow_key: 0,
+            effects: Vec::new(),
+            latest_instance: String::new(),
+            partitions,
+        }
+    }
+
+    /// Replaces the applied messages with new ones.
+    pub(super) async fn refill(&mut self) {
+        let count = self.partitions.len();
+        loop {
+            // At most one message of each key is in flight, so the order does not depend on the publisher.
+            let mut numbers = Vec::new();
+            for (partition, published) in self.published.iter_mut().enumerate() {
+                let end = (self.applied[partition] + SIZE / count).min(*published + self.keys / count);
+                numbers.extend((*published..end).map(|index| index * count + partition));
+                *published = end;
+            }
+            if numbers.is_empty() {
+                return;
+            }
+            let publishes = numbers.into_iter().map(|number| {
+                let message =
+                    Message::new(self.body.clone()).with_id(load::id(number)).with_key(self.key(number));
+                self.publisher.publish(Outgoing::new(self.partitions[number % count].clone(), message))
+            });
+            for result in join_all(publishes).await {
+                result.expect("a confirmed publish");
+            }
+        }
+    }
+
+    /// Returns the number of new effects.
+    pub(super) async fn read_effects(&mut self) -> usize {
+        let rows: Vec<(String, String)> =
+            sqlx::query_as(TAKE_EFFECTS).fetch_all(&mut self.conn).await.expect("the effects");
+        for (id, instance) in &rows {
+            let number = load::number(id).expect("a soak id");
+            self.applied[number % self.partitions.len()] += 1;
+            self.applied_of_slow_key += usize::from(self.key(number) == SLOW_KEY);
+            self.effects.push(number);
+            self.latest_instance.clone_from(instance);
+        }
+        rows.len()
+    }
+
+    pub(super) fn total(&self) -> usize {
+        self.published.iter().sum()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.effects.len() >= self.total()
+    }
+
+    pub(super) fn reordered(&self) -> Vec<Finding> {
+        history::in_order(self.effects.iter().map(|&number| (number, self.key(number))))
+    }
+
+    pub(super) fn lost_or_doubled(&self) -> Vec<Finding> {
+        let numbers = |(partition, &published)| (partition..).step_by(self.partitions.len()).take(published);
+        history::once(&self.published.iter().enumerate().flat_map(numbers).collect(), &self.effects)
+    }
+
+    fn key(&self, number: usize) -> String {
+        format!("key-{}", number % self.keys)
+    }
+}
