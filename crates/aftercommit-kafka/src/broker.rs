@@ -10,7 +10,7 @@ use crate::client::link::with_link;
 use crate::config::{Config, Start};
 use crate::dead_letters::Snapshot;
 use crate::error::PRODUCT;
-use crate::publisher::KafkaPublisher;
+use crate::publisher::{KafkaPublisher, check_properties};
 use crate::source::KafkaSource;
 use crate::source::topics::Topics;
 use crate::topology;
@@ -43,7 +43,11 @@ impl Kafka {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        with_link(&config, |link| link.metadata(None).map(drop)).await?;
+        with_link(&config, |link| {
+            check_properties(link.config())?;
+            link.metadata(None).map(drop)
+        })
+        .await?;
         Ok(Self { config: Arc::new(config) })
     }
 }

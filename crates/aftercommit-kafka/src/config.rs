@@ -3,6 +3,7 @@
 pub(crate) mod oauth;
 mod options;
 mod properties;
+mod security;
 mod url;
 
 use std::path::PathBuf;
@@ -50,6 +51,7 @@ pub struct Config {
     pub(crate) partitions: Option<i32>,
     pub(crate) replication: Option<i32>,
     pub(crate) dedup_window: Duration,
+    pub(crate) accept_short_retention: bool,
 }
 
 impl Config {
@@ -67,7 +69,7 @@ impl Config {
     ///   ([`with_client_certificate`](Self::with_client_certificate)), `keypassword`, and `tokenfile` with the feature `oauth`.
     /// - Names: `client_id`, `group`, `group_instance_id`.
     /// - Choices: `assignor` (`cooperative-sticky`, `range`), `start` (`earliest`, `latest`), `compression` (`none`,
-    ///   `gzip`, `snappy`, `lz4`, `zstd`).
+    ///   `gzip`, `snappy`, `lz4`, `zstd`), `accept_short_retention` (`true`, `false`).
     /// - Counts: `partitions`, `replication`, `run_ahead`. Bytes: `fetch_buffer`, `max_message_size`.
     /// - Milliseconds: `session_timeout`, `max_poll_interval`, `drain`, `close_within`, `longest_hold`,
     ///   `metadata_refresh`, `publish_deadline`, `request_timeout`. Seconds: `dedup_window`.
@@ -110,6 +112,7 @@ impl Config {
             partitions: None,
             replication: None,
             dedup_window: Duration::from_secs(7 * 24 * 3600),
+            accept_short_retention: false,
         }
     }
 
@@ -352,10 +355,19 @@ impl Config {
         Ok(self)
     }
 
+    /// Lets a consumer start although retention can delete messages during a restart (default `false`): the source topic keeps
+    /// them for less than a minute, or a retry tier for less than a minute after they are due.
+    #[must_use]
+    pub const fn with_accept_short_retention(mut self, accept: bool) -> Self {
+        self.accept_short_retention = accept;
+        self
+    }
+
     /// Checks combinations of settings. The setters have validated each value.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         check_timeouts(self)?;
-        check_access(self)
+        security::check(self)?;
+        check_names(self)
     }
 }
 
@@ -381,42 +393,7 @@ fn check_timeouts(config: &Config) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The TLS and SASL properties that administrative requests honour when they authenticate with a token.
-const OAUTH_PROPERTIES: [&str; 7] = [
-    "sasl.mechanism",
-    "ssl.ca.location",
-    "ssl.ca.pem",
-    "ssl.certificate.location",
-    "ssl.key.location",
-    "ssl.key.password",
-    "ssl.endpoint.identification.algorithm",
-];
-
-fn check_access(config: &Config) -> Result<(), ConfigError> {
-    let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
-    if config.user.is_none() && config.sasl.is_some() {
-        return invalid("sasl", "a SASL mechanism requires a user and password");
-    }
-    if config.user.is_some() && config.password.is_none() {
-        return invalid("the user", "a user requires a password");
-    }
-    if config.oauth.is_some() {
-        if config.user.is_some() {
-            return invalid("the user", "OAUTHBEARER takes no user and password; remove them");
-        }
-        let is_unsupported = |name: &&str| {
-            (name.starts_with("ssl.") || name.starts_with("sasl.")) && !OAUTH_PROPERTIES.contains(name)
-        };
-        if let Some(name) = config.properties.names().find(is_unsupported) {
-            return invalid(
-                "a librdkafka property",
-                &format!("{name} cannot be combined with an OAuth token; remove it"),
-            );
-        }
-    }
-    if !config.tls && (config.authority.is_some() || config.client_certificate.is_some()) {
-        return invalid("the TLS configuration", "certificates require a URL that starts with kafkas://");
-    }
+fn check_names(config: &Config) -> Result<(), ConfigError> {
     for (what, name) in [("the group name", &config.group), ("the group instance id", &config.instance)] {
         if name.as_ref().is_some_and(String::is_empty) {
             return Err(ConfigError::Empty { what });

@@ -14,6 +14,7 @@ use crate::client::link::with_link;
 use crate::config::Config;
 use crate::message::prepare;
 use crate::topology::is_retry_or_dead_letter;
+pub(crate) use lane::check_properties;
 use lane::{Batching, Lane};
 use outcome::Failure;
 

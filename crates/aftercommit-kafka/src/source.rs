@@ -57,6 +57,7 @@ impl KafkaSource {
         prefetch: Option<u16>,
         memory_budget: Option<usize>,
     ) -> Result<Self, BrokerError> {
+        settings::check(config)?;
         let (config, prefetch) = (config.clone(), prefetch.unwrap_or(PREFETCH));
         let settings = SourceSettings { config, topics, group: group.to_owned(), prefetch, memory_budget };
         let signal = Signal::new("source", "joining the group");

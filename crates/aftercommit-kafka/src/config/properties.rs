@@ -1,6 +1,7 @@
 //! librdkafka properties that are passed through to the clients.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use aftercommit_core::{ConfigError, Secret};
 use rdkafka::ClientConfig;
@@ -32,8 +33,15 @@ const SETTINGS: [(&str, &str); 7] = [
     ("delivery.timeout.ms", "publish_deadline"),
 ];
 
+/// Properties that replace the value of a URL key.
+const OVERRIDES: [(&str, &str); 3] = [
+    ("client.id", "client_id"),
+    ("partition.assignment.strategy", "assignor"),
+    ("topic.metadata.refresh.interval.ms", "metadata_refresh"),
+];
+
 /// Properties that the guarantee depends on: the values that are accepted, and what another one would cause.
-const FIXED: [(&str, &[&str], &str); 19] = [
+const FIXED: [(&str, &[&str], &str); 21] = [
     ("acks", &["all", "-1"], "a confirmed message could be lost with one broker"),
     ("enable.idempotence", &["true"], "retries could duplicate and reorder records"),
     ("queuing.strategy", &["fifo"], "records would be published out of order"),
@@ -56,6 +64,8 @@ const FIXED: [(&str, &[&str], &str); 19] = [
     ),
     ("topic.blacklist", &[], "retry topics could go unread"),
     ("group.protocol", &["classic"], "retry topics would go unread, because they are assigned in the client"),
+    ("group.protocol.type", &["consumer"], "the group would have no assignor"),
+    ("test.mock.num.brokers", &[], "messages would go to a mock in this process, and be lost when it exits"),
     ("enable.partition.eof", &["false"], "the end of a partition would count as a failure"),
     ("statistics.interval.ms", &["1000"], "unreadable partitions would go unnoticed"),
     ("enabled_events", &[], "rebalances and confirmations would go unnoticed"),
@@ -72,6 +82,14 @@ impl Properties {
         for (name, value) in &self.0 {
             client.set(name, value.expose());
         }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(Secret::expose)
+    }
+
+    pub(crate) fn millis(&self, name: &str) -> Option<Duration> {
+        self.get(name)?.trim().parse().ok().map(Duration::from_millis)
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -123,6 +141,17 @@ impl Config {
     }
 }
 
+/// One name for all query keys that set the same value.
+pub(super) fn setting(name: &str) -> &str {
+    let name = canonical(name);
+    SETTINGS.iter().chain(&OVERRIDES).find(|(property, _)| *property == name).map_or(name, |(_, key)| key)
+}
+
+/// Whether all values that are accepted for a setting mean the same.
+pub(super) fn is_fixed(setting: &str) -> bool {
+    FIXED.iter().any(|(name, ..)| *name == setting)
+}
+
 fn canonical(name: &str) -> &str {
     // The client also accepts a topic's properties with this prefix.
     let is_global = name.starts_with("topic.metadata.") || name == "topic.blacklist";
@@ -132,8 +161,6 @@ fn canonical(name: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::client::base;
 

@@ -171,6 +171,47 @@ fn settings_that_contradict_each_other_are_refused_in_whatever_order_they_came()
 }
 
 #[test]
+fn settings_that_would_be_ignored_are_refused_by_name() {
+    for (url, expected) in [
+        ("kafka://h?cacertfile=/ca.pem", "cacertfile has no effect without TLS"),
+        ("kafka://h?keypassword=hunter2", "keypassword has no effect without TLS"),
+        ("kafka://u:hunter2@h?ssl.ca.location=/ca.pem", "ssl.ca.location has no effect without TLS"),
+        ("kafka://h?enable.ssl.certificate.verification=true", "verification has no effect without TLS"),
+        ("kafkas://h?sasl.username=u&sasl.password=hunter2", "sasl.password has no effect without SASL"),
+        (
+            "kafka://h?security.protocol=ssl&sasl.mechanisms=PLAIN",
+            "sasl.mechanism has no effect without SASL",
+        ),
+        ("kafka://u:hunter2@h?security.protocol=SSL", "security.protocol turns off SASL"),
+        ("kafka://u:p@h?sasl.password=hunter2", "sasl.password conflicts with the password"),
+        ("kafka://u:p@h?sasl=scram-sha-512&sasl.mechanism=PLAIN", "sasl.mechanism conflicts with sasl"),
+        ("kafkas://h?ssl.ca.location=/a&cacertfile=/b", "ssl.ca.location conflicts with cacertfile"),
+        ("kafka://h?group=a&group.id=b", "group.id conflicts with group"),
+        (
+            "kafka://h?partition.assignment.strategy=roundrobin&assignor=range",
+            "assignor conflicts with partition.",
+        ),
+        ("kafka://h?linger.ms=1&queue.buffering.max.ms=2", "queue.buffering.max.ms conflicts with linger.ms"),
+        ("kafka://h?accept_short_retention=1", "accept_short_retention"),
+    ] {
+        let error = Config::new(url).and_then(|config| config.check()).expect_err(url).to_string();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");
+    }
+}
+
+#[test]
+fn settings_that_agree_are_accepted() {
+    for url in [
+        "kafka://h?ssl.ca.location=/a&cacertfile=/a&security.protocol=ssl",
+        "kafka://h?sasl.username=u&sasl.password=p&sasl.mechanism=PLAIN&security.protocol=SASL_PLAINTEXT",
+        "kafkas://u:p@h?sasl.mechanism=SCRAM-SHA-256",
+        "kafka://h?group=a&group.id=a&drain=1&drain=2&acks=all&request.required.acks=-1",
+    ] {
+        Config::new(url).and_then(|config| config.check()).expect(url);
+    }
+}
+
+#[test]
 fn secrets_are_not_shown() {
     let config = Config::new("kafka://u:hunter2@h").unwrap();
     let shown = format!("{config:?}");

@@ -1,10 +1,12 @@
 //! Parses Kafka URLs. Errors never echo the input, which may contain a password.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aftercommit_core::settings::{self, millis, number};
 use aftercommit_core::{ConfigError, Secret};
 
+use super::properties::{is_fixed, setting};
 use super::{Assignor, Compression, Config, Sasl, Start, check_timeouts};
 
 const PORT: u16 = 9092;
@@ -80,9 +82,17 @@ fn bootstrap(hosts: &str) -> Result<String, ConfigError> {
 
 fn apply_query(mut config: Config, query: &str) -> Result<Config, ConfigError> {
     let (mut certificate, mut key) = (None, None);
+    let mut seen = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = decoded(value)?;
+        if let Some((other, earlier)) = seen.insert(setting(name), (name, value.clone()))
+            && other != name
+            && earlier != value
+            && !is_fixed(setting(name))
+        {
+            return Err(invalid(format!("{name} conflicts with {other}; remove one")));
+        }
         match name {
             "certfile" => certificate = Some(value),
             "keyfile" => key = Some(value),
@@ -120,6 +130,9 @@ pub(super) fn set(config: Config, name: &str, value: &str) -> Result<Config, Con
         "publish_deadline" => config.with_publish_deadline(millis("publish_deadline", value)?)?,
         "request_timeout" => config.with_request_timeout(millis("request_timeout", value)?)?,
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
+        "accept_short_retention" => config.with_accept_short_retention(
+            value.parse().map_err(|_| invalid_value("accept_short_retention", "expected true or false"))?,
+        ),
         "run_ahead" => config.with_run_ahead(number("run_ahead", value)?)?,
         "fetch_buffer" => config.with_fetch_buffer(number("fetch_buffer", value)?)?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::ConfigError;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::future_producer::Delivery;
@@ -17,7 +18,7 @@ use super::producer::Producer;
 use crate::client::context::ClientEvents;
 use crate::client::{STATISTICS, base};
 use crate::config::{Compression, Config};
-use crate::error::code;
+use crate::error::{code, reason};
 use crate::message::Prepared;
 
 const QUEUE_FULL_BACKOFF: Duration = Duration::from_millis(10);
@@ -135,6 +136,23 @@ const fn is_from_cached_metadata(code: Code) -> bool {
             | Code::UnknownPartition
             | Code::TopicAuthorizationFailed
     )
+}
+
+/// Fails if no producer can be created with the properties, which would otherwise show only at the first retry or dead
+/// letter. Blocks for a few milliseconds.
+pub(crate) fn check_properties(config: &Config) -> Result<(), ConfigError> {
+    if config.properties.names().next().is_none() {
+        return Ok(());
+    }
+    let mut unconnected = settings(config, Batching::Shared);
+    unconnected.remove("bootstrap.servers");
+    Producer::open(&unconnected, ClientEvents::new(config)).map(drop).map_err(|error| ConfigError::Invalid {
+        what: "a librdkafka property",
+        reason: format!(
+            "nothing could be published, retried or dead-lettered: {}; change or remove it",
+            reason(&error)
+        ),
+    })
 }
 
 fn settings(config: &Config, batching: Batching) -> ClientConfig {

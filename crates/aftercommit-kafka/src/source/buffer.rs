@@ -1,6 +1,7 @@
 //! Buffers deliveries between the polling thread and `recv`, and tracks their settlement.
 
 mod revoke;
+mod shares;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +20,7 @@ use crate::source::partition::offsets::Settling;
 
 const LOST: &str = "the partition is no longer assigned to this member";
 
-/// All unsettled records of one client: never more than the prefetch and the memory budget allow.
+/// All unsettled records of one client: never more than its [`shares`](Self::shares) admit.
 #[derive(Debug)]
 pub(crate) struct DeliveryBuffer {
     prefetch: usize,
@@ -78,23 +79,9 @@ impl DeliveryBuffer {
         Self { prefetch, longest_hold, run_ahead, budget, state, filled: Notify::new(), unparkers }
     }
 
-    /// Whether the memory budget admits another record. If not, the polling thread is woken once it does.
-    pub(crate) fn has_room(&self) -> bool {
-        self.budget.room() > 0
-    }
-
     /// The maximum redelivery delay.
     pub(crate) const fn longest_hold(&self) -> Duration {
         self.longest_hold
-    }
-
-    /// The number of free prefetch slots. If it is 0, the next settlement wakes the polling thread.
-    pub(crate) fn free_slots(&self) -> usize {
-        let mut state = self.lock();
-        let open: usize = state.partitions.values().map(|tracked| tracked.offsets.open()).sum();
-        let free_slots = self.prefetch.saturating_sub(open);
-        state.starved |= free_slots == 0;
-        free_slots
     }
 
     /// Whether the partition is assigned and within the run-ahead limit.
@@ -169,8 +156,7 @@ impl DeliveryBuffer {
             self.begin(partition, rewound);
             return self.put(partition, offset, message);
         }
-        let charge = self.budget.charge(message.size());
-        let item = tracked.push(offset, message, charge);
+        let item = tracked.push(offset, message, &self.budget);
         let (is_ready, needs_reservation) = (item.is_some(), tracked.needs_reservation());
         ready.extend(item);
         let settled = state.to_free.pop();
@@ -250,7 +236,7 @@ impl DeliveryBuffer {
     pub(crate) fn settle(&self, item: &Item) -> Result<bool, SettleError> {
         let mut state = self.lock();
         let tracked = state.of_item(item).ok_or_else(|| SettleError::lost(LOST))?;
-        let covered = match tracked.offsets.settle(item.offset()) {
+        let covered = match tracked.settle(item) {
             Settling::Covered => true,
             Settling::Behind => false,
             Settling::Unknown => return Err(SettleError::lost(LOST)),

@@ -7,6 +7,7 @@ mod deleted_tiers;
 pub(super) mod membership;
 mod poller;
 mod rebalance;
+mod refusal;
 pub(super) mod rejoin;
 mod start;
 mod unflushed;

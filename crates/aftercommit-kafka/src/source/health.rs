@@ -7,6 +7,8 @@ use aftercommit_core::Signal;
 pub(crate) enum Aspect {
     /// The member has not joined yet, or the group is rebalancing.
     Group,
+    /// The coordinator refuses the member.
+    Join,
     /// Start positions that are not committed yet.
     Start,
     /// Assigned partitions that cannot be fetched or decoded.
@@ -43,6 +45,10 @@ impl SourceHealth {
 
     pub(crate) fn set_down(&self, aspect: Aspect, reason: impl Into<String>) {
         self.set(aspect, Some(reason.into()));
+    }
+
+    pub(crate) fn reason(&self, aspect: Aspect) -> Option<String> {
+        self.reasons.lock().unwrap_or_else(PoisonError::into_inner)[aspect as usize].clone()
     }
 
     pub(crate) fn set_up(&self, aspect: Aspect) {

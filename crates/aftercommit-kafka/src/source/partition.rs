@@ -8,18 +8,28 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Charge;
+use aftercommit_core::budget::{Budget, Charge};
 use aftercommit_core::{Message, Redelivered};
 use tokio::time::Instant;
 
 use assignment::Assignment;
-use offsets::Offsets;
+use offsets::{Offsets, Settling};
 use reservation::Reservation;
 
 /// The broker expires a group's offsets for topics that it is not subscribed to (the retry tiers)
 /// `offsets.retention.minutes` after their last commit, even if the group has members. They are therefore recommitted
 /// periodically.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// A delivery with a key that is unsettled for this long may be waiting for an earlier one while lanes are idle.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The number and size of unsettled deliveries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Usage {
+    pub(crate) slots: usize,
+    pub(crate) bytes: usize,
+}
 
 /// A fetched record, and the assignment that it came from.
 #[derive(Debug)]
@@ -28,6 +38,7 @@ pub(crate) struct Item {
     offset: i64,
     assignment: Arc<Assignment>,
     redelivered: Redelivered,
+    bytes: usize,
     _charge: Charge,
 }
 
@@ -70,6 +81,9 @@ impl PendingCommit {
 pub(super) struct PartitionState {
     pub(super) assignment: Arc<Assignment>,
     pub(super) offsets: Offsets,
+    unsettled_bytes: usize,
+    /// The offset and stall deadline of each delivery with a key, from the lowest unsettled offset on.
+    keyed: VecDeque<(i64, Instant)>,
     reservation: Reservation,
     /// Fetched records whose reservation the broker has not confirmed yet.
     waiting: VecDeque<Item>,
@@ -95,6 +109,8 @@ impl PartitionState {
         Self {
             assignment,
             offsets,
+            unsettled_bytes: 0,
+            keyed: VecDeque::new(),
             reservation,
             waiting,
             start_offset: None,
@@ -127,17 +143,23 @@ impl PartitionState {
     }
 
     /// Adds a fetched record. Returns the next item if it may be delivered now.
-    pub(super) fn push(&mut self, offset: i64, message: Arc<Message>, charge: Charge) -> Option<Item> {
+    pub(super) fn push(&mut self, offset: i64, message: Arc<Message>, budget: &Budget) -> Option<Item> {
         if self.offsets.open() == 1 && self.assignment.committed() == i64::MIN {
             self.assignment.begin(offset);
         }
         let assignment = Arc::clone(&self.assignment);
+        let bytes = message.size();
+        self.unsettled_bytes += bytes;
+        if message.key.is_some() {
+            self.keyed.push_back((offset, Instant::now() + STALL_TIMEOUT));
+        }
         self.waiting.push_back(Item {
             message,
             offset,
             assignment,
             redelivered: Redelivered::Unknown,
-            _charge: charge,
+            bytes,
+            _charge: budget.charge(bytes),
         });
         let item = self.release();
         if item.is_none() {
@@ -151,6 +173,27 @@ impl PartitionState {
         let redelivered = self.reservation.redelivered(self.waiting.front()?.offset)?;
         let item = self.waiting.pop_front()?;
         Some(Item { redelivered, ..item })
+    }
+
+    pub(super) fn settle(&mut self, item: &Item) -> Settling {
+        let settling = self.offsets.settle(item.offset);
+        if settling != Settling::Unknown {
+            self.unsettled_bytes -= item.bytes;
+        }
+        let position = self.offsets.position();
+        while self.keyed.pop_front_if(|(offset, _)| Some(*offset) < position).is_some() {}
+        settling
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        // A revocation drops records without settling them.
+        let slots =
+            if self.assignment.is_revoked() { self.assignment.in_flight() } else { self.offsets.open() };
+        Usage { slots, bytes: self.unsettled_bytes }
+    }
+
+    pub(super) fn has_stalled_key(&self, now: Instant) -> bool {
+        self.keyed.front().is_some_and(|(_, deadline)| *deadline <= now)
     }
 
     /// The settled position, if it is ahead of the committed offset.

@@ -1,5 +1,7 @@
 //! The read-only startup check for settings that break the delivery guarantee.
 
+use std::time::Duration;
+
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::admin::Admin;
@@ -45,7 +47,12 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
     if link.config().start == Start::Latest {
         found.push(findings::starts_at_end(&place(source)));
     }
+    let short_retention = |topic: &str, settings: &Settings, delay| {
+        findings::short_retention(&place(topic), settings, delay)
+            .filter(|_| !link.config().accept_short_retention)
+    };
     if let (Some(topic), Some(settings)) = (source_info, &source_settings) {
+        found.extend(short_retention(source, settings, Duration::ZERO));
         let window = subscription.inbox_retention.unwrap_or(link.config().dedup_window);
         found.extend(findings::source(&place(source), topic.replicas, settings, window));
         if let Some(broker) = any_broker(link, &admin)? {
@@ -76,6 +83,7 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
         let settings = admin.topic(&topic)?;
         found.extend(Replication::of(info.replicas, settings.as_ref()).shortfall(&topic, needed));
         if let Some(settings) = settings {
+            found.extend(short_retention(&topic, &settings, delay));
             found.extend(findings::retries(&place(&topic), info.replicas, &settings, largest, delay));
         }
     }

@@ -7,6 +7,8 @@ use aftercommit_core::Finding;
 use super::settings::Settings;
 
 const DAY: i64 = 24 * 3600 * 1000;
+/// The time in milliseconds that stopping, starting and rejoining the group can take.
+const RESTART: i64 = 60_000;
 /// Headroom for the diagnostic headers of a dead letter.
 const DIAGNOSTICS: i64 = 16 * 1024;
 
@@ -45,6 +47,15 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
     }
     found.extend(durability(place, replicas, settings));
     found
+}
+
+/// Refuses a topic whose messages, which are due after `delay`, can expire during a graceful restart.
+pub(super) fn short_retention(place: &str, settings: &Settings, delay: Duration) -> Option<Finding> {
+    let needed = millis(delay).saturating_add(RESTART);
+    let kept = settings.retention().filter(|kept| *kept < needed && settings.has_policy("delete"))?;
+    let what = format!("retention.ms is {kept}: unread messages can be deleted during a restart");
+    let fix = format!("set retention.ms to at least {needed}, or add accept_short_retention=true to the URL");
+    Some(Finding::refuse(place, what, fix))
 }
 
 pub(super) fn unreadable(place: &str) -> Finding {

@@ -64,6 +64,24 @@ fn what_cannot_be_is_found_before_anything_is_asked() {
     assert!(check_names(&routed).unwrap_err().to_string().contains("no routes"));
 }
 
+#[test]
+fn retention_must_outlast_the_delay_and_a_restart() {
+    let is_refused = |policy, millis, delay| {
+        let settings = by_default(&[("cleanup.policy", policy), ("retention.ms", millis)]);
+        findings::short_retention("topic t", &settings, Duration::from_secs(delay)).is_some()
+    };
+    assert!(
+        is_refused("delete", "0", 0)
+            && is_refused("delete", "59999", 0)
+            && is_refused("delete", "300000", 300)
+    );
+    assert!(
+        !is_refused("delete", "60000", 0)
+            && !is_refused("delete", "-1", 300)
+            && !is_refused("compact", "1", 0)
+    );
+}
+
 /// A topic with Kafka's default settings, except for `changed`.
 fn by_default(changed: &[(&str, &str)]) -> Settings {
     let mut all = vec![

@@ -3,6 +3,7 @@
 
 mod answers;
 mod closing;
+mod fairness;
 mod faults;
 mod first_time;
 mod logged;
@@ -14,6 +15,7 @@ mod records;
 mod retention;
 #[path = "../conformance/server.rs"]
 mod server;
+mod settings;
 mod start;
 mod support;
 mod tiers;

@@ -27,7 +27,7 @@ async fn with_backlog(partitions: u32) -> (Arc<dyn Broker>, Subscription) {
     (broker, subscription)
 }
 
-fn position(delivery: &Delivery) -> (u32, u32) {
+pub(crate) fn position(delivery: &Delivery) -> (u32, u32) {
     let (partition, offset) = delivery.message.origin.position.as_ref().unwrap().split_once('/').unwrap();
     (partition.parse().unwrap(), offset.parse().unwrap())
 }

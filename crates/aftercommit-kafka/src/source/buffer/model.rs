@@ -116,7 +116,7 @@ impl World {
     fn put(&mut self, number: i32, offset: i64) {
         // The poller makes the same checks.
         let partition = Partition::source(number);
-        if self.buffer.free_slots() == 0 || !self.buffer.may_read(partition) {
+        if self.buffer.shares().free_slots() == 0 || !self.buffer.may_read(partition) {
             return;
         }
         self.buffer.put(partition, offset, Message::new(format!("{number}/{offset}")));
@@ -342,7 +342,7 @@ impl World {
         prop_assert_eq!(uncommitted, wanted, "what is committed next");
         let open: usize = self.partitions.values().map(ModelPartition::open).sum();
         prop_assert!(open <= PREFETCH, "{} are open", open);
-        prop_assert_eq!(self.buffer.free_slots(), PREFETCH - open);
+        prop_assert_eq!(self.buffer.shares().free_slots(), PREFETCH - open);
         for number in 0..3 {
             let model = self.partitions.get(&number);
             let may = model.is_some_and(|model| !model.revoked && model.ahead() < AHEAD);

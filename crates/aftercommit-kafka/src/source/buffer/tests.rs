@@ -109,17 +109,17 @@ async fn what_is_out_and_what_lies_here_take_room_until_settled() {
     assign(&buffer, ONE);
     put(&buffer, ZERO, [0, 1]);
     put(&buffer, ONE, [0]);
-    assert_eq!(buffer.free_slots(), 0);
+    assert_eq!(buffer.shares().free_slots(), 0);
     let mut in_flight = take(&buffer, 2).await;
-    assert_eq!(buffer.free_slots(), 0);
+    assert_eq!(buffer.shares().free_slots(), 0);
     let held = in_flight.pop().unwrap();
     held.give_back(Redelivery::After(LONGEST)).await.unwrap();
-    assert_eq!(buffer.free_slots(), 0, "what is held is unsettled");
+    assert_eq!(buffer.shares().free_slots(), 0, "what is held is unsettled");
     drop(tokio::spawn(ack(in_flight.remove(0))));
-    while buffer.free_slots() == 0 {
+    while buffer.shares().free_slots() == 0 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(buffer.free_slots(), 1);
+    assert_eq!(buffer.shares().free_slots(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,7 +180,7 @@ async fn what_is_settled_too_late_is_lost_and_moves_nothing() {
     assert!(matches!(ack(in_flight.remove(0)).await, Err(SettleError::Lost { .. })));
     assert!(matches!(in_flight.remove(0).give_back(Redelivery::Now).await, Err(SettleError::Lost { .. })));
     assert!(commit(&buffer).is_empty(), "an acker of before moved the position");
-    assert_eq!(buffer.free_slots(), 8);
+    assert_eq!(buffer.shares().free_slots(), 8);
 }
 
 #[tokio::test(start_paused = true)]

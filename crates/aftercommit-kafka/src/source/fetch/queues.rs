@@ -3,10 +3,12 @@
 //! The client limits each partition's queue separately and does not tell its size. The queues are therefore emptied into a
 //! read-ahead that is counted here, and partitions are paused while it is full.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message as _};
@@ -15,6 +17,7 @@ use super::observed::Observed;
 use super::read_ahead::Limits;
 use super::reader::Reader;
 use crate::source::buffer::DeliveryBuffer;
+use crate::source::partition::Usage;
 use crate::source::settings::SourceSettings;
 use crate::source::topics::{Partition, Topics};
 use crate::source::unparker::Unparker;
@@ -22,7 +25,7 @@ use crate::source::unparker::Unparker;
 /// How often queues are polled even without a notification.
 const RESCAN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often paused partitions are considered for resuming.
+/// How often the read-ahead is divided again, and paused partitions are considered for resuming.
 const RESUME_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One client queue per partition.
@@ -30,8 +33,9 @@ pub(crate) struct Queues<C: ConsumerContext>(Mutex<Open<C>>);
 
 struct Open<C: ConsumerContext> {
     queues: BTreeMap<Partition, Reader<C>>,
-    /// The partition delivered from last, for round-robin fairness when only one slot is free at a time.
-    last: Option<Partition>,
+    /// The number of deliveries so far.
+    turns: u64,
+    limits: Limits,
     last_scan: Option<Instant>,
     last_resume: Option<Instant>,
 }
@@ -50,8 +54,15 @@ impl FillResult {
 }
 
 impl<C: ConsumerContext> Queues<C> {
-    pub(crate) const fn new() -> Self {
-        Self(Mutex::new(Open { queues: BTreeMap::new(), last: None, last_scan: None, last_resume: None }))
+    pub(crate) fn new(settings: &SourceSettings) -> Self {
+        let limits = Limits::new(capacity(settings), settings.config.fetch_buffer, Vec::new());
+        Self(Mutex::new(Open {
+            queues: BTreeMap::new(),
+            turns: 0,
+            limits,
+            last_scan: None,
+            last_resume: None,
+        }))
     }
 
     /// Splits a partition off the client's main queue. Must run before the client starts fetching.
@@ -106,7 +117,7 @@ impl<C: ConsumerContext> Queues<C> {
     /// Those of the partitions that are paused, for backpressure or at a corrupt batch.
     pub(crate) fn stopped(&self, partitions: &[Partition]) -> Vec<Partition> {
         let open = self.lock();
-        let is_paused = |reader: &Reader<C>| reader.paused_at().is_some() || reader.observed.is_stopped();
+        let is_paused = |reader: &Reader<C>| reader.is_paused() || reader.observed.is_stopped();
         partitions
             .iter()
             .copied()
@@ -129,14 +140,14 @@ impl<C: ConsumerContext> Queues<C> {
         settings: &SourceSettings,
     ) -> FillResult {
         let (mut open, mut found) = (self.lock(), FillResult::default());
-        let partitions = open.queues.keys().filter(|partition| partition.is_source()).count();
-        let limits = Limits::new(settings.memory_budget, settings.config.fetch_buffer, partitions);
-        open.drain(client, &settings.topics, limits, &mut found);
-        open.deliver(buffer, &settings.topics, &mut found);
-        if open.queues.values().any(|reader| reader.paused_at().is_some()) {
-            if is_time(&mut open.last_resume, RESUME_INTERVAL) {
-                open.resume(client, &settings.topics, limits, buffer);
-            }
+        open.drain(client, &settings.topics, &mut found);
+        // Settlements may free slots during a pass. If the last pass finds none, the next settlement wakes this thread.
+        while open.deliver(buffer, &settings.topics, &mut found) {}
+        buffer.free_settled();
+        if is_time(&mut open.last_resume, RESUME_INTERVAL) {
+            open.divide(client, settings, buffer);
+        }
+        if open.queues.values().any(Reader::is_paused) {
             found.wake_at(Instant::now() + RESUME_INTERVAL);
         }
         found
@@ -148,7 +159,8 @@ impl<C: ConsumerContext> Queues<C> {
 }
 
 impl<C: ConsumerContext> Open<C> {
-    fn drain(&mut self, client: &BaseConsumer<C>, topics: &Topics, limits: Limits, found: &mut FillResult) {
+    fn drain(&mut self, client: &BaseConsumer<C>, topics: &Topics, found: &mut FillResult) {
+        let limits = self.limits;
         if is_time(&mut self.last_scan, RESCAN_INTERVAL) {
             self.queues.values().for_each(Reader::notify);
         }
@@ -164,70 +176,88 @@ impl<C: ConsumerContext> Open<C> {
         }
     }
 
-    /// Fills the buffer round-robin, one record per partition at a time.
-    fn deliver(&mut self, buffer: &DeliveryBuffer, topics: &Topics, found: &mut FillResult) {
-        let Self { queues, last, .. } = self;
-        let mut free_slots = buffer.free_slots();
-        let filled = queues.iter_mut().filter(|(_, reader)| reader.ahead.bytes() > 0);
-        let (done, next): (Vec<_>, Vec<_>) = filled.partition(|(one, _)| Some(**one) <= *last);
-        let mut running: Vec<_> = next.into_iter().chain(done).collect();
-        while free_slots > 0 && !running.is_empty() {
-            running.retain_mut(|(partition, reader)| {
-                if free_slots == 0 || !buffer.has_room() || !buffer.may_read(**partition) {
-                    return false;
-                }
-                let Some(record) = reader.ahead.pop() else {
-                    if let Some(due) = reader.ahead.due() {
-                        found.wake_at(due);
-                    }
-                    return false;
-                };
-                let message =
-                    record.content.into_message(topics.name(**partition), partition.number, record.offset);
-                buffer.put(**partition, record.offset, Arc::new(message));
-                (free_slots, *last) = (free_slots - 1, Some(**partition));
-                true
-            });
-            if free_slots == 0 {
-                // Settlements may have freed slots. If not, the next one wakes this thread.
-                free_slots = buffer.free_slots();
-            }
+    /// Gives each free slot to the partition with the fewest unsettled deliveries, and round-robin among equals. Plain
+    /// round-robin would collect all slots in the slowest partition. Returns whether it delivered anything.
+    fn deliver(&mut self, buffer: &DeliveryBuffer, topics: &Topics, found: &mut FillResult) -> bool {
+        let (mut shares, before) = (buffer.shares(), self.turns);
+        if shares.is_full() {
+            return false;
         }
-        buffer.free_settled();
+        let filled = self.queues.iter().filter(|(_, reader)| reader.ahead.bytes() > 0);
+        let mut waiting: BinaryHeap<_> = filled
+            .map(|(partition, reader)| Reverse((shares.of(*partition).slots, reader.last_turn, *partition)))
+            .collect();
+        while !shares.is_full()
+            && let Some(Reverse((slots, _, partition))) = waiting.pop()
+        {
+            let may_deliver = shares.admits(partition) && buffer.may_read(partition);
+            let Some(reader) = self.queues.get_mut(&partition).filter(|_| may_deliver) else { continue };
+            let Some(record) = reader.ahead.pop() else {
+                if let Some(due) = reader.ahead.due() {
+                    found.wake_at(due);
+                }
+                continue;
+            };
+            let message =
+                record.content.into_message(topics.name(partition), partition.number, record.offset);
+            shares.add(partition, Usage { slots: 1, bytes: message.size() });
+            buffer.put(partition, record.offset, Arc::new(message));
+            self.turns += 1;
+            reader.last_turn = self.turns;
+            waiting.push(Reverse((slots + 1, self.turns, partition)));
+        }
+        self.turns > before
     }
 
-    /// Resumes partitions in the order in which they were paused, as far as their shares fit.
-    fn resume(&mut self, client: &BaseConsumer<C>, topics: &Topics, limits: Limits, buffer: &DeliveryBuffer) {
-        let now = Instant::now();
-        let in_use = self
-            .queues
-            .iter_mut()
-            .filter(|(_, reader)| reader.reserved(limits) > 0 || reader.paused_at().is_some());
-        let (mut blocked, mut others): (Vec<_>, Vec<_>) = in_use
-            .partition(|(partition, reader)| reader.ahead.due() > Some(now) || !buffer.may_read(**partition));
-        if blocked.iter().map(|(_, reader)| reader.ahead.bytes()).sum::<usize>() > limits.blocked() {
-            let each = limits.blocked() / blocked.len();
-            blocked.iter_mut().for_each(|(_, reader)| reader.truncate(client, topics, each));
-        }
-        let mut reserved: usize =
-            blocked.iter().chain(&others).map(|(_, reader)| reader.reserved(limits)).sum();
-        others.retain(|(_, reader)| {
-            reader.paused_at().is_some()
-                && !reader.observed.is_stopped()
-                && reader.ahead.bytes() <= limits.share / 2
+    /// Divides the read-ahead among the partitions that use it, and resumes those that are running out of records.
+    fn divide(&mut self, client: &BaseConsumer<C>, settings: &SourceSettings, buffer: &DeliveryBuffer) {
+        let (now, shares, topics) = (Instant::now(), buffer.shares(), &settings.topics);
+        let in_use = self.queues.iter_mut().filter(|(_, reader)| reader.demand() > 0);
+        let (mut blocked, mut others): (Vec<_>, Vec<_>) = in_use.partition(|(partition, reader)| {
+            reader.ahead.due() > Some(now) || !buffer.may_read(**partition) || shares.is_blocked(**partition)
         });
-        others.sort_by_key(|(_, reader)| reader.paused_at());
+        let total = capacity(settings).saturating_sub(shares.borrowed_bytes());
+        // However many partitions cannot deliver now, half remains for the others.
+        let blocked_share = total / 2 / blocked.len().max(1);
+        let demands = blocked.iter().map(|(_, reader)| reader.ahead.bytes().min(blocked_share));
+        let demands = demands.chain(others.iter().map(|(_, reader)| reader.demand()));
+        let limits = Limits::new(total, settings.config.fetch_buffer, demands.collect());
+        self.limits = limits;
+
+        let reserved_by = |readers: &[(&Partition, &mut Reader<C>)]| -> usize {
+            readers.iter().map(|(_, reader)| reader.reserved(limits)).sum()
+        };
+        let low = others.iter().filter(|(_, reader)| reader.needs_refill(limits));
+        let needed: usize = low.map(|(_, reader)| reader.shortfall(limits)).sum();
+        let has_to_shrink = needed > 0 || shares.borrowed_bytes() > 0;
+        if has_to_shrink && reserved_by(&blocked) + reserved_by(&others) + needed > limits.total {
+            for (_, reader) in &mut blocked {
+                reader.truncate(client, topics, blocked_share.min(limits.share));
+            }
+            for (_, reader) in &mut others {
+                reader.truncate(client, topics, limits.share.max(reader.ahead.next_bytes()));
+            }
+        }
+
+        // All fit now, unless single records exceed the share. Those take turns.
+        let mut reserved = reserved_by(&blocked) + reserved_by(&others);
+        others.retain(|(_, reader)| reader.needs_refill(limits));
+        others.sort_by_key(|(_, reader)| reader.last_turn);
         for (partition, reader) in others {
-            reserved += limits.share - reader.ahead.bytes();
-            if reserved > limits.total {
+            if reserved >= limits.total {
                 break;
             }
-            if let Err(error) = reader.resume(client, topics) {
-                tracing::debug!(?partition, %error, "failed to resume a partition; retrying");
-                reserved -= limits.share - reader.ahead.bytes();
+            match reader.resume(client, topics) {
+                Ok(()) => reserved += reader.shortfall(limits),
+                Err(error) => tracing::debug!(?partition, %error, "failed to resume a partition; retrying"),
             }
         }
     }
+}
+
+/// The read-ahead's half of the memory budget.
+fn capacity(settings: &SourceSettings) -> usize {
+    settings.memory_budget.unwrap_or(DEFAULT_MEMORY_BUDGET) / 2
 }
 
 /// Whether `interval` has elapsed since this last returned `true`.

@@ -3,32 +3,32 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
-
 use crate::message::Packed;
-
-/// A pause discards the partition's pending fetch, so a smaller share would waste most of what is fetched.
-const MIN_SHARE: usize = 2 << 20;
 
 /// The limits on read-ahead, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     /// For all partitions together.
     pub(super) total: usize,
-    /// For one partition. If the shares exceed the total, the partitions take turns.
+    /// What each partition is entitled to. More is dropped when another partition needs the room.
     pub(super) share: usize,
+    /// Where a partition is paused. The rest of its share is for what the client has already fetched.
+    pub(super) target: usize,
 }
 
 impl Limits {
-    pub(super) fn new(memory_budget: Option<usize>, fetch_buffer: usize, partitions: usize) -> Self {
-        let total = memory_budget.unwrap_or(DEFAULT_MEMORY_BUDGET) / 2;
-        let share = (total / partitions.max(1)).max(MIN_SHARE).min(total / 2).min(fetch_buffer);
-        Self { total: total.max(1), share }
-    }
-
-    /// For the partitions that cannot deliver now, so that a share always remains for the others.
-    pub(super) const fn blocked(self) -> usize {
-        self.total / 2
+    /// Divides `total` max-min fairly: the `demands` below an equal share are met, and the others share the rest.
+    pub(super) fn new(total: usize, fetch_buffer: usize, mut demands: Vec<usize>) -> Self {
+        demands.sort_unstable();
+        let (mut left, mut share) = (total, total);
+        for (index, demand) in demands.iter().enumerate() {
+            share = left / (demands.len() - index);
+            if *demand > share {
+                break;
+            }
+            left -= demand;
+        }
+        Self { total: total.max(1), share, target: fetch_buffer.min(share / 2) }
     }
 }
 
@@ -57,6 +57,8 @@ pub(super) struct ReadAhead {
     bytes: usize,
     /// The offset and due time of the first record that was dropped, until the client has been rewound to it.
     dropped: Option<(i64, Option<Instant>)>,
+    /// The size of the record that was read last.
+    last_bytes: usize,
 }
 
 impl ReadAhead {
@@ -64,7 +66,13 @@ impl ReadAhead {
         self.bytes
     }
 
+    /// The size of the next record to deliver; an estimate if it has not been read.
+    pub(super) fn next_bytes(&self) -> usize {
+        self.records.front().map_or(self.last_bytes, Record::bytes)
+    }
+
     pub(super) fn push(&mut self, record: Record) {
+        self.last_bytes = record.bytes();
         self.bytes += record.bytes();
         self.records.push_back(record);
     }
@@ -74,7 +82,7 @@ impl ReadAhead {
         let record = self.records.pop_front_if(|first| first.due.is_none_or(|due| due <= Instant::now()))?;
         self.bytes -= record.bytes();
         if self.records.is_empty() {
-            // Each of many partitions would otherwise keep the capacity of its turn.
+            // Each of many partitions would otherwise keep its largest capacity.
             self.records.shrink_to(64);
         }
         Some(record)
@@ -88,6 +96,7 @@ impl ReadAhead {
             self.bytes -= last.bytes();
             self.dropped = Some((last.offset, last.due));
         }
+        self.records.shrink_to(2 * self.records.len());
     }
 
     /// The offset from which records must be fetched again.
@@ -148,11 +157,20 @@ mod tests {
         assert!(ahead.pop().is_none());
     }
 
+    #[test]
+    fn partitions_with_a_backlog_share_what_the_others_leave() {
+        let share = |demands: &[usize]| Limits::new(1000, usize::MAX, demands.to_vec()).share;
+        assert_eq!([share(&[]), share(&[5]), share(&[0, usize::MAX, 0])], [1000; 3]);
+        assert_eq!(share(&[usize::MAX, 60, 900, 40]), 450);
+        assert_eq!(share(&[usize::MAX; 100]), 10);
+    }
+
     proptest! {
         #[test]
-        fn blocked_partitions_leave_room_for_a_share(budget in 0..1_usize << 32, buffer in 1024..1_usize << 31, partitions in 0..10_000_usize) {
-            let limits = Limits::new(Some(budget), buffer, partitions);
-            prop_assert!(limits.blocked() + limits.share <= limits.total && limits.share <= buffer);
+        fn all_shares_fit_at_once(total in 1..1_usize << 24, buffer in 1024..1_usize << 24, demands in prop::collection::vec(0..1_usize << 20, 1..100)) {
+            let limits = Limits::new(total, buffer, demands.clone());
+            prop_assert!(demands.iter().map(|demand| limits.share.min(*demand)).sum::<usize>() <= total);
+            prop_assert!(limits.share >= total / demands.len() && limits.target <= buffer);
         }
     }
 }

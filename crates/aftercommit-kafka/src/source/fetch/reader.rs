@@ -20,7 +20,7 @@ use crate::source::unparker::Unparker;
 /// Records read at a time, so that other partitions and deliveries do not wait for long.
 const QUANTUM: usize = 256;
 
-/// For this long, a resumed partition is expected to fill its share.
+/// For this long, a resumed partition is expected to reach its target.
 const RESERVATION: Duration = Duration::from_millis(200);
 
 pub(super) struct Reader<C: ConsumerContext> {
@@ -30,6 +30,8 @@ pub(super) struct Reader<C: ConsumerContext> {
     /// The queue may be non-empty. Avoids polling retry tier partitions, which are the majority and usually empty.
     notified: Arc<AtomicBool>,
     flow: Flow,
+    /// The number of its last delivery among those of all partitions.
+    pub(super) last_turn: u64,
     pub(super) ahead: ReadAhead,
     pub(super) observed: Observed,
 }
@@ -37,7 +39,7 @@ pub(super) struct Reader<C: ConsumerContext> {
 #[derive(Clone, Copy)]
 enum Flow {
     Started,
-    Paused(Instant),
+    Paused,
     Resumed(Instant),
 }
 
@@ -59,7 +61,7 @@ impl<C: ConsumerContext> Reader<C> {
             });
         }
         let (ahead, observed) = (ReadAhead::default(), Observed::default());
-        Self { partition, queue, notified, flow: Flow::Started, ahead, observed }
+        Self { partition, queue, notified, flow: Flow::Started, last_turn: 0, ahead, observed }
     }
 
     pub(super) fn notify(&self) {
@@ -68,22 +70,35 @@ impl<C: ConsumerContext> Reader<C> {
 
     /// Whether [`drain`](Self::drain) may find something.
     pub(super) fn has_more(&self) -> bool {
-        self.notified.load(Ordering::Acquire) && self.paused_at().is_none() && !self.observed.is_stopped()
+        self.notified.load(Ordering::Acquire) && !self.is_paused() && !self.observed.is_stopped()
     }
 
-    pub(super) const fn paused_at(&self) -> Option<Instant> {
-        match self.flow {
-            Flow::Paused(at) => Some(at),
-            Flow::Started | Flow::Resumed(_) => None,
-        }
+    pub(super) const fn is_paused(&self) -> bool {
+        matches!(self.flow, Flow::Paused)
+    }
+
+    fn is_refilling(&self) -> bool {
+        matches!(self.flow, Flow::Resumed(at) if at.elapsed() < RESERVATION)
+    }
+
+    /// The bytes that it would hold without a limit.
+    pub(super) fn demand(&self) -> usize {
+        if self.is_paused() || self.is_refilling() { usize::MAX } else { self.ahead.bytes() }
+    }
+
+    /// The bytes that it is expected to read when it is resumed.
+    pub(super) fn shortfall(&self, limits: Limits) -> usize {
+        limits.target.max(self.ahead.next_bytes()).saturating_sub(self.ahead.bytes())
     }
 
     /// The bytes that it holds, or is about to.
     pub(super) fn reserved(&self, limits: Limits) -> usize {
-        match self.flow {
-            Flow::Resumed(at) if at.elapsed() < RESERVATION => self.ahead.bytes().max(limits.share),
-            _ => self.ahead.bytes(),
-        }
+        self.ahead.bytes() + if self.is_refilling() { self.shortfall(limits) } else { 0 }
+    }
+
+    /// Whether it is paused and about to run out of records.
+    pub(super) fn needs_refill(&self, limits: Limits) -> bool {
+        self.is_paused() && !self.observed.is_stopped() && self.ahead.bytes() <= limits.target / 2
     }
 
     pub(super) fn push(&mut self, topics: &Topics, message: &BorrowedMessage<'_>) {
@@ -91,7 +106,7 @@ impl<C: ConsumerContext> Reader<C> {
         self.ahead.push(record(message, self.partition, topics));
     }
 
-    /// Moves records from the client's queue to the read-ahead, and pauses the partition once it has its share or `room` is
+    /// Moves records from the client's queue to the read-ahead, and pauses the partition at its target or once `room` is
     /// used up. Returns the error that ended the reading, if any.
     pub(super) fn drain(
         &mut self,
@@ -122,9 +137,12 @@ impl<C: ConsumerContext> Reader<C> {
                 self.truncate(client, topics, before);
                 return None;
             }
+            if self.ahead.bytes() > limits.share {
+                break;
+            }
         }
         // What is already fetched is read first if it is not too much, because a pause discards it.
-        if self.ahead.bytes() > if self.has_more() { limits.share * 2 } else { limits.share } {
+        if self.ahead.bytes() > if self.has_more() { limits.target * 2 } else { limits.target } {
             self.pause(client, topics);
         }
         None
@@ -140,10 +158,10 @@ impl<C: ConsumerContext> Reader<C> {
     }
 
     fn pause(&mut self, client: &BaseConsumer<C>, topics: &Topics) {
-        if self.paused_at().is_some() {
+        if self.is_paused() {
             return;
         }
-        self.flow = Flow::Paused(Instant::now());
+        self.flow = Flow::Paused;
         // Its queue is not read either way, so the client then stops at its own limit.
         if let Err(error) = client.pause(&topics.list(&[self.partition])) {
             tracing::debug!(partition = ?self.partition, %error, "failed to pause a partition");

@@ -14,6 +14,7 @@ use rdkafka::statistics::Statistics;
 use super::commits::{Commits, Uncommitted};
 use super::committed::load;
 use super::deleted_tiers::DeletedTiers;
+use super::refusal;
 use super::start::Starts;
 use super::unflushed::Unflushed;
 use crate::client::context::{KnownBrokers, log};
@@ -25,7 +26,7 @@ use crate::source::fetch::monitor::Monitor;
 use crate::source::fetch::queues::Queues;
 use crate::source::health::{Aspect, SourceHealth};
 use crate::source::partition::assignment::Assignment;
-use crate::source::settings::SourceSettings;
+use crate::source::settings::{SourceSettings, response_timeout};
 use crate::source::topics::Partition;
 use crate::source::unparker::Unparker;
 
@@ -76,7 +77,7 @@ impl Context {
     ) -> Self {
         Self {
             client: OnceLock::new(),
-            queues: Queues::new(),
+            queues: Queues::new(&settings),
             commits: Commits::default(),
             starts: Starts::default(),
             monitor: Monitor::new(&settings),
@@ -157,7 +158,7 @@ impl Context {
     /// commit.
     pub(crate) fn commit(&self, client: &BaseConsumer<Self>) -> Result<bool, KafkaError> {
         let SourceSettings { config, topics, .. } = &self.settings;
-        let timeout = config.request_timeout;
+        let timeout = response_timeout(config);
         let loaded = load(client, topics, &self.buffer, timeout)
             .and_then(|()| self.deleted_tiers.check_offsets(client, topics, timeout));
         match &loaded {
@@ -271,7 +272,22 @@ impl Context {
             Code::AllBrokersDown | Code::Authentication | Code::SaslAuthenticationFailed => {
                 self.health.set_down(Aspect::Link, text);
             }
+            Code::InconsistentGroupProtocol | Code::InvalidSessionTimeout | Code::GroupMaxSizeReached => {
+                self.on_join_refused(code);
+            }
+            // A member without an assignment sends only the group's requests. Lower codes are the client's own.
+            _ if code as i32 >= Code::Unknown as i32 && self.health.reason(Aspect::Group).is_some() => {
+                self.on_join_refused(code);
+            }
             _ => tracing::debug!(error = %text, "Kafka client error"),
+        }
+    }
+
+    fn on_join_refused(&self, code: Code) {
+        let reason = refusal::explain(&self.settings, code);
+        if self.health.reason(Aspect::Join).as_ref() != Some(&reason) {
+            tracing::error!(topic = self.topic(), error = %reason, "the group refuses this member; retrying");
+            self.health.set_down(Aspect::Join, reason);
         }
     }
 }

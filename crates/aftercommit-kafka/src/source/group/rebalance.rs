@@ -147,6 +147,7 @@ impl ConsumerContext for Context {
         if is_assigned {
             self.is_topic_missing.store(false, Ordering::Relaxed);
             tracing::info!(topic = self.topic(), given = ?numbers, "partitions assigned");
+            self.health.set_up(Aspect::Join);
             self.health.set_up(Aspect::Group);
             if !numbers.is_empty() {
                 self.health.set_up(Aspect::Topic);

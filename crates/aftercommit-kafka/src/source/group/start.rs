@@ -14,7 +14,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::source::buffer::DeliveryBuffer;
 use crate::source::health::{Aspect, SourceHealth};
 use crate::source::partition::reservation::initial_partitions;
-use crate::source::settings::SourceSettings;
+use crate::source::settings::{SourceSettings, response_timeout};
 use crate::source::topics::Partition;
 
 /// The start positions of one member. Changed on the polling thread only.
@@ -41,7 +41,7 @@ impl Starts {
         let source = || given.iter().copied().filter(|partition| partition.is_source());
         let Some(highest) = source().map(|partition| partition.number).max() else { return Ok(Vec::new()) };
         let topic = settings.topics.source();
-        let deadline = Instant::now() + settings.config.request_timeout;
+        let deadline = Instant::now() + response_timeout(&settings.config);
         let left = || deadline.saturating_duration_since(Instant::now());
 
         let metadata = client.fetch_metadata(Some(topic), left())?;

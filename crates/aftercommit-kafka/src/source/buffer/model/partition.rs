@@ -10,7 +10,7 @@ pub(super) enum Status {
     Ready,
     Held(Instant),
     InFlight,
-    /// Dropped unsettled. Occupies a slot until its assignment ends.
+    /// Dropped unsettled. Occupies a slot until its assignment is revoked.
     Gone,
     Settled,
 }
@@ -39,7 +39,12 @@ impl ModelPartition {
     }
 
     pub(super) fn open(&self) -> usize {
-        self.messages.values().filter(|status| **status != Status::Settled).count()
+        let has_slot = |status: &&Status| match status {
+            Status::Settled => false,
+            Status::Gone => !self.revoked,
+            _ => true,
+        };
+        self.messages.values().filter(has_slot).count()
     }
 
     pub(super) fn ahead(&self) -> usize {
