@@ -49,7 +49,7 @@ impl Pulsar {
         let connected = client::open(&config, TokioExecutor, client::NEVER).await.map(drop);
         // The client library does not report why a broker refuses a connection; the REST API does.
         match (connected, topology::authenticate(&config).await) {
-            (_, Err(denied @ BrokerError::Denied { .. })) => Err(denied),
+            (_, Err(cause @ (BrokerError::Denied { .. } | BrokerError::Config(_)))) => Err(cause),
             (Err(error), _) | (Ok(()), Err(error)) => Err(error),
             (Ok(()), Ok(())) => Ok(Self { config: Arc::new(config), required: Arc::default() }),
         }
@@ -117,6 +117,9 @@ impl Broker for Pulsar {
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         let source = topology::names(&self.config, subscription)?.source;
+        if !source.topic.is_persistent() {
+            return Ok(None);
+        }
         topology::backlog(&self.config, &source.topic, &source.subscription).await.map(Some)
     }
 }

@@ -43,6 +43,8 @@ pub struct Config {
     pub(crate) close_within: Duration,
     pub(crate) partitions_refresh: Duration,
     pub(crate) probe: Duration,
+    pub(crate) chunk_timeout: Duration,
+    pub(crate) accept_message_loss: bool,
     pub(crate) dedup_window: Duration,
     pub(crate) compression: Compression,
     pub(crate) max_message_size: usize,
@@ -63,7 +65,8 @@ impl Config {
     /// - `subscription_type` (`shared`, `key_shared`, `failover`, `exclusive`), `compression` (`none`, `lz4`, `zlib`,
     ///   `zstd`)
     /// - in milliseconds: `request_timeout`, `connect_timeout`, `publish_deadline`, `longest_hold`, `close_within`,
-    ///   `partitions_refresh`, `probe`
+    ///   `partitions_refresh`, `probe`, `chunk_timeout`
+    /// - `accept_message_loss` (`true`, `false`)
     /// - `dedup_window` in seconds, `max_message_size` in bytes
     ///
     /// # Errors
@@ -95,6 +98,8 @@ impl Config {
             close_within: Duration::from_secs(10),
             partitions_refresh: Duration::from_secs(30),
             probe: Duration::from_secs(2),
+            chunk_timeout: Duration::from_secs(30),
+            accept_message_loss: false,
             dedup_window: Duration::from_secs(7 * 24 * 3600),
             compression: Compression::None,
             max_message_size: 5_242_880,
@@ -152,12 +157,12 @@ impl Config {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.to_owned() });
         if self.token_sources() > 1 {
-            return invalid("the token", "use only one of a token, a token file and OAuth 2");
+            return invalid("the token", "use only one of token, tokenfile and the oauth2_ keys");
         }
         if !self.tls && self.authority.is_some() && !self.admin_base().starts_with("https://") {
             return invalid(
                 "the CA certificate",
-                "pulsar:// has no TLS: the URL must start with pulsar+ssl://",
+                "pulsar:// has no TLS: the URL must start with pulsar+ssl:// for cacertfile to apply",
             );
         }
         if self.subscription.as_ref().is_some_and(String::is_empty) {

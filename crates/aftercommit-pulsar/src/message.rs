@@ -3,11 +3,13 @@
 pub(crate) mod clock;
 mod envelope;
 mod incoming;
+mod origins;
 mod outgoing;
 mod provenance;
 mod retry;
 
 pub(crate) use incoming::{incoming, position, unreadable};
+pub(crate) use origins::Origins;
 pub(crate) use outgoing::{Prepared, prepare};
 pub(crate) use provenance::Provenance;
 pub(crate) use retry::{with_max_jitter, with_retry_delay};

@@ -124,7 +124,10 @@ impl PulsarPublisher {
         provenance.write(&message.message.native, &mut prepared.message.properties);
         let (found, max) = (prepared.len(), self.config.max_message_size.saturating_sub(BROKER_OVERHEAD));
         if found > max {
-            let reason = format!("key, properties and body have {found} bytes; the maximum is {max}");
+            let reason = format!(
+                "key, properties and body have {found} bytes; the maximum is {max}, and the client library cannot publish \
+                 chunks: raise max_message_size together with the limits of the brokers and bookies"
+            );
             return Err(PublishError::TooLarge { destination, reason });
         }
         match self.send_verified(&destination, prepared, deadline).await {

@@ -1,7 +1,10 @@
 //! A topic subscription that reconnects automatically.
 
+mod arrival;
 mod barrier;
 mod buffer;
+mod chunk_recovery;
+mod chunks;
 pub(crate) mod entries;
 mod generation;
 mod health;
@@ -48,6 +51,7 @@ pub(crate) struct PulsarSource {
     buffer: Arc<DeliveryBuffer>,
     signal: Signal,
     kind: SubscriptionType,
+    has_positions: bool,
     /// The topic, if there is no secondary one.
     sole_topic: Option<Location>,
     config: Arc<Config>,
@@ -81,7 +85,7 @@ impl PulsarSource {
             permits: 1,
             partitions: 1,
         };
-        let kind = topic.kind;
+        let (kind, has_positions) = (topic.kind, topic.place.topic.is_persistent());
         let sole_topic = secondary.is_none().then(|| topic.place.clone());
         let (spec, secondary) = (subscribed(topic), secondary.map(subscribed));
         let supervisors = PartitionSupervisors::open(
@@ -94,7 +98,16 @@ impl PulsarSource {
         .await?;
         health.refresh();
         let supervisors = tokio::spawn(supervisors.run());
-        Ok(Self { buffer, signal, kind, sole_topic, config, supervisors, stop: stop.drop_guard() })
+        Ok(Self {
+            buffer,
+            signal,
+            kind,
+            has_positions,
+            sole_topic,
+            config,
+            supervisors,
+            stop: stop.drop_guard(),
+        })
     }
 }
 
@@ -112,7 +125,7 @@ impl Source for PulsarSource {
         };
         capabilities.delay = Delay::Held { longest: self.buffer.longest() };
         capabilities.memory_budget = self.buffer.budget().bytes();
-        capabilities.has_positions = true;
+        capabilities.has_positions = self.has_positions;
         capabilities
     }
 

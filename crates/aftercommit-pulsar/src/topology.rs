@@ -16,7 +16,7 @@ use crate::config::Config;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
-pub(crate) use stored::{backlog, cursor, payload};
+pub(crate) use stored::{backlog, cursor, oldest_chunk, payload};
 pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 
 /// The consumer's dead-letter topic.
@@ -32,7 +32,13 @@ pub(crate) fn retry(subscription: &Subscription) -> Destination {
 /// Names a per-consumer topic, in the same short or full form as the source. Consumers of one topic fail on different
 /// messages.
 fn consumer_topic(subscription: &Subscription, what: &str) -> String {
-    format!("{}.{}.{what}", subscription.source, subscription.consumer.in_letters())
+    let source = persistent_counterpart(&subscription.source).unwrap_or(&subscription.source);
+    format!("{source}.{}.{what}", subscription.consumer.in_letters())
+}
+
+/// For a non-persistent topic, the persistent one of the same name.
+fn persistent_counterpart(name: &str) -> Option<&str> {
+    name.strip_prefix("non-").filter(|rest| rest.starts_with("persistent://"))
 }
 
 /// The topics and subscriptions that a consumer needs.
@@ -67,7 +73,18 @@ pub(crate) fn names(config: &Config, subscription: &Subscription) -> Result<Name
     }
     let place = |name: String, subscription: &str, what| {
         let invalid = || ConfigError::Invalid { what, reason: NOT_A_TOPIC.to_owned() };
-        let topic = Topic::parse(&name, config).ok_or_else(invalid)?;
+        let topic = match persistent_counterpart(&name) {
+            None => Topic::parse(&name, config),
+            Some(name) if config.accept_message_loss => Topic::parse(name, config).map(Topic::non_persistent),
+            Some(_) => {
+                let reason = format!(
+                    "{}; use a persistent topic, or set accept_message_loss=true",
+                    findings::NON_PERSISTENT
+                );
+                return Err(ConfigError::Invalid { what, reason });
+            }
+        };
+        let topic = topic.ok_or_else(invalid)?;
         Ok::<_, ConfigError>(Location { name, topic, subscription: subscription.to_owned() })
     };
     Ok(Names {

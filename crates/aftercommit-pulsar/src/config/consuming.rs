@@ -44,6 +44,24 @@ impl Config {
         Ok(self)
     }
 
+    /// Sets how long a chunk may be the oldest unacknowledged entry before its message is read directly from the topic
+    /// (default 30 s). If a chunk is still missing after the same time again, health reports the message as incomplete.
+    ///
+    /// # Errors
+    /// Fails below 100 ms and above 1 h.
+    pub fn with_chunk_timeout(mut self, timeout: Duration) -> Result<Self, ConfigError> {
+        self.chunk_timeout = between(timeout, "the chunk timeout in milliseconds", 100, 3_600_000)?;
+        Ok(self)
+    }
+
+    /// Consumes a source topic that **loses messages**, with a warning instead of a refusal (default `false`): one that is
+    /// non-persistent, evicts its backlog, or is deleted while idle. The retry and dead-letter topics must still be safe.
+    #[must_use]
+    pub const fn with_accept_message_loss(mut self, accept: bool) -> Self {
+        self.accept_message_loss = accept;
+        self
+    }
+
     /// Sets how often an idle connection is probed for liveness (default 2 s).
     ///
     /// # Errors

@@ -24,7 +24,7 @@ fn query_keys_are_known_or_refused() {
     let url = "pulsar+ssl://h?admin=https://a:1/x/&tokenfile=/t%20.jwt&cacertfile=/ca.pem&name=x\
                &subscription_type=failover&subscription=s&compression=zstd&partitions=6&request_timeout=700\
                &connect_timeout=800&publish_deadline=1500&longest_hold=8000&close_within=6000\
-               &partitions_refresh=900&probe=100&dedup_window=3600&max_message_size=20000";
+               &partitions_refresh=900&probe=100&chunk_timeout=400&accept_message_loss=true&dedup_window=3600&max_message_size=20000";
     let config = Config::new(url).unwrap();
     config.check().unwrap();
     assert_eq!(config.admin_base(), "https://a:1/x");
@@ -41,12 +41,14 @@ fn query_keys_are_known_or_refused() {
         (config.close_within, 6000),
         (config.partitions_refresh, 900),
         (config.probe, 100),
+        (config.chunk_timeout, 400),
         (config.dedup_window, 3_600_000),
     ];
     for (found, millis) in times {
         assert_eq!(found, Duration::from_millis(millis));
     }
     assert_eq!(config.max_message_size, 20_000);
+    assert!(config.accept_message_loss);
     for bad in [
         "tokne=x",
         "admin=ftp://h",
@@ -117,6 +119,19 @@ fn settings_that_contradict_each_other_are_refused_in_whatever_order_they_came()
     assert!(config().with_authority("/ca.pem").check().is_err());
     assert!(config().with_authority("/ca.pem").with_admin("https://h").unwrap().check().is_ok());
     assert!(config().with_subscription("").check().is_err());
+}
+
+#[test]
+fn a_refused_setting_is_named() {
+    for (query, key) in [
+        ("cacertfile=/ca.pem", "cacertfile"),
+        ("token=a&tokenfile=b", "tokenfile"),
+        ("certfile=/client.pem", "certfile"),
+        ("accept_message_loss=yes", "accept_message_loss"),
+    ] {
+        let error = Config::new(&format!("pulsar://h?{query}")).unwrap_err().to_string();
+        assert!(error.contains(key), "{error}");
+    }
 }
 
 #[test]

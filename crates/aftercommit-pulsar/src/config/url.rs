@@ -133,6 +133,13 @@ fn set(config: Config, url: &str, name: &str, value: &str) -> Result<Config, Con
         "close_within" => config.with_close_within(millis("close_within", value)?)?,
         "partitions_refresh" => config.with_partitions_refresh(millis("partitions_refresh", value)?)?,
         "probe" => config.with_probe(millis("probe", value)?)?,
+        "chunk_timeout" => config.with_chunk_timeout(millis("chunk_timeout", value)?)?,
+        "accept_message_loss" => {
+            let accept = value
+                .parse()
+                .map_err(|_| invalid_value("accept_message_loss", "it must be true or false"))?;
+            config.with_accept_message_loss(accept)
+        }
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         other => return Err(invalid(unknown_key(url, other))),

@@ -4,15 +4,21 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use pulsar::Payload;
-use pulsar::proto::{MessageIdData, MessageMetadata};
+use pulsar::proto::{CompressionType, MessageIdData, MessageMetadata};
 
 use super::{envelope, native, own, provenance};
 
 /// Why a message cannot be read, if so. Delivering it would produce a dead letter that lacks the data needed to decode
 /// it.
 pub(crate) fn unreadable(metadata: &MessageMetadata) -> Option<&'static str> {
-    if metadata.num_chunks_from_msg.is_some_and(|chunks| chunks > 1) {
-        return Some("the client library does not reassemble chunked messages");
+    if let Some(count) = metadata.num_chunks_from_msg.filter(|count| *count > 1) {
+        // Producers compress before they split, but the library decompresses each chunk.
+        if metadata.compression() != CompressionType::None {
+            return Some("the client library cannot decompress chunked messages");
+        }
+        if metadata.uuid.is_none() || !metadata.chunk_id.is_some_and(|id| (0..count).contains(&id)) {
+            return Some("a chunk lacks its uuid or a valid chunk id");
+        }
     }
     if !metadata.encryption_keys.is_empty() {
         return Some("the client library does not decrypt end-to-end encrypted messages");

@@ -310,12 +310,16 @@ fn an_event_time_is_when_it_happened() {
 }
 
 #[test]
-fn pieces_and_what_is_encrypted_are_no_messages() {
+fn encrypted_messages_and_invalid_or_compressed_chunks_are_unreadable() {
     let chunk = MessageMetadata { num_chunks_from_msg: Some(3), ..MessageMetadata::default() };
     let keys = vec![EncryptionKeys::default()];
     let encrypted = MessageMetadata { encryption_keys: keys, ..MessageMetadata::default() };
     assert!(unreadable(&chunk).is_some_and(|reason| reason.contains("chunk")));
     assert!(unreadable(&encrypted).is_some_and(|reason| reason.contains("encrypted")));
+    let valid = MessageMetadata { uuid: Some("p-0".to_owned()), chunk_id: Some(2), ..chunk };
+    assert_eq!(unreadable(&valid), None);
+    assert!(unreadable(&MessageMetadata { chunk_id: Some(3), ..valid.clone() }).is_some());
+    assert!(unreadable(&MessageMetadata { compression: Some(1), ..valid }).is_some());
     let whole = MessageMetadata { num_chunks_from_msg: Some(1), ..MessageMetadata::default() };
     assert_eq!(unreadable(&whole), None);
 }

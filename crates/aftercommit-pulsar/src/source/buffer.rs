@@ -1,29 +1,20 @@
 //! Buffers deliveries between the sessions and `recv`, and tracks their settlements.
 
-use std::collections::HashMap;
+mod state;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::budget::{Budget, Buffered};
-use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
+use aftercommit_core::{Delivery, Redelivered, Redelivery, Settled, SourceError};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use self::state::{GenerationState, State};
+use super::arrival::Arrival;
 use super::generation::Generation;
 use crate::acker::PulsarAcker;
-use crate::source::entries::{Entries, EntryId, Member, Settling};
-
-/// A message received from the broker.
-#[derive(Debug)]
-pub(super) struct Arrival {
-    pub(super) member: Member,
-    /// How many messages its entry has.
-    pub(super) size: u32,
-    pub(super) message: Message,
-    /// The earliest delivery time, if the producer set one.
-    pub(super) due: Option<Instant>,
-    pub(super) redelivered: Redelivered,
-}
+use crate::source::entries::{EntryId, Member, Settling};
 
 /// A delivery with the state needed to settle it.
 #[derive(Debug)]
@@ -31,8 +22,9 @@ pub(crate) struct Item {
     message: Buffered,
     member: Member,
     generation: Arc<Generation>,
-    /// Whether it counts against the prefetch.
-    is_outstanding: bool,
+    /// The order of arrival, over all partitions.
+    sequence: u64,
+    bytes: usize,
     /// Whether `recv` has returned it before.
     was_returned: bool,
     due: Option<Instant>,
@@ -72,7 +64,8 @@ impl Settlement {
 /// A snapshot of the buffer for one session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
-    /// How many messages wait for `recv`, over all sessions.
+    /// How many messages wait for `recv`, over all sessions. No session counts for more than this one, so that a slow
+    /// partition does not postpone the flushes of the others.
     pub(super) ready: usize,
     /// How many of this session's messages are settled but not flushed.
     pub(super) settled: usize,
@@ -93,26 +86,6 @@ pub(crate) struct DeliveryBuffer {
     state: Mutex<State>,
     filled: Arc<Notify>,
     budget: Budget,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    waiting: Waiting<Item, Instant>,
-    generations: HashMap<u64, GenerationState>,
-    next_number: u64,
-    /// A session has stopped reading because there was no room.
-    starved: bool,
-}
-
-#[derive(Debug)]
-struct GenerationState {
-    generation: Arc<Generation>,
-    entries: Entries,
-    /// Delivered and not settled, including held deliveries.
-    outstanding: usize,
-    /// Arrived and never returned by `recv`.
-    unreturned: usize,
-    settled: Vec<Settlement>,
 }
 
 impl DeliveryBuffer {
@@ -136,20 +109,19 @@ impl DeliveryBuffer {
         self.prefetch
     }
 
+    /// Sets how many partitions share the prefetch.
+    pub(super) fn set_partitions(&self, count: u32) {
+        self.lock().partitions = count as usize;
+        self.filled.notify_one();
+    }
+
     /// Starts a generation.
     pub(super) fn begin(&self) -> Arc<Generation> {
         let mut state = self.lock();
         let number = state.next_number;
         state.next_number += 1;
         let generation = Arc::new(Generation::new(number));
-        let tracked = GenerationState {
-            generation: Arc::clone(&generation),
-            entries: Entries::default(),
-            outstanding: 0,
-            unreturned: 0,
-            settled: Vec::new(),
-        };
-        state.generations.insert(number, tracked);
+        state.generations.insert(number, GenerationState::new(Arc::clone(&generation)));
         generation
     }
 
@@ -158,6 +130,8 @@ impl DeliveryBuffer {
         let Arrival { member, size, message, due, redelivered } = arrival;
         let message = self.budget.buffer(message);
         let mut state = self.lock();
+        state.arrivals += 1;
+        let (sequence, bytes) = (state.arrivals, message.size());
         let Some(tracked) = state.generations.get_mut(&generation.number()) else { return };
         if !tracked.entries.arrive(member, size) {
             tracing::debug!(?member, "ignoring a duplicate of a message in flight");
@@ -165,16 +139,9 @@ impl DeliveryBuffer {
         }
         tracked.unreturned += 1;
         let generation = Arc::clone(generation);
-        let item = Item {
-            message,
-            member,
-            generation,
-            is_outstanding: false,
-            was_returned: false,
-            due,
-            redelivered,
-        };
-        state.waiting.put(item);
+        let item =
+            Item { message, member, generation, sequence, bytes, was_returned: false, due, redelivered };
+        tracked.ready.push_back(item);
         drop(state);
         self.filled.notify_one();
     }
@@ -184,7 +151,7 @@ impl DeliveryBuffer {
         loop {
             let due = {
                 let mut state = self.lock();
-                match state.take(max, self.prefetch, Instant::now()) {
+                match state.take(max, self.prefetch, self.budget.half(), Instant::now()) {
                     Ok(items) => {
                         drop(state);
                         return items.into_iter().map(|item| item.into_delivery(self)).collect();
@@ -203,7 +170,7 @@ impl DeliveryBuffer {
     /// unsettled, and `Err` if its generation has ended.
     pub(crate) fn settle(&self, item: &Item) -> Result<Option<oneshot::Receiver<Settled>>, ()> {
         let mut state = self.lock();
-        let ready = state.waiting.ready();
+        let ready = state.sum(|tracked| tracked.ready.len());
         let tracked = state.generations.get_mut(&item.generation.number()).ok_or(())?;
         let confirmation = match tracked.entries.settle(item.member) {
             Settling::Unknown => return Err(()),
@@ -220,6 +187,7 @@ impl DeliveryBuffer {
             }
         };
         tracked.outstanding = tracked.outstanding.saturating_sub(1);
+        tracked.outstanding_bytes = tracked.outstanding_bytes.saturating_sub(item.bytes);
         // The flush schedule changes with the first and the last settlement, and with every one while the buffer is
         // overloaded.
         let is_first = confirmation.is_some() && tracked.settled.len() == 1;
@@ -248,7 +216,7 @@ impl DeliveryBuffer {
             Redelivery::After(delay) => delay,
         };
         item.redelivered = Redelivered::Yes;
-        state.waiting.hold(item, Instant::now() + delay);
+        state.held.hold(item, Instant::now() + delay);
         drop(state);
         self.filled.notify_one();
         Ok(Settled::Staged)
@@ -256,9 +224,10 @@ impl DeliveryBuffer {
 
     pub(super) fn load(&self, generation: &Generation) -> Load {
         let mut state = self.lock();
-        let (ready, has_room) = (state.waiting.ready(), state.has_room(self.prefetch));
-        state.starved |= !has_room;
+        let has_room = state.request_room(generation, self.prefetch);
         let tracked = state.generations.get(&generation.number());
+        let own = tracked.map_or(0, |tracked| tracked.ready.len());
+        let ready = state.sum(|other| other.ready.len().min(own));
         let settled = tracked.map_or(&[][..], |tracked| &tracked.settled);
         Load {
             ready,
@@ -301,7 +270,7 @@ impl DeliveryBuffer {
         let mut state = self.lock();
         generation.end();
         state.generations.remove(&generation.number());
-        state.waiting.retain(|item| item.generation.number() != generation.number());
+        state.held.retain(|item| item.generation.number() != generation.number());
         state.wake_starved(self.prefetch);
         drop(state);
         self.filled.notify_one();
@@ -316,53 +285,6 @@ impl DeliveryBuffer {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl State {
-    fn outstanding(&self) -> usize {
-        self.generations.values().map(|tracked| tracked.outstanding).sum()
-    }
-
-    fn take(&mut self, max: usize, prefetch: usize, now: Instant) -> Result<Vec<Item>, Option<Instant>> {
-        loop {
-            let room = prefetch.saturating_sub(self.outstanding());
-            let mut taken = Vec::new();
-            for mut item in self.waiting.take_admitted(max, room, now, |item| item.message.admit())? {
-                if !item.is_outstanding {
-                    item.is_outstanding = true;
-                    if let Some(tracked) = self.generations.get_mut(&item.generation.number()) {
-                        tracked.outstanding += 1;
-                    }
-                }
-                // A delayed message keeps its prefetch slot, or an unbounded number would be fetched from the broker.
-                if let Some(due) = item.due.take().filter(|due| *due > now) {
-                    self.waiting.hold(item, due);
-                    continue;
-                }
-                if !std::mem::replace(&mut item.was_returned, true)
-                    && let Some(tracked) = self.generations.get_mut(&item.generation.number())
-                {
-                    tracked.unreturned -= 1;
-                }
-                taken.push(item);
-            }
-            if !taken.is_empty() {
-                return Ok(taken);
-            }
-        }
-    }
-
-    fn has_room(&self, prefetch: usize) -> bool {
-        self.waiting.ready() + self.outstanding() < prefetch
-    }
-
-    /// Wakes the starved sessions if there is room again.
-    fn wake_starved(&mut self, prefetch: usize) {
-        if self.starved && self.has_room(prefetch) {
-            self.starved = false;
-            self.generations.values().for_each(|tracked| tracked.generation.wake());
-        }
     }
 }
 

@@ -2,11 +2,19 @@
 
 use std::collections::HashMap;
 
-/// Identifies an entry within a partition. An entry is one message or one producer batch.
+use pulsar::proto::MessageIdData;
+
+/// Identifies an entry within a partition. An entry is one message, one chunk or one producer batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct EntryId {
     pub(crate) ledger: u64,
     pub(crate) entry: u64,
+}
+
+impl EntryId {
+    pub(crate) const fn of(id: &MessageIdData) -> Self {
+        Self { ledger: id.ledger_id, entry: id.entry_id }
+    }
 }
 
 /// One message of an entry.

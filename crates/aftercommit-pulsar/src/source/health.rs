@@ -29,7 +29,15 @@ impl SourceHealth {
 
     /// Independent of the connection: a reconnect does not make an entry readable.
     pub(super) fn set_unreadable(&self, topic: &Topic, reason: Option<String>) {
-        let key = format!("{topic} unreadable");
+        self.set(format!("{topic} unreadable"), reason);
+    }
+
+    /// The partition's oldest message lacks chunks.
+    pub(super) fn set_incomplete(&self, topic: &Topic, reason: Option<String>) {
+        self.set(format!("{topic} incomplete"), reason);
+    }
+
+    fn set(&self, key: String, reason: Option<String>) {
         self.change(|reasons| match reason {
             Some(reason) => drop(reasons.insert(key, reason)),
             None => drop(reasons.remove(&key)),

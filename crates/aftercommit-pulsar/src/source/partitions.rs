@@ -41,6 +41,7 @@ impl PartitionSupervisors {
         stop: CancellationToken,
     ) -> Result<Self, BrokerError> {
         let count = topology::exists(&spec.config, &spec.topic, &spec.subscription).await?;
+        buffer.set_partitions(count);
         let (running, tasks) = (HashMap::new(), JoinSet::new());
         let mut supervisors = Self { spec, secondary, buffer, health, stop, running, tasks };
         supervisors.subscribe_all(supervisors.partitions(count)).await?;
@@ -106,6 +107,7 @@ impl PartitionSupervisors {
     }
 
     fn resize(&mut self, count: u32) {
+        self.buffer.set_partitions(count);
         let specs = [self.partitions(count), self.secondary_specs(count)].concat();
         self.running.retain(|topic, stop| {
             let stays = specs.iter().any(|spec| spec.topic == *topic);

@@ -12,8 +12,10 @@ use pulsar::{Consumer, ConsumerOptions, SubType};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::arrival::{Arrival, member, size};
 use super::barrier::{FlushSchedule, Identity};
-use super::buffer::{Arrival, DeliveryBuffer};
+use super::buffer::DeliveryBuffer;
+use super::chunks::Chunks;
 use super::generation::Generation;
 use super::nulls::Nulls;
 use super::permits::Permits;
@@ -23,9 +25,8 @@ use super::window::Window;
 use crate::client::{self, ReconnectGuard};
 use crate::config::{Config, SubscriptionType};
 use crate::error::{self, PRODUCT};
-use crate::message::clock;
-use crate::message::{incoming, unreadable};
-use crate::source::entries::{EntryId, Member};
+use crate::message::{Origins, unreadable};
+use crate::source::entries::EntryId;
 use crate::topology::{self, Topic};
 
 /// How long to wait for a consumer to close. After that, the broker notices the dropped connection.
@@ -70,12 +71,16 @@ pub(super) struct Session {
     pub(super) schedule: FlushSchedule,
     /// How many messages have arrived.
     pub(super) arrived: usize,
+    /// How many entries have arrived.
+    entries: u64,
     /// The errors that the library has reported since the last barrier.
     pub(super) errors: Vec<String>,
     /// Why the last unreadable entry was unreadable, until it is reported to health.
     unreadable: Option<String>,
     /// A member of a batch that may be a null value, and the messages behind it, in order.
     undecided: VecDeque<Message<Vec<u8>>>,
+    pub(super) chunks: Arc<Chunks>,
+    origins: Origins,
     nulls: Nulls,
     permits: Permits,
     window: Window,
@@ -126,9 +131,12 @@ impl Session {
             generation: buffer.begin(),
             identity: None,
             arrived: 0,
+            entries: 0,
             errors: Vec::new(),
             unreadable: None,
             undecided: VecDeque::new(),
+            chunks: Arc::default(),
+            origins: Origins::new(&spec.source, &spec.topic),
             nulls: Nulls::default(),
             permits: Permits::new(spec.permits),
             window: Window::new(spec.permits, buffer.prefetch(), spec.partitions, buffer.budget().half()),
@@ -172,9 +180,7 @@ impl Session {
             }
             match stop.run_until_cancelled(self.resolve_nulls(buffer)).await {
                 Some(Ok(())) => {}
-                Some(Err(error)) => {
-                    return End::Lost(format!("failed to fetch a batch with empty values: {error}"));
-                }
+                Some(Err(reason)) => return End::Lost(reason),
                 None => return End::Stopped,
             }
             // Without a flush, which would first receive all that the permits allow.
@@ -225,7 +231,7 @@ impl Session {
         next: Next,
         buffer: &DeliveryBuffer,
     ) -> Result<Result<(), pulsar::Error>, String> {
-        let message = match next {
+        let mut message = match next {
             Some(Ok(message)) => message,
             Some(Err(error)) => {
                 self.permits.spend(None);
@@ -237,51 +243,60 @@ impl Session {
         self.window.record(message.payload.data.len());
         if member(&message).index == 0 {
             self.permits.spend(Some(size(&message)));
+            self.entries += 1;
+        }
+        if !self.spec.topic.is_persistent() {
+            // The broker gives all entries the same id, and ignores their acknowledgements.
+            message.message_id.id.entry_id = self.entries;
         }
         if let Some(why) = unreadable(message.metadata()) {
             let position = crate::message::position(message.message_id());
             tracing::error!(topic = %self.spec.topic, position, why, "a message cannot be read; it is left at the broker");
             self.unreadable = Some(format!("{why} (at {position})"));
-        } else if may_be_null(&message) || !self.undecided.is_empty() {
+        } else if may_be_null(&message) && self.spec.topic.is_persistent() || !self.undecided.is_empty() {
             self.undecided.push_back(message);
         } else {
-            self.enqueue(message, false, buffer);
+            self.enqueue(message, false, buffer)?;
         }
         Ok(Ok(()))
     }
 
     /// Buffers the messages that wait for the REST API. If this is cancelled, the session must end.
-    async fn resolve_nulls(&mut self, buffer: &DeliveryBuffer) -> Result<(), BrokerError> {
+    async fn resolve_nulls(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
+        let failed = |error| format!("failed to fetch a batch with empty values: {error}");
         while let Some(message) = self.undecided.pop_front() {
-            let is_null = may_be_null(&message) && self.nulls.is_null(&self.spec, member(&message)).await?;
-            self.enqueue(message, is_null, buffer);
+            let is_null = may_be_null(&message)
+                && self.nulls.is_null(&self.spec, member(&message)).await.map_err(failed)?;
+            self.enqueue(message, is_null, buffer)?;
         }
         Ok(())
     }
 
-    fn enqueue(&mut self, message: Message<Vec<u8>>, is_null_member: bool, buffer: &DeliveryBuffer) {
-        let (member, size) = (member(&message), size(&message));
-        let Message { message_id, mut payload, .. } = message;
+    fn enqueue(
+        &mut self,
+        mut message: Message<Vec<u8>>,
+        is_null_member: bool,
+        buffer: &DeliveryBuffer,
+    ) -> Result<(), String> {
+        let Message { message_id, payload, .. } = &mut message;
         if message_id.batch_size.is_some() {
             // The library leaves the batch's flags in place of the member's. A member with a null key has no key.
             (payload.metadata.null_value, payload.metadata.null_partition_key) = (Some(is_null_member), None);
         }
-        let id = message_id.id;
+        let id = &message_id.id;
         self.partition = id.partition;
         let SubscriptionSpec { topic, .. } = &self.spec;
         tracing::trace!(
             target: "aftercommit_pulsar::source::session",
-            %topic, line = self.generation.number(), position = crate::message::position(&id), "message received"
+            %topic, line = self.generation.number(), position = crate::message::position(id), "message received"
         );
-        let deliver_at = payload.metadata.deliver_at_time;
-        let arrival = Arrival {
-            member,
-            size,
-            due: deliver_at.and_then(due),
-            redelivered: self.watermark.classify(member.entry, deliver_at),
-            message: incoming(&self.spec.source, &id, payload),
-        };
-        buffer.put(&self.generation, arrival);
+        let redelivered = self.watermark.classify(EntryId::of(id), payload.metadata.deliver_at_time);
+        if let Some(whole) =
+            self.chunks.assemble(message, buffer.budget()).map_err(|error| error.to_string())?
+        {
+            buffer.put(&self.generation, Arrival::new(&self.origins, whole, redelivered));
+        }
+        Ok(())
     }
 
     /// Uses a barrier to distinguish an undecodable entry from a failed resubscription, which ends the session.
@@ -322,8 +337,8 @@ impl Session {
         if !settled.is_empty() {
             self.prime_connection().await;
         }
-        for settlement in &settled {
-            let queued = self.consumer.ack_with_id("", self.entry_id(settlement.entry)).await;
+        for entry in self.chunks.settle(settled.iter().map(|settlement| settlement.entry)) {
+            let queued = self.consumer.ack_with_id("", self.entry_id(entry)).await;
             queued.map_err(|_| "the subscription was closed".to_owned())?;
         }
         // On failure the settlements are dropped, and their ackers report them as lost.
@@ -345,26 +360,8 @@ impl Session {
     }
 }
 
-fn member(message: &Message<Vec<u8>>) -> Member {
-    let id = message.message_id();
-    let index = id.batch_index.and_then(|index| u32::try_from(index).ok()).unwrap_or(0);
-    Member { entry: EntryId { ledger: id.ledger_id, entry: id.entry_id }, index }
-}
-
-/// How many messages its entry has.
-fn size(message: &Message<Vec<u8>>) -> u32 {
-    message.message_id.batch_size.and_then(|size| u32::try_from(size).ok()).unwrap_or(1)
-}
-
 fn may_be_null(message: &Message<Vec<u8>>) -> bool {
     message.message_id.batch_size.is_some() && message.payload.data.is_empty()
-}
-
-/// When a delayed message is due, by the local clock. The broker enforces the delay only on some subscription types,
-/// never within a batch, and can deliver up to a second early.
-fn due(deliver_at_time: i64) -> Option<Instant> {
-    let left = u64::try_from(deliver_at_time.saturating_sub(clock::now())).ok()?;
-    Instant::now().checked_add(Duration::from_millis(left))
 }
 
 async fn subscribe(

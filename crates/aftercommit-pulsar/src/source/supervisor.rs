@@ -6,6 +6,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::buffer::DeliveryBuffer;
+use super::chunk_recovery::ChunkRecovery;
 use super::health::SourceHealth;
 use super::session::{End, Session, SubscriptionSpec};
 use super::unreadable::Unreadable;
@@ -64,7 +65,18 @@ impl Supervisor {
         let topic = &self.spec.topic;
         self.health.set_up(topic);
         info!(%topic, "subscribed");
-        let last = match session.serve(&self.buffer, unreadable, &self.stop).await {
+        let recovery = ChunkRecovery {
+            spec: &self.spec,
+            buffer: &self.buffer,
+            health: &self.health,
+            generation: Arc::clone(&session.generation),
+            chunks: Arc::clone(&session.chunks),
+        };
+        let end = tokio::select! {
+            end = session.serve(&self.buffer, unreadable, &self.stop) => end,
+            never = Box::pin(recovery.run()) => match never {},
+        };
+        let last = match end {
             End::Stopped => Some(session.flush(&self.buffer, self.spec.config.close_within).await),
             End::Resized(permits) => {
                 info!(%topic, permits, "resubscribing to fit the message size into the memory budget");

@@ -32,7 +32,10 @@ impl Unreadable {
     pub(super) async fn watch(&self, spec: &SubscriptionSpec, health: &SourceHealth) -> Infallible {
         loop {
             self.reported.notified().await;
-            self.until_gone(spec, health).await;
+            // A non-persistent topic keeps no entry, so the session's error log is all there is to report.
+            if spec.topic.is_persistent() {
+                self.until_gone(spec, health).await;
+            }
             health.set_unreadable(&spec.topic, None);
         }
     }
@@ -60,8 +63,8 @@ impl Unreadable {
 fn reason(spec: &SubscriptionSpec, cause: &str) -> String {
     let SubscriptionSpec { topic, subscription, .. } = spec;
     format!(
-        "{}: unreadable messages remain unacknowledged: {cause}. Publish without Snappy, chunking and end-to-end \
-         encryption; consume these messages with another client, or drop the oldest with \
+        "{}: unreadable messages remain unacknowledged: {cause}. Publish without Snappy and end-to-end encryption, \
+         and do not combine chunking with compression; consume these messages with another client, or drop the oldest with \
          `pulsar-admin topics skip -s {subscription} -n 1 {topic}`",
         topic.place()
     )

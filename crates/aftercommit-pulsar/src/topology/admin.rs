@@ -5,7 +5,7 @@ use std::cell::Cell;
 use aftercommit_core::{BoxError, BrokerError, ConfigError, Secret};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
-use ureq::http::{Method, Request, Response, StatusCode, header};
+use ureq::http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Body};
 
@@ -60,6 +60,12 @@ impl Api {
                     _ => None,
                 })
                 .collect();
+            // They replace the default roots, so no server would be trusted.
+            if certificates.is_empty() && config.admin_base().starts_with("https://") {
+                let reason =
+                    format!("{} contains no certificate; set cacertfile to a PEM file", path.display());
+                return Err(ConfigError::Invalid { what: "the CA certificate file", reason }.into());
+            }
             tls = tls.root_certs(RootCerts::new_with_certs(&certificates));
         }
         let agent = Agent::config_builder()
@@ -99,6 +105,17 @@ impl Api {
             // The others are temporary: 412 means that the topic is being moved.
             403..=405 => Ok(Err(reason)),
             _ => Err(self.unreachable(reason, None)),
+        }
+    }
+
+    /// The response headers of a resource; none if it is missing.
+    pub(super) fn headers(&self, path: &str) -> Result<HeaderMap, BrokerError> {
+        let response = self.follow(&Method::GET, path, None)?;
+        match response.status() {
+            status if status.is_success() => Ok(response.into_parts().0.headers),
+            StatusCode::NOT_FOUND => Ok(HeaderMap::new()),
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(self.denied(status, "")),
+            status => Err(self.unreachable(refusal(status, ""), None)),
         }
     }
 

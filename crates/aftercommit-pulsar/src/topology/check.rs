@@ -19,13 +19,20 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
     with_api(config, move |api| {
         let Names { source, retry, dead } = &names;
         let mut found = Vec::new();
-        if let Some(partitions) = check_exists(api, source, &mut found)? {
+        let partitions = check_exists(api, source, &mut found)?;
+        if !source.topic.is_persistent() {
+            found.push(Finding::risk(source.topic.place(), findings::NON_PERSISTENT, "use a persistent topic"));
+        } else if let Some(partitions) = partitions {
             let applied = Settings::of(api, &source.topic)?;
             let applied = applied.with_members(api, &source.topic, partitions, &source.subscription)?;
             found.extend(findings::source(&source.topic.place(), &applied, &settings, prefetch));
             found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &applied, inbox)));
         }
-        if check_exists(api, retry, &mut found)?.is_some() {
+        if let Some(partitions) = check_exists(api, retry, &mut found)? {
+            if partitions > 0 {
+                let what = "it is partitioned, but the retry topic is read as a single partition";
+                found.push(Finding::refuse(retry.topic.place(), what, "recreate it as a non-partitioned topic"));
+            }
             let applied = Settings::of(api, &retry.topic)?;
             let delays = Delays::of(api, &retry.topic)?;
             found.extend(findings::retry(&retry.topic.place(), &applied, delays, longest));
@@ -49,7 +56,7 @@ fn check_exists(api: &Api, place: &Location, found: &mut Vec<Finding>) -> Result
     if partitions.is_none() {
         let what = "it is missing: nothing can be published to it or consumed from it";
         found.push(Finding::refuse(topic.place(), what, DECLARE));
-    } else if !is_subscribed(api, topic, subscription)? {
+    } else if topic.is_persistent() && !is_subscribed(api, topic, subscription)? {
         let what = "it is missing: messages published now are not retained for it";
         found.push(Finding::refuse(subscription_place(topic, subscription), what, DECLARE));
     }

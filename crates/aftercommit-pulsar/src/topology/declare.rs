@@ -23,7 +23,10 @@ pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Res
         for (place, partitions) in [(&names.source, partitions), (&names.retry, None), (&names.dead, None)] {
             // The topic first: creating a subscription could auto-create it with the broker's defaults.
             topic(api, &place.topic, partitions)?;
-            subscribed(api, &place.topic, &place.subscription)?;
+            // On a non-persistent topic, only a connecting consumer can create a subscription.
+            if place.topic.is_persistent() {
+                subscribed(api, &place.topic, &place.subscription)?;
+            }
         }
         Ok(())
     })

@@ -11,6 +11,9 @@ use crate::config::Config;
 
 pub(super) use retry::retry;
 
+pub(super) const NON_PERSISTENT: &str =
+    "a non-persistent topic loses messages whenever the consumer restarts or falls behind";
+
 /// All findings for a source topic.
 pub(super) fn source(
     place: &str,
@@ -18,7 +21,14 @@ pub(super) fn source(
     config: &Config,
     prefetch: Option<u16>,
 ) -> Vec<Finding> {
-    let mut found = unread(place, settings);
+    let overridable = |Finding { place, what, mend, .. }| {
+        if config.accept_message_loss {
+            Finding::risk(place, what, mend)
+        } else {
+            Finding::refuse(place, what, format!("{mend}, or set accept_message_loss=true"))
+        }
+    };
+    let mut found: Vec<_> = unread(place, settings).into_iter().map(overridable).collect();
     found.extend(lifetime(place, settings, "a message that is not consumed by then"));
     found.extend(expiry(place, settings));
     if let Some(kept) = settings.retention

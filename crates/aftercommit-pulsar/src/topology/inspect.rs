@@ -38,6 +38,10 @@ pub(crate) async fn read_up_to(
     topic: &Topic,
     subscription: &str,
 ) -> Result<Option<EntryId>, BrokerError> {
+    // A non-persistent topic never redelivers, and its partitions exist only while they are in use.
+    if !topic.is_persistent() {
+        return Ok(Some(EntryId::default()));
+    }
     let (topic, subscription) = (topic.clone(), subscription.to_owned());
     with_api(config, move |api| {
         both_exist(api, &topic, &subscription)?;
@@ -62,7 +66,7 @@ pub(super) fn read_position(stats: &Value, subscription: &str) -> Option<EntryId
 
 pub(super) fn both_exist(api: &Api, topic: &Topic, subscription: &str) -> Result<u32, BrokerError> {
     let Some(partitions) = partitions_of(api, topic)? else { return Err(missing(topic.place())) };
-    if !is_subscribed(api, topic, subscription)? {
+    if topic.is_persistent() && !is_subscribed(api, topic, subscription)? {
         return Err(missing(format!("subscription {subscription} of {}", topic.place())));
     }
     Ok(partitions)

@@ -7,7 +7,7 @@ use url::form_urlencoded::byte_serialize;
 use super::admin::{ApiResponse, with_api};
 use super::inspect::{both_exist, missing, read_position, unexpected};
 use super::settings::subscription_place;
-use super::topic::Topic;
+use super::topic::{Topic, escaped};
 use crate::config::Config;
 use crate::source::entries::EntryId;
 
@@ -15,7 +15,7 @@ use crate::source::entries::EntryId;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     pub(crate) read: EntryId,
-    acknowledged: EntryId,
+    pub(crate) acknowledged: EntryId,
     stored: EntryId,
 }
 
@@ -77,6 +77,21 @@ pub(crate) async fn payload(
 ) -> Result<Result<Vec<u8>, String>, BrokerError> {
     let path = format!("{}/ledger/{}/entry/{}", topic.path(), entry.ledger, entry.entry);
     with_api(config, move |api| api.bytes(&path)).await
+}
+
+/// The subscription's oldest unacknowledged entry, if it is a chunk.
+pub(crate) async fn oldest_chunk(
+    config: &Config,
+    topic: &Topic,
+    subscription: &str,
+) -> Result<Option<EntryId>, BrokerError> {
+    let path = format!("{}/subscription/{}/position/1", topic.path(), escaped(subscription));
+    let headers = with_api(config, move |api| api.headers(&path)).await?;
+    let id = headers.get("x-pulsar-message-id").filter(|_| headers.contains_key("x-pulsar-chunk-id"));
+    Ok(id.and_then(|id| {
+        let mut numbers = id.to_str().ok()?.split(':').map(|number| number.parse().ok());
+        Some(EntryId { ledger: numbers.next()??, entry: numbers.next()?? })
+    }))
 }
 
 #[cfg(test)]

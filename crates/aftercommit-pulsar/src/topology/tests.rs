@@ -246,3 +246,27 @@ proptest! {
         let _ = Topic::parse(&name, &config());
     }
 }
+
+#[test]
+fn a_lossy_source_is_refused_unless_the_loss_is_accepted() {
+    let accepting = config().with_accept_message_loss(true);
+    let lossy = subscription("c", "non-persistent://t/n/a");
+    assert!(names(&config(), &lossy).unwrap_err().to_string().contains("accept_message_loss"));
+    let found = names(&accepting, &lossy).unwrap();
+    assert_eq!(found.source.topic.to_string(), "non-persistent://t/n/a");
+    assert_eq!(found.dead.topic.to_string(), "persistent://t/n/a.c.dead");
+    let settings = Settings { evicts_unread: true, deleted_when_read: true, ..Settings::default() };
+    for (config, severity) in [(config(), Severity::Refuse), (accepting, Severity::Warn)] {
+        let found: Vec<_> =
+            source("a", &settings, &config, None).iter().map(|found| found.severity).collect();
+        assert_eq!(found, [severity; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_ca_file_without_certificates_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = Config::new("pulsar+ssl://localhost").unwrap().with_authority(file.path());
+    let error = admin::with_api(&config, |_| Ok(())).await.unwrap_err();
+    assert!(matches!(error, BrokerError::Config(_)) && error.to_string().contains("cacertfile"), "{error}");
+}

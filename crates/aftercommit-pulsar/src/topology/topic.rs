@@ -11,9 +11,10 @@ const MAX_NAME_LEN: usize = 255;
 pub(crate) const NOT_A_TOPIC: &str = "a topic is named topic, tenant/namespace/topic or \
                                       persistent://tenant/namespace/topic, in at most 255 bytes, without control characters";
 
-/// The fully qualified name of a persistent topic.
+/// The fully qualified name of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
+    is_persistent: bool,
     tenant: String,
     namespace: String,
     name: String,
@@ -33,8 +34,33 @@ impl Topic {
             _ => return None,
         };
         let own = |text: &str| text.to_owned();
-        let topic = Self { tenant: own(tenant), namespace: own(namespace), name: own(name) };
+        let topic =
+            Self { is_persistent: true, tenant: own(tenant), namespace: own(namespace), name: own(name) };
         (is_part(tenant) && is_part(namespace) && is_local(name)).then_some(topic)
+    }
+
+    pub(super) fn non_persistent(self) -> Self {
+        Self { is_persistent: false, ..self }
+    }
+
+    pub(crate) const fn is_persistent(&self) -> bool {
+        self.is_persistent
+    }
+
+    const fn domain(&self) -> &'static str {
+        if self.is_persistent { "persistent" } else { "non-persistent" }
+    }
+
+    /// Every name under which a source receives this topic's messages, shortest first. A partition also has its parent's names.
+    pub(crate) fn spellings(&self) -> Vec<String> {
+        let Self { tenant, namespace, name, .. } = self;
+        let parent = name.rsplit_once("-partition-").filter(|(_, number)| number.parse::<u32>().is_ok());
+        let spell = |name: &str| {
+            let qualified = format!("{tenant}/{namespace}/{name}");
+            let full = format!("{}://{qualified}", self.domain());
+            [name.to_owned(), qualified, full]
+        };
+        parent.map(|(parent, _)| parent).into_iter().chain([name.as_str()]).flat_map(spell).collect()
     }
 
     /// One partition, which is itself a topic.
@@ -45,7 +71,7 @@ impl Topic {
     /// The topic's path in the REST API.
     pub(super) fn path(&self) -> String {
         let [tenant, namespace, name] = [&self.tenant, &self.namespace, &self.name].map(|part| escaped(part));
-        format!("persistent/{tenant}/{namespace}/{name}")
+        format!("{}/{tenant}/{namespace}/{name}", self.domain())
     }
 
     /// The namespace's path in the REST API.
@@ -61,7 +87,7 @@ impl Topic {
 
 impl fmt::Display for Topic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "persistent://{}/{}/{}", self.tenant, self.namespace, self.name)
+        write!(f, "{}://{}/{}/{}", self.domain(), self.tenant, self.namespace, self.name)
     }
 }
 

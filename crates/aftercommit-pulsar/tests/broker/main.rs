@@ -3,6 +3,7 @@
 
 mod faults;
 mod publisher;
+mod raw;
 mod records;
 #[path = "../conformance/server.rs"]
 mod server;

@@ -2,13 +2,16 @@
 
 mod again;
 mod batches;
+mod chunks;
 mod corruption;
 mod dead_letters;
 mod delayed;
+mod fairness;
 mod faults;
 mod first;
 mod foreign;
 mod members;
+mod non_persistent;
 mod topics;
 
 use std::collections::BTreeSet;

@@ -255,3 +255,17 @@ async fn routes_and_impossible_names_are_settings_that_cannot_work() {
         assert!(matches!(broker.dead_letters(&subscription).await, Err(BrokerError::Config(_))));
     }
 }
+
+#[tokio::test]
+async fn a_partitioned_retry_topic_is_refused() {
+    let topic = crate::support::Topic::new("retry", None).await;
+    topic.operate(|operator, name| operator.create_topic(&format!("{name}.other.retry"), Some(2))).await;
+    let (broker, subscription) =
+        (broker(topic.config()).await, Subscription::new("other", &topic.name).unwrap());
+    broker.declare(&subscription).await.unwrap();
+    let found = broker.check(&subscription).await.unwrap();
+    assert!(
+        matches!(&found[..], [only] if only.severity == Severity::Refuse && only.what.contains("partitioned")),
+        "{found:?}"
+    );
+}

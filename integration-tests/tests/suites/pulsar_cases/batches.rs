@@ -14,7 +14,7 @@ trials! { "batches":
     a_crash_after_the_first_commit_of_10_loses_none_of_the_others,
     a_crash_after_the_first_commit_of_100_loses_none_of_the_others,
     a_crash_after_the_first_commit_of_1000_loses_none_of_the_others,
-    a_message_in_chunks_is_left_and_the_others_flow,
+    a_chunked_message_is_applied_once,
 }
 
 const ONE_BY_ONE: Tune = |consumer| consumer.lanes(1).max_batch(1);
@@ -61,24 +61,22 @@ async fn crash(size: usize, compression: &str) -> Done {
     Ok(())
 }
 
-/// The client library does not reassemble chunks. They must be neither delivered nor acknowledged.
-async fn a_message_in_chunks_is_left_and_the_others_flow() -> Done {
+async fn a_chunked_message_is_applied_once() -> Done {
     let (setup, database) = (Setup::new(None).await?, database().await?);
     let before = ids(0..5).iter().map(|id| named(id)).collect::<Vec<_>>();
     let after = ids(5..10).iter().map(|id| named(id)).collect::<Vec<_>>();
     let large: Vec<u8> = (0..6_000_000_u32).map(|at| at.to_le_bytes()[at as usize % 4]).collect();
-    let large = [message(&large, &serde_json::json!({"messageId": "large"}))];
+    let large = [message(&large, &serde_json::json!({"messageId": "m0010"}))];
     let topic = &setup.topic;
     let steps = vec![send(topic, &before), send_chunks(topic, &large), send(topic, &after)];
     foreign::run(&setup, steps).await?;
     setup.until_entries(12).await;
     let handler = TestHandler::new(|_| Step::Apply);
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
-    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
-    setup.until_entries(2).await;
+    database.has_one_effect_each(&ids(0..11), PATIENCE).await;
+    setup.until_no_backlog().await;
     end(member).await?;
-    setup.until_entries(2).await;
-    assert_eq!(handler.count(), 10);
+    assert_eq!(handler.count(), 11);
     assert_eq!(outcomes(setup.consumer(), "parked"), 0);
     drop_schema(database).await;
     Ok(())

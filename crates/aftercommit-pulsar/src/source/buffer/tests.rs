@@ -1,5 +1,6 @@
 #![expect(clippy::disallowed_methods, reason = "tests settle by hand")]
 
+use aftercommit_core::Message;
 use futures_util::FutureExt as _;
 
 use super::*;
@@ -95,8 +96,8 @@ async fn a_line_that_ends_takes_only_its_own_along() {
     let (buffer, generation) = buffer(4);
     let other = buffer.begin();
     fill(&buffer, &generation, 0..3);
-    fill(&buffer, &other, 10..12);
     let mut out = now(&buffer, 2).unwrap();
+    fill(&buffer, &other, 10..12);
     let ack = tokio::spawn(out.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
     let flushed = buffer.settled(&generation);
@@ -165,4 +166,48 @@ async fn what_comes_before_its_time_waits_with_a_place_of_the_prefetch() {
     assert_eq!(bodies(&buffer.take(9).await.unwrap()), ["2"]);
     assert_eq!((bodies(&buffer.take(9).await.unwrap()), began.elapsed().as_secs()), (vec!["later"], 5));
     ack.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_partition_leaves_slots_and_room_for_the_others() {
+    let (buffer, stalled) = buffer(200);
+    buffer.set_partitions(4);
+    fill(&buffer, &stalled, 0..1000);
+    let mut held = now(&buffer, 1000).unwrap();
+    assert_eq!(held.len(), 170);
+    let other = buffer.begin();
+    assert!(!buffer.load(&stalled).has_room && buffer.load(&other).has_room);
+    assert_eq!(buffer.load(&other).ready, 0, "its flushes are not postponed");
+    fill(&buffer, &other, 2000..2040);
+    let beside = now(&buffer, 1000).unwrap();
+    assert_eq!(bodies(&beside), (2000..2030).map(|number| number.to_string()).collect::<Vec<_>>());
+    drop(held.remove(0).into_acker().ack().now_or_never());
+    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["2030"], "a freed slot goes to the partition with fewer");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_partition_leaves_memory_for_the_others() {
+    let buffer = Arc::new(DeliveryBuffer::new(200, Duration::ZERO, Some(400_000)));
+    buffer.set_partitions(4);
+    let (stalled, other) = (buffer.begin(), buffer.begin());
+    for entry in 0..30 {
+        buffer.put(&stalled, arrival(member(entry, 0), 1, &"x".repeat(10_000), None));
+    }
+    let _held = now(&buffer, 99).unwrap();
+    fill(&buffer, &other, 50..52);
+    assert_eq!(bodies(&now(&buffer, 99).unwrap()), ["50", "51"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_slot_serves_the_partitions_in_order_of_arrival() {
+    let (buffer, first) = buffer(1);
+    buffer.set_partitions(3);
+    for (number, generation) in (0..9).zip([first, buffer.begin(), buffer.begin()].iter().cycle()) {
+        fill(&buffer, generation, number..number + 1);
+    }
+    for number in 0..9 {
+        let mut taken = now(&buffer, 9).unwrap();
+        assert_eq!(bodies(&taken), [number.to_string()]);
+        drop(taken.remove(0).into_acker().ack().now_or_never());
+    }
 }

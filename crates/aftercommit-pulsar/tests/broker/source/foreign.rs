@@ -69,18 +69,22 @@ async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing(
 }
 
 #[tokio::test]
-async fn health_is_down_until_a_chunked_message_is_gone() {
+async fn health_is_down_until_a_compressed_chunked_message_is_gone() {
     let topic = Topic::new("chunks", None).await;
     let mut source = topic.source(50).await;
     let health = source.health();
-    topic.python("client.create_producer(topic, chunking_enabled=True).send(bytes(6_000_000))").await;
+    let script = "import random
+for codec in pulsar.CompressionType.LZ4, pulsar.CompressionType.ZLib, pulsar.CompressionType.ZSTD:
+    producer = client.create_producer(topic, chunking_enabled=True, compression_type=codec)
+    producer.send(random.Random(1).randbytes(6_000_000))";
+    topic.python(script).await;
     topic.publish(0..3).await;
     let behind = many(&mut source, 3).await;
     assert_eq!(numbers(&behind), (0..3).collect());
     ack_all(behind).await;
-    topic.until_entries(2).await;
-    until_unreadable(&health, "chunked messages").await;
-    topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 2)).await;
+    topic.until_entries(6).await;
+    until_unreadable(&health, "chunking with compression").await;
+    topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 6)).await;
     until_up(&health).await;
 }
 
