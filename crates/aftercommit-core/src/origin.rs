@@ -38,8 +38,8 @@ pub fn carry(origin: &Origin, headers: &mut Headers) {
 pub(crate) fn restore(message: &mut Arc<Message>) {
     if let Some(origin) = read(&message.headers, CARRIED) {
         let message = Arc::make_mut(message);
+        message.id_origins.fill(origin.clone());
         message.origin = origin;
-        message.id_origins.clear();
         message.headers.retain(|name, _| !CARRIED.contains(&name));
     }
 }

@@ -15,6 +15,7 @@ use crate::health::Signal;
 /// - **Bounded.** At most [`Capabilities::prefetch`] deliveries are unsettled, including those held for a delay. At
 ///   that limit [`recv`](Self::recv) waits, and the client buffers no more than the limit. If it reports a
 ///   [`Capabilities::memory_budget`], `recv` also returns no new message while unsettled deliveries fill half of that.
+///   While deliveries of some partitions are stalled, a source may exceed both limits by a bounded reserve for the others.
 /// - **Reconnects.** After a lost connection, a closed channel, a cancelled consumer or a recreated queue, the source
 ///   resubscribes with backoff while `recv` keeps waiting. Settling an earlier delivery returns
 ///   [`Lost`](crate::SettleError::Lost).

@@ -7,10 +7,12 @@ pub(crate) mod batch_size;
 mod crash_loop;
 mod disposition;
 mod execute;
+mod former_ids;
 mod generated_id;
 mod identify;
 pub(crate) mod job;
 mod plan;
+pub(crate) mod sessions;
 pub(crate) mod transaction;
 
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::batch_size::BatchSize;
 use self::job::Job;
+use self::sessions::Sessions;
 use self::transaction::BATCH_BUDGET;
 use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
@@ -30,7 +33,6 @@ use crate::handler::call::{Mode, Spans};
 use crate::health::Busy;
 use crate::health::gate::{Gate, Paused};
 use crate::lease::Held;
-use crate::lease::sessions::Sessions;
 use crate::metrics::Metrics;
 use crate::settle::Settler;
 use crate::store::{InboxStore, Session, StoreError};
@@ -61,7 +63,7 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) ended: CancellationToken,
     /// The lane's connection, while it has one that is in a known state.
     pub(crate) session: Option<S::Session>,
-    /// In lease mode, where the lane borrows its connection.
+    /// Where the lane borrows its connection, if it has none of its own.
     pub(crate) sessions: Option<Sessions<S::Session>>,
     /// In lease mode, the lease of the current message.
     pub(crate) held: Option<Held>,
@@ -76,6 +78,8 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) batch_size: Arc<BatchSize>,
     /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.
     pub(crate) lookahead: usize,
+    /// Limits the next batch after one that exceeded its time budget, because all keys of a batch wait for its slow handlers.
+    pub(crate) take_limit: usize,
 }
 
 impl<S: InboxStore> Lane<S> {
@@ -94,7 +98,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Waits for deliveries, and drops the session when it expires.
     async fn take(&mut self) -> Option<Vec<Delivery>> {
-        let max = self.batch_size.get().max(self.lookahead);
+        let max = self.batch_size.get().max(self.lookahead).min(self.take_limit);
+        self.take_limit = self.take_limit.saturating_mul(2);
         let mut take = std::pin::pin!(self.dispatch.take(self.index, max, self.settings.max_wait));
         if let Some(expiry) = self.session.as_ref().and_then(Session::expires_at) {
             if std::time::Instant::now() < expiry
@@ -110,6 +115,9 @@ impl<S: InboxStore> Lane<S> {
     async fn process(&mut self, deliveries: Vec<Delivery>) {
         let mut batch = job::prepare(deliveries, &self.settings, &self.consumer);
         let begun = self.dispatch.begin(&mut batch);
+        if batch.lost > 0 {
+            batch.lost += self.dispatch.drop_lost();
+        }
         self.metrics.prepared(&batch);
         let unidentified = std::mem::take(&mut batch.unidentified);
         self.settler.submit(
@@ -120,13 +128,15 @@ impl<S: InboxStore> Lane<S> {
         );
         if !batch.jobs.is_empty() {
             let started = Instant::now();
+            let jobs = self.skip_former_ids(batch.jobs).await;
             if let Mode::Leased(leasing) = self.mode.clone() {
-                for job in batch.jobs {
+                for job in jobs {
                     self.process_leased(&leasing, job).await;
                     self.return_session(true);
                 }
             } else {
-                self.process_jobs(batch.jobs).await;
+                self.process_jobs(jobs).await;
+                self.return_session(true);
             }
             self.metrics.decided(started.elapsed());
         }
@@ -160,7 +170,7 @@ impl<S: InboxStore> Lane<S> {
         Ok(())
     }
 
-    /// In lease mode, passes the connection on to the other lanes; see [`Sessions::put`].
+    /// Passes a borrowed connection on to the other lanes; see [`Sessions::put`].
     pub(crate) fn return_session(&mut self, keep_new: bool) {
         if let Some(sessions) = &mut self.sessions {
             sessions.put(self.session.take(), keep_new);

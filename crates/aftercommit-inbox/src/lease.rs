@@ -12,7 +12,6 @@ mod group;
 mod handler;
 mod heartbeat;
 mod lane;
-pub(crate) mod sessions;
 mod store;
 
 use std::sync::Arc;

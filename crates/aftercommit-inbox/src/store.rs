@@ -17,7 +17,8 @@ pub const BATCH_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 /// # What every implementation guarantees
 /// - **Bytewise keys.** `A` and `a`, or `é` and `e`, are different ids under any default collation.
 /// - **Durability.** A successful COMMIT survives a database crash. Otherwise [`check`](Self::check) fails and names
-///   the setting.
+///   the setting. A duplicate is acknowledged too, so its record must be as durable as a commit, on synchronous replicas as well,
+///   when the call that reports it returns. For a claim, that call is the commit or rollback that follows.
 /// - **Classification by code.** Errors are classified by SQLSTATE or vendor code, never by text.
 /// - **Clean connections.** A connection returns to the pool only outside a transaction and with its original session
 ///   settings. In doubt, it is closed.
@@ -196,6 +197,21 @@ pub trait Session: Send {
     /// # Errors
     /// [`StoreError`]: discard the session. [`Fault::Aborted`] if a handler had already ended the transaction.
     async fn rollback(&mut self) -> Result<(), StoreError>;
+
+    /// Returns, for each of `ids` (sorted, distinct), whether the inbox has its record. It is called outside a transaction.
+    ///
+    /// # Errors
+    /// [`StoreError`]: discard the session.
+    async fn has_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.begin().await?;
+        let claimed = self.claim(consumer, ids).await?;
+        self.rollback().await?;
+        Ok(claimed.into_iter().map(|is_new| !is_new).collect())
+    }
 
     /// Records one failure of a message, and returns its failures so far.
     ///

@@ -213,6 +213,15 @@ impl<T: Session> Session for FaultySession<T> {
         self.inner.rollback().await
     }
 
+    async fn has_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.outage.check()?;
+        self.inner.has_records(consumer, ids).await
+    }
+
     async fn record_failure(
         &mut self,
         consumer: &ConsumerName,

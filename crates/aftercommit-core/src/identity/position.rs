@@ -5,6 +5,7 @@ use sha2::{Digest as _, Sha256};
 use super::{IdError, MessageId};
 use crate::headers::{HeaderValue, Headers};
 use crate::message::{Message, Origin};
+use crate::origin;
 
 /// The header in which a retry, dead letter or replay carries the id of its original, because a copy has another position.
 pub const HEADER: &str = "aftercommit-position-id";
@@ -31,6 +32,15 @@ pub fn former_ids(message: &Message) -> Vec<MessageId> {
     let differs =
         |origin: &&Origin| origin.destination != current.destination || origin.position != current.position;
     former.iter().filter(differs).filter_map(|origin| id_at(origin, message).ok()).collect()
+}
+
+/// Whether [`Message::id`] is only the position, which a source that [sets origins](set_origins) substituted for a missing id.
+#[must_use]
+pub fn is_substituted(message: &Message) -> bool {
+    let is_id = |origin: &Origin| origin.position.as_deref().map(str::as_bytes) == message.id.as_deref();
+    message.id_origins.first().is_some_and(|own| {
+        is_id(own) || origin::recorded(&message.headers).is_some_and(|first| is_id(&first))
+    })
 }
 
 pub(super) fn id(message: &Message) -> Result<MessageId, IdError> {
@@ -93,6 +103,14 @@ mod tests {
         assert_eq!(former_ids(&changed), [released]);
         changed.headers.set(HEADER, "carried");
         assert_eq!(former_ids(&changed), [], "a copy has only its original's id");
+    }
+
+    #[test]
+    fn an_id_that_equals_the_position_by_chance_is_not_substituted() {
+        let mut message = record().with_id("3/17");
+        assert!(!is_substituted(&message));
+        set_origins(&mut message, record().origin, []);
+        assert!(is_substituted(&message) && !is_substituted(&message.with_id("own")));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::health::gate::Gate;
 use crate::health::{Busy, SubscriptionHealth};
 use crate::lane::Lane;
 use crate::lane::batch_size::BatchSize;
-use crate::lease::sessions::Sessions;
+use crate::lane::sessions::Sessions;
 use crate::metrics::Metrics;
 use crate::retention::Pruner;
 use crate::settle::waiting::Waiting;
@@ -39,7 +39,7 @@ struct Opened<S: InboxStore> {
     topology: Signal,
     publisher: Box<dyn Publisher>,
     source: Box<dyn Source>,
-    /// One for each lane, except in lease mode.
+    /// One for each lane, unless the lanes share theirs.
     sessions: Vec<S::Session>,
 }
 
@@ -58,12 +58,14 @@ pub(crate) async fn start<S: InboxStore>(
         subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
         store.check_retention().await?;
     }
+    // Where lanes can outnumber the connections, they borrow them, so that the pool keeps its reserve.
+    let max_sessions = consumer.store.max_sessions();
+    let shared = (consumer.mode.is_leased() || subscriptions.len() > max_sessions)
+        .then(|| Sessions::new(max_sessions));
     let mut opened = Vec::new();
     for (subscription, sizes) in subscriptions.into_iter().zip(sizes) {
-        opened.push(open(&consumer, &*broker, subscription, sizes).await?);
+        opened.push(open(&consumer, &*broker, subscription, sizes, shared.is_some()).await?);
     }
-    // In lease mode, the lanes of all subscriptions borrow from the same connections.
-    let shared = consumer.mode.is_leased().then(|| Sessions::new(consumer.store.max_sessions()));
     let running =
         opened.into_iter().map(|opened| spawn(&consumer, Arc::clone(&broker), opened, shared.as_ref()));
     running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
@@ -104,8 +106,9 @@ async fn open<S: InboxStore>(
     broker: &dyn Broker,
     subscription: Subscription,
     sizes: Sizes,
+    shares_sessions: bool,
 ) -> Result<Opened<S>, ConsumerError> {
-    let Consumer { store, mode, settings, .. } = consumer;
+    let Consumer { store, settings, .. } = consumer;
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(broker, &subscription, &topology).await?;
     if !refused.is_empty() {
@@ -120,7 +123,7 @@ async fn open<S: InboxStore>(
     }
     // Opened now, so that a pool that is too small fails at startup.
     let mut sessions = Vec::new();
-    while !mode.is_leased() && sessions.len() < sizes.lanes {
+    while !shares_sessions && sessions.len() < sizes.lanes {
         sessions.push(store.open().await?);
     }
     Ok(Opened { subscription, sizes, topology, publisher, source, sessions })
@@ -136,11 +139,7 @@ fn spawn<S: InboxStore>(
     let Opened { subscription, sizes, topology, publisher, source, mut sessions } = opened;
     let capabilities = source.capabilities();
     let max_delay = capabilities.delay.longest();
-    let dispatch = Arc::new(if mode.is_leased() {
-        Dispatch::with_free_lanes(sizes.lanes)
-    } else {
-        Dispatch::new(sizes.lanes)
-    });
+    let dispatch = Arc::new(Dispatch::new(sizes.lanes));
     let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
     let has_tiers = has_tiers(&*broker, &subscription);
     warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
@@ -208,6 +207,7 @@ fn spawn<S: InboxStore>(
             blocked: Blocked::default(),
             batch_size: Arc::clone(&batch_size),
             lookahead: 0,
+            take_limit: usize::MAX,
         };
         let guard = lane_failure.guard();
         lanes.spawn(async move {

@@ -12,15 +12,13 @@ use aftercommit_core::{Delivery, Message};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::queues::Queues;
 use crate::metrics::{BlockedKey, Metrics};
 
 /// How often a lane checks its blocked deliveries for loss. A partition rebalance waits until they are dropped.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Deliveries with their arrival times, oldest first.
-pub(super) type Queue = VecDeque<(Instant, Delivery)>;
-
-/// The blocked keys of one lane. The lane has one set for its current batch, and the dispatch has the rest.
+/// Blocked keys. Each lane has one set for its current batch, and the dispatch has the rest.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked(HashMap<Box<[u8]>, KeyQueue>);
 
@@ -81,15 +79,6 @@ impl KeyQueue {
         *original = delivery;
         None
     }
-
-    /// Moves the deliveries to the front of the queue.
-    fn requeue(self, queue: &mut Queue) {
-        // The queue is sorted by arrival time, so they take the time of its first entry.
-        let at = queue.front().map_or_else(Instant::now, |(at, _)| *at);
-        for delivery in self.deliveries.into_iter().rev() {
-            queue.push_front((at, delivery));
-        }
-    }
 }
 
 /// Whether `new` is a redelivery of `old`. Headers are ignored, because a redelivery may change them.
@@ -105,11 +94,7 @@ impl Blocked {
     /// Whether the message's key is blocked.
     pub(crate) fn has(&self, message: &Message) -> bool {
         // Avoids hashing in the common case that no key is blocked.
-        !self.0.is_empty() && message.key.as_deref().is_some_and(|key| self.has_key(key))
-    }
-
-    pub(super) fn has_key(&self, key: &[u8]) -> bool {
-        self.0.contains_key(key)
+        !self.0.is_empty() && message.key.as_deref().is_some_and(|key| self.0.contains_key(key))
     }
 
     /// Blocks a key, unless it is already blocked, and appends the deliveries to its queue.
@@ -123,10 +108,11 @@ impl Blocked {
     }
 
     /// Takes over the keys that a batch blocked, and moves their queued deliveries behind them.
-    pub(super) fn merge(&mut self, blocked_keys: &mut Self, queue: &mut Queue) {
-        self.0.extend(blocked_keys.0.drain());
-        let queued = std::mem::take(queue).into_iter();
-        queue.extend(queued.filter_map(|(at, delivery)| Some((at, self.hold(delivery)?))));
+    pub(super) fn merge(&mut self, blocked_keys: &mut Self, queues: &mut Queues) {
+        for (key, mut held) in blocked_keys.0.drain() {
+            held.deliveries.extend(queues.remove(&key));
+            self.0.insert(key, held);
+        }
     }
 
     /// Holds a delivery if its key is blocked, and returns it otherwise.
@@ -141,13 +127,13 @@ impl Blocked {
     }
 
     /// Unblocks the keys that are due or lost. Returns when to check again.
-    pub(super) fn unblock(&mut self, queue: &mut Queue) -> Option<Instant> {
+    pub(super) fn unblock(&mut self, queues: &mut Queues) -> Option<Instant> {
         if self.0.is_empty() {
             return None;
         }
         let now = Instant::now();
-        for (_, held) in self.0.extract_if(|_, held| held.can_unblock(now)) {
-            held.requeue(queue);
+        for (key, held) in self.0.extract_if(|_, held| held.can_unblock(now)) {
+            queues.push_front(&key, held.deliveries);
         }
         let next =
             self.0.values().map(|held| held.due().unwrap_or(now + CHECK_INTERVAL).min(now + CHECK_INTERVAL));
@@ -159,15 +145,17 @@ impl Blocked {
     ///
     /// The other held deliveries are kept. They may belong to other connections, or to a source that detects each loss
     /// only by its redelivery.
-    pub(super) fn unblock_if_lost(&mut self, delivery: Delivery, queue: &mut Queue) -> Option<Delivery> {
+    pub(super) fn unblock_if_lost(&mut self, delivery: Delivery, queues: &mut Queues) -> Option<Delivery> {
         if !self.has(&delivery.message) {
             return Some(delivery);
         }
         let key =
             delivery.message.key.as_deref().filter(|key| self.0.get(*key).is_some_and(KeyQueue::is_lost));
-        let Some(mut held) = key.and_then(|key| self.0.remove(key)) else { return Some(delivery) };
+        let Some((key, mut held)) = key.and_then(|key| self.0.remove_entry(key)) else {
+            return Some(delivery);
+        };
         let rest = held.replace_lost(delivery);
-        held.requeue(queue);
+        queues.push_front(&key, held.deliveries);
         rest
     }
 

@@ -1,10 +1,14 @@
+use aftercommit_core::ConsumerName;
 use futures_util::FutureExt as _;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::testing::{delivery, ids};
+use crate::metrics::Metrics;
+use crate::testing::{Connection, delivery, ids};
 
 #[tokio::test]
-async fn a_key_stays_on_its_lane_in_order() {
+async fn batches_keep_the_order_of_a_key() {
     let dispatch = Dispatch::new(3);
     for n in 0..30 {
         dispatch.push([delivery(&n.to_string(), Some(if n % 2 == 0 { "even" } else { "odd" }))]);
@@ -81,4 +85,129 @@ async fn a_backlog_counts_keyed_and_unkeyed_deliveries() {
     assert!(!dispatch.has_backlog());
     dispatch.push([delivery("unkeyed", None)]);
     assert!(dispatch.has_backlog());
+}
+
+fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
+    ids(&dispatch.take(lane, 1, Duration::ZERO).now_or_never()??).pop()
+}
+
+#[tokio::test]
+async fn a_busy_lane_delays_only_its_own_key() {
+    let dispatch = Dispatch::new(2);
+    dispatch.push([delivery("a1", Some("a")), delivery("a2", Some("a")), delivery("plain", None)]);
+    dispatch.push((0..20).map(|n| delivery(&n.to_string(), Some(&n.to_string()))));
+    assert_eq!(take(&dispatch, 0).unwrap(), "a1");
+    let others: Vec<_> = std::iter::from_fn(|| take(&dispatch, 1)).collect();
+    assert_eq!(
+        others,
+        Vec::from_iter(["plain".to_owned()].into_iter().chain((0..20).map(|n| n.to_string())))
+    );
+    assert_eq!(take(&dispatch, 0).unwrap(), "a2");
+
+    dispatch.push([delivery("a3", Some("a"))]);
+    assert_eq!(take(&dispatch, 1), None, "a2 is still running");
+    assert_eq!(take(&dispatch, 0).unwrap(), "a3");
+    assert_eq!(take(&dispatch, 0), None);
+    dispatch.push([delivery("a4", Some("a"))]);
+    assert_eq!(take(&dispatch, 1).unwrap(), "a4", "the key is free again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_key_keeps_its_order_while_its_lane_handles_others() {
+    let (dispatch, second) = (Dispatch::new(2), Duration::from_secs(1));
+    dispatch.push([delivery("a1", Some("a")), delivery("b1", Some("b")), delivery("a2", Some("a"))]);
+    let first = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
+    let (mut blocked_keys, metrics) =
+        (Blocked::default(), Metrics::new(&ConsumerName::new("c").unwrap(), "any"));
+    blocked_keys.block(b"a", Until::Due(Instant::now() + second), first, &metrics);
+    dispatch.block(0, &mut blocked_keys);
+    assert_eq!((take(&dispatch, 0).unwrap(), take(&dispatch, 1)), ("b1".to_owned(), None));
+    tokio::time::advance(second).await;
+    assert_eq!(Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0))), ["a1", "a2"]);
+}
+
+#[tokio::test]
+async fn a_batch_leaves_keys_for_the_other_lanes() {
+    let dispatch = Dispatch::new(4);
+    dispatch.push((0..400).map(|n| delivery(&n.to_string(), Some(&(n % 8).to_string()))));
+    for lane in 0..4 {
+        assert_eq!(dispatch.take(lane, 50, Duration::ZERO).now_or_never().flatten().unwrap().len(), 50);
+    }
+}
+
+#[tokio::test]
+async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
+    let dispatch = Dispatch::new(1);
+    dispatch.push([delivery("running", Some("k"))]);
+    take(&dispatch, 0).unwrap();
+    for dropped in [0, 2, 2] {
+        let connection = Connection::default();
+        assert_eq!(
+            dispatch.push([connection.delivery("1", "k"), connection.delivery("2", "other")]),
+            dropped
+        );
+        connection.end();
+    }
+    assert_eq!(ids(&dispatch.close()), ["1", "2"]);
+}
+
+/// The model is the list of queued deliveries and the keys of each lane's batch.
+#[tokio::test]
+async fn a_lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
+    for seed in 0..200 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (lanes, keys) = (random.random_range(1..5), random.random_range(1..12));
+        let (dispatch, mut queued, mut running) = (Dispatch::new(lanes), Vec::new(), vec![Vec::new(); lanes]);
+        for id in (0..200).map(|number| number.to_string()) {
+            if random.random_bool(0.7) {
+                let key = random.random_bool(0.8).then(|| random.random_range(0..keys).to_string());
+                dispatch.push([delivery(&id, key.as_deref())]);
+                queued.push((id, key));
+                continue;
+            }
+            let lane = random.random_range(0..lanes);
+            running[lane].clear();
+            let busy: Vec<String> = running.concat();
+            let is_free = |key: Option<&String>| key.is_none_or(|key| !busy.contains(key));
+            let batch = dispatch.take(lane, random.random_range(1..6), Duration::ZERO).now_or_never();
+            let batch = ids(&batch.flatten().unwrap_or_default());
+            assert_eq!(
+                batch.first(),
+                queued.iter().find(|(_, key)| is_free(key.as_ref())).map(|(id, _)| id),
+                "seed {seed}"
+            );
+            for taken in batch {
+                let at = queued.iter().position(|(id, _)| *id == taken).unwrap();
+                let (_, key) = queued.remove(at);
+                assert!(
+                    is_free(key.as_ref()) && queued[..at].iter().all(|(_, earlier)| *earlier != key),
+                    "seed {seed}"
+                );
+                assert!(lanes > 1 || at == 0, "seed {seed}: one lane keeps the order of the source");
+                running[lane].extend(key);
+            }
+        }
+        assert_eq!(dispatch.lock().queues.len(), queued.len());
+        assert_eq!(
+            ids(&dispatch.close()),
+            Vec::from_iter(queued.into_iter().map(|(id, _)| id)),
+            "seed {seed}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn partitions_take_turns_and_each_keeps_its_order() {
+    let dispatch = Dispatch::new(1);
+    let push = |partition: &str, count| {
+        dispatch.push((0..count).map(|n| {
+            let id = format!("{partition}{n}");
+            delivery(&id, (n % 2 == 0).then_some(&id)).with_partition(partition)
+        }))
+    };
+    let next = |count| Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0)).take(count));
+    push("a", 100);
+    assert_eq!(next(3), ["a0", "a1", "a2"]);
+    push("b", 3);
+    assert_eq!(next(8), ["a3", "b0", "a4", "b1", "a5", "b2", "a6", "a7"]);
 }

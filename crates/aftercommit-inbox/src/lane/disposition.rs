@@ -61,9 +61,12 @@ impl<S: InboxStore> Lane<S> {
             Verdict::Duplicate | Verdict::HandlerDuplicate => {
                 self.acknowledge(job, Outcome::Duplicate, actions)
             }
-            Verdict::Busy => self.release(job, Redelivery::After(BUSY_DELAY), actions),
+            // These two have not failed, so they keep their place in their key's order under any retry policy.
+            Verdict::Busy => {
+                self.requeue(job, Redelivery::After(BUSY_DELAY), Outcome::Retried, true, actions)
+            }
             Verdict::InFlight(delay) => {
-                self.requeue(job, Redelivery::After(delay), Outcome::InFlight, actions)
+                self.requeue(job, Redelivery::After(delay), Outcome::InFlight, true, actions)
             }
             Verdict::Stopped => self.release(job, Redelivery::Now, actions),
             Verdict::Failed(failed) => return Some((job, failed)),
@@ -99,7 +102,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     fn release(&mut self, job: Job, when: Redelivery, actions: &mut Vec<(Delivery, Action)>) {
-        self.requeue(job, when, Outcome::Retried, actions);
+        self.requeue(job, when, Outcome::Retried, self.retry.blocks_keys(), actions);
     }
 
     fn requeue(
@@ -107,6 +110,7 @@ impl<S: InboxStore> Lane<S> {
         mut job: Job,
         when: Redelivery,
         outcome: Outcome,
+        blocks_key: bool,
         actions: &mut Vec<(Delivery, Action)>,
     ) {
         let (when, until) = match when {
@@ -124,8 +128,6 @@ impl<S: InboxStore> Lane<S> {
             return;
         }
         job.deliveries.iter().for_each(|_| self.metrics.outcome(outcome));
-        // A message in flight has not failed, so it keeps its place in its key's order under any retry policy.
-        let blocks_key = outcome == Outcome::InFlight || self.retry.blocks_keys();
         let released = if blocks_key { self.block_key(job, until) } else { job.deliveries };
         actions.extend(released.into_iter().map(|delivery| (delivery, Action::Release(when))));
     }

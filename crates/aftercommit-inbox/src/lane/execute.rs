@@ -1,6 +1,6 @@
 //! Runs a lane's jobs, one transaction after another.
 //!
-//! Order within a key: a key has one lane, and a lane has one batch. So it is enough that the lane starts no job behind
+//! Order within a key: a key has one lane at a time, and a lane has one batch. So it is enough that the lane starts no job behind
 //! a failed one of the same key, and passes the blocked jobs to the dispatch before it takes the next batch.
 
 use std::sync::Arc;
@@ -52,6 +52,9 @@ impl<S: InboxStore> Lane<S> {
                     if wrote {
                         self.metrics.committed(verdicts.len());
                         self.batch_size.committed(verdicts.len(), started.elapsed());
+                    }
+                    if verdicts.len() < group.jobs.len() && self.dispatch.lanes() > 1 {
+                        self.take_limit = verdicts.len().max(1);
                     }
                     plan.close(group, verdicts);
                 }

@@ -68,7 +68,7 @@ pub(super) fn for_handler(
     let mut message = Arc::clone(delivered);
     if is_generated || settings.ids.source != IdSource::Native {
         let mut copy = Message::clone(delivered).with_resolved_id(id.clone());
-        if copy.id.is_none() && !is_generated {
+        if (copy.id.is_none() || position::is_substituted(&copy)) && !is_generated {
             copy.id = Some(id.to_string().into());
         }
         message = Arc::new(copy);

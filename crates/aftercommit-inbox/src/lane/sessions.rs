@@ -1,4 +1,4 @@
-//! Sessions shared by the lanes of lease mode, which outnumber the pool's connections.
+//! Sessions shared by lanes that outnumber the pool's connections: in lease mode, or with many subscriptions.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

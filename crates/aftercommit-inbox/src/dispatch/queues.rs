@@ -1,0 +1,239 @@
+//! The queued deliveries. Partitions take turns, each in the order of arrival, and a key waits while a lane has it.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use aftercommit_core::Delivery;
+use tokio::time::Instant;
+
+type Key = Arc<[u8]>;
+
+/// Deliveries are taken in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// A partition has one delivery in each round.
+    round: u64,
+    arrival: i64,
+}
+
+#[derive(Debug)]
+struct Queued {
+    rank: Rank,
+    since: Instant,
+    delivery: Delivery,
+}
+
+#[derive(Debug)]
+enum Ready {
+    Keyless(Queued),
+    /// The first delivery of a key that no lane has.
+    Key(Key),
+}
+
+#[derive(Debug)]
+pub(super) struct Queues {
+    /// What any lane may take, by rank.
+    ready: BTreeMap<Rank, Ready>,
+    /// Each of these keys is either in `ready` or in `taken`.
+    by_key: HashMap<Key, VecDeque<Queued>>,
+    /// The keys of each lane's batch.
+    taken: Vec<Vec<Key>>,
+    /// The latest round from which a delivery was taken. A partition that was idle continues there.
+    round: u64,
+    /// The round of each partition's newest delivery.
+    last_rounds: HashMap<u64, u64>,
+    /// The arrival numbers used so far.
+    arrivals: std::ops::Range<i64>,
+    len: usize,
+    keyless: usize,
+}
+
+impl Queues {
+    pub(super) fn new(lanes: usize) -> Self {
+        Self {
+            ready: BTreeMap::new(),
+            by_key: HashMap::new(),
+            taken: vec![Vec::new(); lanes],
+            round: 0,
+            last_rounds: HashMap::new(),
+            arrivals: 0..0,
+            len: 0,
+            keyless: 0,
+        }
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn push_back(&mut self, delivery: Delivery, since: Instant) {
+        let round = self.last_rounds.entry(delivery.partition_hash()).or_default();
+        *round = self.round.max(*round) + 1;
+        let queued = Queued { rank: Rank { round: *round, arrival: self.arrivals.end }, since, delivery };
+        self.arrivals.end += 1;
+        self.len += 1;
+        let Some(key) = queued.delivery.message.key.as_deref() else {
+            self.keyless += 1;
+            self.ready.insert(queued.rank, Ready::Keyless(queued));
+            return;
+        };
+        if let Some(queue) = self.by_key.get_mut(key) {
+            queue.push_back(queued);
+        } else {
+            self.insert(key.into(), [queued].into());
+        }
+    }
+
+    /// Queues a [removed](Self::remove) key again, ahead of all others.
+    pub(super) fn push_front(&mut self, key: &[u8], deliveries: VecDeque<Delivery>) {
+        let (since, mut queue) = (self.oldest().unwrap_or_else(Instant::now), VecDeque::new());
+        self.len += deliveries.len();
+        for delivery in deliveries.into_iter().rev() {
+            self.arrivals.start -= 1;
+            queue.push_front(Queued {
+                rank: Rank { round: 0, arrival: self.arrivals.start },
+                since,
+                delivery,
+            });
+        }
+        self.insert(key.into(), queue);
+    }
+
+    fn insert(&mut self, key: Key, queue: VecDeque<Queued>) {
+        if let Some(first) = queue.front() {
+            self.ready.insert(first.rank, Ready::Key(Arc::clone(&key)));
+            self.by_key.insert(key, queue);
+        }
+    }
+
+    /// Removes the deliveries of a key that no lane has.
+    pub(super) fn remove(&mut self, key: &[u8]) -> impl Iterator<Item = Delivery> + use<> {
+        let queue = self.by_key.remove(key).unwrap_or_default();
+        if let Some(first) = queue.front() {
+            self.ready.remove(&first.rank);
+        }
+        self.len -= queue.len();
+        queue.into_iter().map(|queued| queued.delivery)
+    }
+
+    /// Ends a lane's batch, so that any lane may take its keys.
+    pub(super) fn release(&mut self, lane: usize) {
+        while let Some(key) = self.taken[lane].pop() {
+            let queue = self.by_key.remove(&key).unwrap_or_default();
+            self.insert(key, queue);
+        }
+    }
+
+    fn first_ready(&self) -> Option<&Queued> {
+        match self.ready.first_key_value()?.1 {
+            Ready::Keyless(queued) => Some(queued),
+            Ready::Key(key) => self.by_key.get(key)?.front(),
+        }
+    }
+
+    /// When the first delivery that a lane may take arrived.
+    pub(super) fn oldest(&self) -> Option<Instant> {
+        self.first_ready().map(|queued| queued.since)
+    }
+
+    /// A batch with more keys than this would leave other lanes without work.
+    fn keys_per_lane(&self) -> usize {
+        self.by_key.len().div_ceil(self.taken.len())
+    }
+
+    /// Whether enough is ready for a batch of `max` deliveries.
+    pub(super) fn has_full_batch(&self, max: usize) -> bool {
+        let keys = self.ready.values().take(max).filter_map(|ready| match ready {
+            Ready::Key(key) => self.by_key.get(key),
+            Ready::Keyless(_) => None,
+        });
+        self.keyless + keys.take(self.keys_per_lane()).map(VecDeque::len).sum::<usize>() >= max
+    }
+
+    /// Takes a batch in the order of rank. It leaves the `idle` other lanes their share of the deliveries without a key: the
+    /// database is then not the bottleneck, and a larger batch would only add latency.
+    pub(super) fn take(&mut self, lane: usize, max: usize, idle: usize) -> Vec<Delivery> {
+        let (keys, keyless_left) = (self.keys_per_lane(), self.keyless - self.keyless.div_ceil(idle + 1));
+        let mut batch = Vec::with_capacity(max.min(self.len));
+        // The keys of this batch, by the rank of their next delivery.
+        let mut own: BTreeMap<Rank, Key> = BTreeMap::new();
+        while batch.len() < max {
+            let next = self.ready.first_entry().filter(|next| {
+                let is_in_share = match next.get() {
+                    Ready::Keyless(_) => self.keyless > keyless_left,
+                    Ready::Key(_) => self.taken[lane].len() < keys,
+                };
+                is_in_share && own.first_key_value().is_none_or(|(rank, _)| next.key() < rank)
+            });
+            let key = match next.map(|next| next.remove()) {
+                Some(Ready::Keyless(queued)) => {
+                    self.keyless -= 1;
+                    batch.push(queued);
+                    continue;
+                }
+                Some(Ready::Key(key)) => {
+                    self.taken[lane].push(Arc::clone(&key));
+                    key
+                }
+                None => match own.pop_first() {
+                    Some((_, key)) => key,
+                    None => break,
+                },
+            };
+            if let Some(queue) = self.by_key.get_mut(&key) {
+                batch.extend(queue.pop_front());
+                own.extend(queue.front().map(|next| (next.rank, key)));
+            }
+        }
+        self.len -= batch.len();
+        self.round = batch.iter().map(|queued| queued.rank.round).fold(self.round, u64::max);
+        batch.into_iter().map(|queued| queued.delivery).collect()
+    }
+
+    /// Whether a new delivery would wait behind lost ones. Those of one connection are lost together, so the first decides.
+    pub(super) fn has_lost_before(&self, new: &Delivery) -> bool {
+        let of_key = new.message.key.as_deref().and_then(|key| self.by_key.get(key)?.front());
+        of_key.or_else(|| self.first_ready()).is_some_and(|queued| queued.delivery.is_lost())
+    }
+
+    /// Drops the lost deliveries, and returns their number.
+    pub(super) fn drop_lost(&mut self) -> usize {
+        for queue in self.by_key.values_mut() {
+            queue.retain(|queued| !queued.delivery.is_lost());
+        }
+        for (rank, ready) in std::mem::take(&mut self.ready) {
+            match ready {
+                Ready::Keyless(queued) if queued.delivery.is_lost() => self.keyless -= 1,
+                Ready::Keyless(_) => drop(self.ready.insert(rank, ready)),
+                Ready::Key(key) => {
+                    let queue = self.by_key.remove(&key).unwrap_or_default();
+                    self.insert(key, queue);
+                }
+            }
+        }
+        // Otherwise a reassigned partition would wait for the rounds of its dropped deliveries.
+        let keyless = self.ready.values().filter_map(|ready| match ready {
+            Ready::Keyless(queued) => Some(queued),
+            Ready::Key(_) => None,
+        });
+        self.last_rounds.clear();
+        for queued in self.by_key.values().flatten().chain(keyless) {
+            let round = self.last_rounds.entry(queued.delivery.partition_hash()).or_default();
+            *round = queued.rank.round.max(*round);
+        }
+        let len = self.keyless + self.by_key.values().map(VecDeque::len).sum::<usize>();
+        std::mem::replace(&mut self.len, len) - len
+    }
+
+    /// Removes everything, in the order of arrival.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Delivery> + use<> {
+        let Self { ready, by_key, .. } = std::mem::replace(self, Self::new(self.taken.len()));
+        let keyless = ready.into_values().filter_map(|ready| match ready {
+            Ready::Keyless(queued) => Some(queued),
+            Ready::Key(_) => None,
+        });
+        let mut all: Vec<_> = by_key.into_values().flatten().chain(keyless).collect();
+        all.sort_unstable_by_key(|queued| queued.rank.arrival);
+        all.into_iter().map(|queued| queued.delivery)
+    }
+}
