@@ -4,6 +4,7 @@
 #[macro_use]
 mod database;
 
+mod consumers;
 mod leases;
 mod postgres;
 mod producer;

@@ -8,6 +8,7 @@ mod outbox_plans;
 mod search_path;
 mod servers;
 mod settings;
+mod standby;
 
 use std::time::Duration;
 

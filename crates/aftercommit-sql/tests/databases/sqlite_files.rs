@@ -335,3 +335,15 @@ async fn other_languages_need_give_no_more_than_a_destination() {
     let count: i64 = count.fetch_one(&mut world.other().await).await.unwrap();
     assert_eq!(count, 1);
 }
+
+/// The WAL may hold a commit that a killed process never synced.
+#[tokio::test]
+async fn startup_checkpoints_the_records_in_the_wal() {
+    let (original, without_wal) = (World::new().await, World::empty());
+    let store = original.open().await.unwrap();
+    original.run("INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('recovered', '1')").await;
+    store.check().await.unwrap();
+    fs::copy(original.file(), without_wal.file()).unwrap();
+    let query = sqlx::query("SELECT 1 FROM inbox_messages WHERE consumer_name = 'recovered'");
+    assert_eq!(query.fetch_all(&mut without_wal.other().await).await.unwrap().len(), 1);
+}

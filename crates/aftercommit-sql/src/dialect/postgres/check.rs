@@ -100,11 +100,11 @@ pub(super) async fn durability(
     Ok(settings.unsafe_settings().chain(unlogged).collect())
 }
 
-/// Whether the connection was left inside a transaction. The two timestamps are equal only in the implicit transaction
-/// of a simple query.
-pub(super) async fn is_in_transaction(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
-    let row = sqlx::raw_sql("SELECT now() <> statement_timestamp()").fetch_one(conn).await?;
-    row.try_get(0)
+/// Returns the connection's role, or `None` if it was left inside a transaction. The two timestamps are equal only in the
+/// implicit transaction of a simple query.
+pub(super) async fn role_if_idle(conn: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
+    let sql = "SELECT CASE WHEN now() = statement_timestamp() THEN current_setting('role') END";
+    sqlx::raw_sql(sql).fetch_one(conn).await?.try_get(0)
 }
 
 struct Settings {

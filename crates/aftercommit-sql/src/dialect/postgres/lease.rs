@@ -64,7 +64,11 @@ impl LeaseStore for PgInbox {
             duration,
         );
         let rows = standalone::script(session, CALL, &sql).await?;
-        Ok(acquisitions(standalone::decode(CALL, &rows)?, keys))
+        let results = acquisitions(standalone::decode(CALL, &rows)?, keys);
+        if results.iter().any(|result| matches!(result, Acquisition::Done)) {
+            session.confirm_duplicate("").await?;
+        }
+        Ok(results)
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {

@@ -21,6 +21,7 @@ mod session;
 mod standalone;
 mod statements;
 mod store;
+mod warnings;
 
 pub use options::{PgInboxOptions, PgOutboxOptions};
 pub use outbox::PgOutbox;

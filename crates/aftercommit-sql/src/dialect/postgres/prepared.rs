@@ -55,6 +55,13 @@ impl Literal {
         Self(format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"))
     }
 
+    pub(super) fn array(texts: &[&str]) -> Self {
+        Self(format!(
+            "ARRAY[{}]::text[]",
+            Vec::from_iter(texts.iter().map(|text| Self::text(text).0)).join(", ")
+        ))
+    }
+
     /// The rows of a VALUES list, each with a number in front.
     pub(super) fn rows<const N: usize>(rows: impl Iterator<Item = (usize, [Self; N])>) -> Self {
         let rows = rows.map(|(number, row)| format!("({number}, {})", row.map(|value| value.0).join(", ")));

@@ -18,6 +18,7 @@ use sqlx::{AssertSqlSafe, Row, SqlSafeStr};
 
 use super::fault;
 use super::prepared::{Literal, Prepared, inline};
+use super::warnings::{self, Warned};
 use crate::names::Tables;
 
 /// A setting that the claim sets until the transaction ends, however it ends. For the quick proof it holds [`WRITES`].
@@ -38,6 +39,13 @@ const MARKER: &str = "current_setting('aftercommit.begun')::bigint";
 const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' THEN 2 \
     WHEN 'local' THEN CASE current_setting('synchronous_standby_names') WHEN '' THEN 1 ELSE 2 END ELSE 1 END";
 
+/// Whether commits wait for standbys. If so, it also enables the warning about a cancelled wait.
+pub(super) const HAS_STANDBYS: &str = "CASE current_setting('synchronous_standby_names') WHEN '' THEN false \
+    ELSE set_config('client_min_messages', 'warning', true) IS NOT NULL END";
+
+pub(super) const LOWERED_BY_OPERATOR: &str = "commits are not durable: synchronous_commit was lowered for this server, database or role; \
+    set it to on again and reload";
+
 /// Precedes each proof, so that the transaction survives an inconclusive one and keeps its settings after a failed one.
 pub(super) const SAVEPOINT: &str = "SAVEPOINT aftercommit_proof";
 pub(super) const UNDO: &str = "ROLLBACK TO aftercommit_proof; RELEASE aftercommit_proof";
@@ -52,6 +60,10 @@ pub(super) struct Claims {
     pub(super) held: usize,
     /// Whether [`BEGUN`] counts all of the store's own writes, as the quick proof requires.
     pub(super) are_counted: bool,
+    /// Whether an id had a record already.
+    pub(super) has_duplicate: bool,
+    /// Whether the full proof found synchronous standbys.
+    pub(super) has_standbys: bool,
     /// The consumer and id of a message that is not in a batch.
     pub(super) single: Option<[Literal; 2]>,
 }
@@ -60,21 +72,22 @@ pub(super) fn quick(allow_unsafe_commit: bool) -> Prepared {
     Prepared::new("aftercommit_prove", check(&format!("{MARKER} = {WRITES}"), allow_unsafe_commit))
 }
 
-/// The first query of the full proof.
+/// The first query of the full proof. Its last row is the current role.
 pub(super) fn without_claims(allow_unsafe_commit: bool) -> String {
     let check = check(&format!("{MARKER} >= 0"), allow_unsafe_commit);
-    format!("{SAVEPOINT}; {check}; RELEASE aftercommit_proof")
+    format!("{SAVEPOINT}; {check}; RELEASE aftercommit_proof; SHOW role")
 }
 
 /// A false condition divides by zero (22012), and an unsafe commit makes `chr(1 / 2)` fail (54000). The server sets up each
-/// function and result column on every run, so there are as few as possible.
-fn check(condition: &str, allow_unsafe_commit: bool) -> String {
+/// function and result column on every run, so there are as few as possible. It returns a row if [`HAS_STANDBYS`].
+pub(super) fn check(condition: &str, allow_unsafe_commit: bool) -> String {
     let durable = if allow_unsafe_commit { "1" } else { DURABLE };
-    format!("SELECT WHERE chr(1 / CASE WHEN {condition} THEN {durable} ELSE 0 END) IS NULL")
+    format!("SELECT WHERE chr(1 / CASE WHEN {condition} THEN {durable} ELSE 0 END) IS NULL OR {HAS_STANDBYS}")
 }
 
+/// The counts differ, or the handler's role may not look up the inbox.
 pub(super) fn is_inconclusive(error: &sqlx::Error) -> bool {
-    fault::code(error) == Some("22012")
+    matches!(fault::code(error), Some("22012" | "42501"))
 }
 
 /// The part of the proof that fails when the transaction has ended or failed.
@@ -82,17 +95,30 @@ pub(super) fn same_transaction() -> String {
     format!("SELECT {MARKER}")
 }
 
-/// Runs the statements as one query. `completed` counts those that succeeded.
-pub(super) async fn run(
+/// Runs the statements as one query.
+pub(super) async fn run(conn: &mut PgConnection, sql: impl SqlSafeStr) -> Result<(), sqlx::Error> {
+    sqlx::raw_sql(sql).execute(conn).await.map(drop)
+}
+
+/// Runs a query in which COMMIT follows a [`check`]. `completed` counts the statements that succeeded. Warnings are detected only
+/// where there are synchronous standbys.
+pub(super) async fn run_to_commit(
     conn: &mut PgConnection,
     sql: impl SqlSafeStr,
     completed: &mut usize,
-) -> Result<(), sqlx::Error> {
-    let mut results = sqlx::raw_sql(sql).execute_many(conn);
-    while results.try_next().await?.is_some() {
+) -> Result<Warned, sqlx::Error> {
+    let mut results = sqlx::raw_sql(sql).fetch_many(conn);
+    while let Some(result) = results.try_next().await? {
+        if result.is_right() {
+            let rest = results.try_for_each(|_| {
+                *completed += 1;
+                std::future::ready(Ok(()))
+            });
+            return warnings::detect(rest).await;
+        }
         *completed += 1;
     }
-    Ok(())
+    Ok(Warned::No)
 }
 
 /// Rolls back after a failed handler, and begins an empty transaction. Unlike ROLLBACK, it fails outside a transaction.

@@ -1,4 +1,6 @@
 mod commit;
+mod replication;
+mod role;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,12 +14,12 @@ use sqlx::{AssertSqlSafe, Connection as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, roll_back, with_timeout};
-use super::fault;
 use super::installation::Installation;
-use super::prepared::Literal;
+use super::prepared::{Literal, inline};
 use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::store::Shared;
+use super::{fault, standalone};
 use crate::counters::{self, Counters as _, Update};
 use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 
@@ -33,6 +35,8 @@ pub struct PgSession {
     protocol: Arc<Protocol>,
     pub(super) phase: Phase,
     claims: Claims,
+    /// The `role` setting with which the pool provided the connection.
+    role: String,
     /// How many more transactions skip the quick proof.
     full_proofs_left: u32,
     /// Whether this transaction has the protections of a batch.
@@ -50,6 +54,7 @@ impl PgSession {
         shared: Arc<Shared>,
         installed: Arc<Installation>,
         protocol: Arc<Protocol>,
+        role: String,
     ) -> Self {
         // sqlx does not expose a connection's age, so the session lasts only a small part of the lifetime.
         let lifetime = shared.pool.options().get_max_lifetime();
@@ -61,6 +66,7 @@ impl PgSession {
             protocol,
             phase: Phase::Idle,
             claims: Claims::default(),
+            role,
             full_proofs_left: 0,
             is_batch: false,
             may_be_stale: true,
@@ -135,7 +141,13 @@ impl PgSession {
         let response =
             with_timeout(self.start_call(), driver::begin_and_execute(self.conn(), begin, claim)).await;
         let is_new = self.finish_call("claim", response, fault::of_statement, Phase::Open)? > 0;
-        self.claims = Claims { held: is_new.into(), are_counted: true, single: Some(arguments) };
+        self.claims = Claims {
+            held: is_new.into(),
+            are_counted: true,
+            has_duplicate: !is_new,
+            has_standbys: false,
+            single: Some(arguments),
+        };
         Ok(is_new)
     }
 
@@ -151,6 +163,7 @@ impl PgSession {
             .persistent(self.shared.options.named_statements);
         let response = with_timeout(self.start_call(), query.fetch_one(self.conn())).await;
         let inserted = self.finish_call("claim", response, fault::of_statement, Phase::Open)?;
+        self.claims.has_duplicate |= inserted.is_some();
         self.claims.held += inserted.as_ref().map_or(ids.len(), Vec::len);
         Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| claim_results(ids, inserted)))
     }
@@ -218,7 +231,7 @@ impl Session for PgSession {
             return Ok(());
         }
         let sql = AssertSqlSafe(proof::same_transaction());
-        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut 0)).await;
+        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql)).await;
         self.finish_check(CALL, response, proof::fault, Phase::Open).await
     }
 
@@ -256,6 +269,8 @@ impl Session for PgSession {
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
         self.claims.are_counted = false;
+        let (own_role, handler_role) = (self.role.clone(), self.current_role().await?);
+        self.switch_role(&handler_role, &own_role).await?;
         let query = sqlx::query(self.installed.sql.unclaim.clone())
             .bind(consumer.as_str())
             .bind(texts(ids))
@@ -268,7 +283,7 @@ impl Session for PgSession {
             return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
         }
         self.claims.held = self.claims.held.saturating_sub(ids.len());
-        Ok(())
+        self.switch_role(&own_role, &handler_role).await
     }
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
@@ -292,6 +307,12 @@ impl Session for PgSession {
         let handler_failed = self.phase == Phase::Open && self.claims.held > 0;
         self.may_be_stale |= handler_failed;
         let is_read_only = self.is_batch && self.protocol.is_dedicated;
+        let has_duplicate = self.phase == Phase::Open && self.claims.has_duplicate;
+        // A prepared connection never returns to the pool, so sqlx may count its transaction as still open.
+        if has_duplicate && !handler_failed && self.is_prepared && self.depth() == IN_TRANSACTION {
+            let reset = if is_read_only { READ_WRITE_AGAIN } else { "" };
+            return self.confirm_duplicate(&format!("ROLLBACK; {reset}; ")).await;
+        }
         if handler_failed && self.depth() <= IN_TRANSACTION {
             self.expect_uncommitted().await?;
         }
@@ -304,7 +325,25 @@ impl Session for PgSession {
             Ok(())
         };
         let response = with_timeout(limit, rollback).await;
-        self.finish_check("rollback", response, fault::of_statement, Phase::Idle).await
+        self.finish_check("rollback", response, fault::of_statement, Phase::Idle).await?;
+        if has_duplicate { self.confirm_duplicate("").await } else { Ok(()) }
+    }
+
+    async fn has_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        const CALL: &str = "looking up inbox records";
+        const SQL: &str =
+            "SELECT message_id FROM {messages} WHERE consumer_name = $1 AND message_id = ANY ($2)";
+        let arguments = [Literal::text(consumer.as_str()), Literal::array(&texts(ids))];
+        let sql = inline(SQL, &self.installed.tables, &arguments);
+        let found: Vec<(String,)> = standalone::decode(CALL, &standalone::script(self, CALL, &sql).await?)?;
+        if !found.is_empty() {
+            self.confirm_duplicate("").await?;
+        }
+        Ok(claim_results(ids, found.into_iter().map(|(id,)| id).collect()))
     }
 
     async fn record_failure(
@@ -317,7 +356,11 @@ impl Session for PgSession {
     }
 
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
-        counters::record_start(self, consumer, id).await
+        let starts = counters::record_start(self, consumer, id).await?;
+        if starts == 0 {
+            self.confirm_duplicate("").await?;
+        }
+        Ok(starts)
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {

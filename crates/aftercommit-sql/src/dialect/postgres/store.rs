@@ -208,7 +208,11 @@ impl PgInbox {
         }
     }
 
-    async fn session(&self, mut conn: PoolConnection<Postgres>) -> Result<PgSession, StoreError> {
+    async fn session(
+        &self,
+        mut conn: PoolConnection<Postgres>,
+        role: String,
+    ) -> Result<PgSession, StoreError> {
         let installed = self.installation_on(&mut conn).await?;
         let protocol = if let Some(known) = installed.protocol.get() {
             Arc::clone(known)
@@ -220,7 +224,7 @@ impl PgInbox {
                 })?;
             Arc::clone(installed.protocol.get_or_init(|| Arc::new(detected)))
         };
-        Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol))
+        Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol, role))
     }
 
     /// Checks the server's settings, the tables and the privileges that `feature` needs.
@@ -304,10 +308,10 @@ impl InboxStore for PgInbox {
         const ATTEMPTS: usize = 4;
         for _ in 0..ATTEMPTS {
             let mut conn = self.acquire().await?;
-            let probe = check::is_in_transaction(&mut conn);
+            let probe = check::role_if_idle(&mut conn);
             let source = match with_timeout(self.0.options.response_timeout(), probe).await {
-                Ok(false) => return self.session(conn).await,
-                Ok(true) => None,
+                Ok(Some(role)) => return self.session(conn, role).await,
+                Ok(None) => None,
                 Err(source) => Some(source),
             };
             drop(conn.detach());

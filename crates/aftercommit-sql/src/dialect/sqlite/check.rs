@@ -25,6 +25,9 @@ pub(super) async fn run(
     let unsafe_setting = unsafe_setting(conn).await.map_err(failed)?;
     migrate::check(conn, file, options).await?;
     can_write(conn, write_lock, file, options).await?;
+    // Recovery accepts a commit whose process was killed before it synced the WAL. Its message would be acknowledged as a duplicate,
+    // and a power failure could still undo it. A checkpoint syncs the WAL.
+    sqlx::raw_sql("PRAGMA wal_checkpoint(PASSIVE)").execute(conn).await.map_err(failed)?;
     let Some(finding) = unsafe_setting else {
         return Ok(());
     };

@@ -226,6 +226,27 @@ async fn claims_are_checked_on_a_server_that_keeps_no_statistics() {
     assert_eq!(service.stop().await.len(), 3);
 }
 
+#[tokio::test]
+async fn a_handler_may_switch_to_a_role_without_access_to_the_inbox() {
+    let deferred = "CREATE FUNCTION {s}.check_role() RETURNS trigger LANGUAGE plpgsql AS \
+        $$ BEGIN ASSERT current_setting('role') = 'pg_monitor'; RETURN NULL; END $$; \
+        CREATE CONSTRAINT TRIGGER check_role AFTER INSERT ON {s}.effects INITIALLY DEFERRED \
+        FOR EACH ROW EXECUTE FUNCTION {s}.check_role()";
+    let full_proof = |server: PgConnectOptions| server.options([("track_counts", "off")]);
+    let switch = format!("SET LOCAL ROLE NONE; {EFFECT}; SET LOCAL ROLE pg_monitor");
+    // It exceeds a batch's time budget, so the later messages are unclaimed.
+    let slow = format!("{switch}; SELECT pg_sleep(0.1)");
+    for server in [DIRECT, POOLED, full_proof] {
+        for tune in [|consumer: Consumer<PgInbox>| consumer.lanes(1), FOUR_AT_ONCE] {
+            let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
+            service.stage.outside(deferred).await.unwrap();
+            service.handle(&[&switch, &slow, &switch, &switch]).await;
+            assert_eq!(service.errors(), [""; 0]);
+            assert_eq!(service.stop().await.len(), 4);
+        }
+    }
+}
+
 /// Only the full proof runs the claim a second time, and a statement trigger sees that even though it inserts nothing.
 #[tokio::test]
 async fn an_ordinary_transaction_claims_once() {

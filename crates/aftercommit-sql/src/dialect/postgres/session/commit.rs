@@ -2,14 +2,15 @@
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, StoreError};
-use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgTransactionManager;
+use sqlx::{AssertSqlSafe, Row as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::PgSession;
 use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::fault;
 use crate::dialect::postgres::proof::{self, Violation};
+use crate::dialect::postgres::warnings::{self, Warned};
 use crate::session::{NestingChecks as _, Phase};
 
 const PROOF: &str = "the proof";
@@ -44,17 +45,18 @@ impl PgSession {
         // sqlx will count the transaction as still open.
         self.close_on_drop();
         let mut completed = 0;
-        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut completed)).await;
-        if completed >= proof::QUICK_STATEMENTS {
-            self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
+        let response =
+            with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut completed)).await;
+        let warned = if completed >= proof::QUICK_STATEMENTS {
+            self.finish_call("commit", response, fault::of_commit, Phase::Idle)?
         } else if response.as_ref().is_err_and(proof::is_inconclusive) {
-            let response =
-                with_timeout(self.start_call(), proof::run(self.conn(), proof::UNDO, &mut 0)).await;
+            let response = with_timeout(self.start_call(), proof::run(self.conn(), proof::UNDO)).await;
             self.finish_call(PROOF, response, proof::fault, Phase::Open)?;
             return Ok(false);
         } else {
-            self.finish_check("commit", response, proof::fault_with_commit, Phase::Idle).await?;
-        }
+            self.finish_check("commit", response, proof::fault_with_commit, Phase::Idle).await?
+        };
+        self.confirm_commit(warned).await?;
         Ok(true)
     }
 
@@ -66,11 +68,18 @@ impl PgSession {
         self.check_locally(ids)?;
         // This must come first: outside a transaction, the second claim would commit by itself.
         let sql = self.protocol.check.clone();
-        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql, &mut 0)).await;
-        self.finish_check(PROOF, response, proof::fault, Phase::Open).await?;
+        let response = with_timeout(self.start_call(), sqlx::raw_sql(sql).fetch_all(self.conn())).await;
+        let response = response
+            .and_then(|rows| Ok((rows.len() > 1, rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?)));
+        let (has_standbys, handler_role): (_, String) =
+            self.finish_check(PROOF, response, proof::fault, Phase::Open).await?;
+        self.claims.has_standbys = has_standbys;
+        let own_role = self.role.clone();
+        self.switch_role(&handler_role, &own_role).await?;
         if self.claim_with(self.protocol.claim.clone(), consumer, ids).await?.contains(&true) {
             return Err(self.abort(Phase::Failed, Violation::ClaimMissing.description()));
         }
+        self.switch_role(&own_role, &handler_role).await?;
         self.phase = Phase::Proved;
         Ok(())
     }
@@ -79,15 +88,20 @@ impl PgSession {
     // transaction that had already failed, and the proof has just succeeded in this one.
     pub(super) async fn commit_proved(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
-        let limit = self.start_call();
-        let response = if self.is_batch {
-            self.close_on_drop();
-            let sql = self.protocol.commit_batch.clone();
-            with_timeout(limit, proof::run(self.conn(), sql, &mut 0)).await
-        } else {
-            with_timeout(limit, PgTransactionManager::commit(self.conn())).await
-        };
-        self.finish_call("commit", response, fault::of_commit, Phase::Idle)
+        let (limit, has_standbys) = (self.start_call(), self.claims.has_standbys);
+        let commit = with_timeout(limit, async {
+            if self.is_batch {
+                self.close_on_drop();
+                let sql = self.protocol.commit_batch.clone();
+                proof::run(self.conn(), sql).await
+            } else {
+                PgTransactionManager::commit(self.conn()).await
+            }
+        });
+        let response =
+            if has_standbys { warnings::detect(commit).await } else { commit.await.map(|()| Warned::No) };
+        let warned = self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
+        self.confirm_commit(warned).await
     }
 
     /// The part of the proof that needs no server.
@@ -101,13 +115,13 @@ impl PgSession {
     }
 
     /// [`finish_call`](Self::finish_call) for a statement that fails when it finds a [`Violation`].
-    pub(super) async fn finish_check(
+    pub(super) async fn finish_check<T>(
         &mut self,
         call: &'static str,
-        response: Result<(), sqlx::Error>,
+        response: Result<T, sqlx::Error>,
         classify: fn(&sqlx::Error) -> Fault,
         then: Phase,
-    ) -> Result<(), StoreError> {
+    ) -> Result<T, StoreError> {
         let Some(violation) = response.as_ref().err().and_then(Violation::of) else {
             return self.finish_call(call, response, classify, then);
         };
@@ -115,9 +129,7 @@ impl PgSession {
             let response = with_timeout(self.start_call(), proof::is_lowered_by_handler(self.conn())).await;
             let call = "checking synchronous_commit";
             if !self.finish_call(call, response, fault::of_statement, Phase::Failed)? {
-                let what = "commits are not durable: synchronous_commit was lowered for this server, database or role; \
-                    set it to on again and reload";
-                return Err(StoreError::new(Fault::Unsafe, what));
+                return Err(StoreError::new(Fault::Unsafe, proof::LOWERED_BY_OPERATOR));
             }
         }
         let phase = if violation == Violation::Ended { Phase::Dead } else { Phase::Failed };

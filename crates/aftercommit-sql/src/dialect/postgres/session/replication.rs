@@ -1,0 +1,66 @@
+//! Waits until the synchronous standbys have an inbox record.
+//!
+//! COMMIT waits for them after it has committed on the primary. If a cancellation, a terminated session or a restart ends that
+//! wait, the record becomes visible although a failover would lose it. The committer sees at most a warning, and a later claim sees an
+//! ordinary duplicate. WAL is replicated in order, so in both cases one more commit proves that the standbys have the record.
+
+use aftercommit_inbox::{Fault, StoreError};
+use sqlx::AssertSqlSafe;
+
+use super::PgSession;
+use crate::dialect::postgres::driver::with_timeout;
+use crate::dialect::postgres::fault;
+use crate::dialect::postgres::proof::{self, HAS_STANDBYS};
+use crate::dialect::postgres::warnings::Warned;
+use crate::session::Phase;
+
+/// Only a transaction that wrote WAL waits. A write that is rolled back counts, and change data capture does not see it.
+///
+/// A server process keeps waiting after its client has timed out. The lock limits their number during a long outage.
+const WRITE_WAL: &str = "SELECT WHERE pg_advisory_xact_lock({messages_regclass}::oid::int, pg_backend_pid() % 8) IS NULL; \
+    SAVEPOINT aftercommit_wal; \
+    INSERT INTO {attempts} (consumer_name, message_id) VALUES ('aftercommit', gen_random_uuid()::text); \
+    ROLLBACK TO aftercommit_wal";
+
+const UNCONFIRMED: &str = "the synchronous standby has not confirmed the inbox record, so the message stays unacknowledged; \
+    restore the standby, or remove it from synchronous_standby_names";
+
+impl PgSession {
+    /// For a record that another transaction wrote. `prefix` is SQL that shares the first round trip and ends any transaction.
+    pub(in crate::dialect::postgres) async fn confirm_duplicate(
+        &mut self,
+        prefix: &str,
+    ) -> Result<(), StoreError> {
+        let query = sqlx::raw_sql(AssertSqlSafe(format!("{prefix}SELECT WHERE {HAS_STANDBYS}")));
+        let response = with_timeout(self.start_call(), query.execute(self.conn())).await;
+        let found = self.finish_call(
+            "checking for synchronous standbys",
+            response,
+            fault::of_statement,
+            Phase::Idle,
+        )?;
+        if found.rows_affected() == 0 { Ok(()) } else { self.wait_for_standbys(Fault::Unavailable).await }
+    }
+
+    /// For a COMMIT that succeeded. A deferred trigger can warn too, so a warning is not an error.
+    pub(super) async fn confirm_commit(&mut self, warned: Warned) -> Result<(), StoreError> {
+        if warned == Warned::No { Ok(()) } else { self.wait_for_standbys(Fault::Unknown).await }
+    }
+
+    async fn wait_for_standbys(&mut self, fault: Fault) -> Result<(), StoreError> {
+        let (begin, write) =
+            (self.installed.sql.begin_durable.as_str(), self.installed.tables.fill(WRITE_WAL));
+        let check = proof::check("true", self.shared.options.allow_unsafe_commit);
+        let sql = AssertSqlSafe(format!("{begin}; {write}; {check}; COMMIT"));
+        let result =
+            match with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut 0)).await {
+                Ok(Warned::No | Warned::Unknown) => Ok(()),
+                Ok(Warned::Yes) => Err(StoreError::new(fault, UNCONFIRMED)),
+                Err(source) if proof::Violation::of(&source) == Some(proof::Violation::NotDurable) => {
+                    Err(StoreError::new(fault, proof::LOWERED_BY_OPERATOR))
+                }
+                Err(source) => Err(StoreError::new(fault, UNCONFIRMED).with_source(source)),
+            };
+        self.phase.finish(result, Phase::Idle)
+    }
+}

@@ -1,0 +1,137 @@
+//! Running consumers, on both databases.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_conformance::poll::Pacer;
+use aftercommit_core::identity::position;
+use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription};
+use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
+use tokio_util::sync::CancellationToken;
+
+use crate::database::{Database, Store};
+
+on_both!(
+    a_message_released_without_a_failure_keeps_its_place_in_its_key,
+    more_subscriptions_than_connections_leave_two_free,
+    a_record_under_a_former_position_id_is_a_duplicate
+);
+
+fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<S> {
+    Consumer::new(
+        database.store.clone(),
+        handler_fn(|_: &mut S::Connection, _: &Message| Box::pin(async { Ok(Handled::Applied) })),
+    )
+}
+
+async fn send(broker: &dyn Broker, subscription: &Subscription, message: Message) {
+    broker.declare(subscription).await.unwrap();
+    let outgoing = broker.again(subscription, message, Duration::ZERO).unwrap();
+    broker.publisher().await.unwrap().publish(outgoing).await.unwrap();
+}
+
+/// Waits for `total` outcomes, and returns how many were applied and how many were duplicates.
+async fn outcomes(running: &Running, total: u64) -> [u64; 2] {
+    let counts = || [Outcome::Applied, Outcome::Duplicate].map(|outcome| running.counts().get(outcome));
+    let wait = async {
+        let mut pacer = Pacer::start();
+        while counts().iter().sum::<u64>() < total {
+            pacer.pause().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap();
+    counts()
+}
+
+async fn more_subscriptions_than_connections_leave_two_free<S: Store + Clone>(database: &Database<S>) {
+    let broker = crate::stage::broker();
+    let subscriptions = Vec::from_iter(
+        (0..12).map(|number| Subscription::new("billing", format!("orders-{number}")).unwrap()),
+    );
+    for (number, subscription) in subscriptions.iter().cycle().take(36).enumerate() {
+        send(&*broker, subscription, Message::new("").with_id(number.to_string())).await;
+    }
+    let running = consumer(database).start_all(broker, subscriptions).await.unwrap();
+    let reserve = (database.store.open().await.unwrap(), database.store.open().await.unwrap());
+    assert_eq!(outcomes(&running, 36).await, [36, 0]);
+    drop(reserve);
+    running.until(async {}).await.unwrap();
+}
+
+async fn a_record_under_a_former_position_id_is_a_duplicate<S: Store + Clone>(database: &Database<S>) {
+    let (broker, subscription) = (crate::stage::broker(), Subscription::new("billing", "orders").unwrap());
+    let at = |position: &str| Origin { position: Some(position.to_owned()), ..Origin::new("orders") };
+    for (current, former) in [("new-1", "old-1"), ("new-2", "old-2"), ("new-3", "old-3")] {
+        let mut message = Message::new("");
+        position::set_origins(&mut message, at(current), [at("unused"), at(former)]);
+        send(&*broker, &subscription, message).await;
+    }
+    // An earlier release committed the first message, and stopped before it acknowledged it.
+    let mut source = broker.source(&subscription).await.unwrap();
+    let former = position::former_ids(&source.recv(1).await.unwrap().into_vec()[0].message).remove(1);
+    source.close().await.unwrap();
+    database
+        .store
+        .execute(&format!(
+            "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('billing', '{former}')"
+        ))
+        .await;
+
+    let running =
+        consumer(database).ids(IdPolicy::position()).start(Arc::clone(&broker), subscription).await.unwrap();
+    assert_eq!(outcomes(&running, 3).await, [2, 1]);
+    assert_eq!(database.entries(|_| {}).await.len(), 3, "no former id is added");
+    running.until(async {}).await.unwrap();
+}
+
+async fn a_message_released_without_a_failure_keeps_its_place_in_its_key<S: Store + Clone>(
+    database: &Database<S>,
+) {
+    let (broker, subscription) = (crate::stage::broker(), Subscription::new("billing", "orders").unwrap());
+    for id in ["1", "2"] {
+        send(&*broker, &subscription, Message::new("null").with_id(id).with_key("key")).await;
+    }
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&calls);
+    let handler = leased(move |(): (), lease: Lease| {
+        let mut calls = recorded.lock().unwrap();
+        calls.push(lease.idempotency_key().to_owned());
+        std::future::ready(if calls.len() == 1 {
+            Err(Failure::infrastructure("unavailable"))
+        } else {
+            Ok(Handled::Applied)
+        })
+    });
+    let running =
+        Consumer::leased(database.store.clone(), handler).start(broker, subscription).await.unwrap();
+    assert_eq!(outcomes(&running, 2).await, [2, 0]);
+    assert_eq!(*calls.lock().unwrap(), ["1", "1", "2"]);
+    running.until(async {}).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_slow_key_delays_no_other_key() {
+    let database = Database::postgres().await;
+    let (broker, subscription) = (crate::stage::broker(), Subscription::new("billing", "orders").unwrap());
+    for number in 0..60 {
+        let key = if number < 10 { "slow".to_owned() } else { number.to_string() };
+        send(&*broker, &subscription, Message::new("").with_id(number.to_string()).with_key(key)).await;
+    }
+    let others_done = CancellationToken::new();
+    let awaited = others_done.clone();
+    let handler = handler_fn(move |_: &mut sqlx::PgConnection, message: &Message| {
+        let awaited = awaited.clone();
+        Box::pin(async move {
+            if message.key.as_deref() == Some(b"slow") {
+                awaited.cancelled().await;
+            }
+            Ok(Handled::Applied)
+        })
+    });
+    let running = Consumer::new(database.store.clone(), handler).start(broker, subscription).await.unwrap();
+    assert_eq!(outcomes(&running, 50).await, [50, 0]);
+    others_done.cancel();
+    assert_eq!(outcomes(&running, 60).await, [60, 0]);
+    running.until(async {}).await.unwrap();
+    database.remove().await;
+}

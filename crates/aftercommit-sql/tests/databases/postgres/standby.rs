@@ -1,0 +1,115 @@
+//! A primary whose synchronous standby is unavailable. Nothing that permits an acknowledgement may succeed.
+
+use std::time::Duration;
+
+use aftercommit_conformance::poll::Pacer;
+use aftercommit_inbox::lease::Acquisition;
+use aftercommit_inbox::{Fault, InboxStore as _, LeaseStore as _, Session as _, StoreError};
+use aftercommit_sql::PgInbox;
+use sqlx::postgres::PgConnection;
+use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+
+use super::{billing, id, store_at, within};
+use crate::database::{HOUR, key};
+use crate::stage::postgres::Stage;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The ways in which a consumer learns that a message is handled.
+#[derive(Clone, Copy, Debug)]
+enum Evidence {
+    Commit,
+    FullProof,
+    Duplicate,
+    UnpreparedDuplicate,
+    Start,
+    Lease,
+    Lookup,
+}
+
+async fn obtain(store: &PgInbox, evidence: Evidence, names: &[String]) -> Result<(), StoreError> {
+    let (mut session, consumer) = (store.open().await?, billing());
+    let ids = Vec::from_iter(names.iter().map(|name| id(name)));
+    let ids = Vec::from_iter(&ids);
+    match evidence {
+        Evidence::Commit => {
+            session.begin_and_claim(&consumer, &ids).await?;
+            session.prove_and_commit(&consumer, &ids).await?;
+        }
+        Evidence::FullProof => {
+            session.begin_and_claim(&consumer, &ids).await?;
+            session.prove(&consumer, &ids).await?;
+            session.commit().await?;
+        }
+        Evidence::Duplicate => {
+            assert!(!session.begin_and_claim(&consumer, &ids).await?.contains(&true));
+            session.rollback().await?;
+        }
+        Evidence::UnpreparedDuplicate => {
+            session.begin().await?;
+            assert!(!session.claim(&consumer, &ids).await?.contains(&true));
+            session.rollback().await?;
+        }
+        Evidence::Start => assert_eq!(session.record_start(&consumer, ids[0]).await?, 0),
+        Evidence::Lease => {
+            assert_eq!(store.acquire_lease(&mut session, &key(&names[0]), HOUR).await?, Acquisition::Done)
+        }
+        Evidence::Lookup => assert!(!session.has_records(&consumer, &ids).await?.contains(&false)),
+    }
+    Ok(())
+}
+
+/// Runs `call` while `statement` is repeated.
+async fn while_repeating<T>(
+    conn: &mut PgConnection,
+    statement: &'static str,
+    call: impl Future<Output = T>,
+) -> T {
+    let (mut call, mut pacer) = (std::pin::pin!(within(TIMEOUT, "the call ends", call)), Pacer::start());
+    loop {
+        tokio::select! {
+            result = &mut call => return result,
+            () = pacer.pause() => drop(sqlx::raw_sql(statement).execute(&mut *conn).await.unwrap()),
+        }
+    }
+}
+
+const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_only_the_primary_has_is_no_evidence() {
+    use Evidence::{Commit, Duplicate, FullProof, Lease, Lookup, Start, UnpreparedDuplicate};
+
+    let node = Node::start(NodeOptions { extra_config: "client_min_messages = error" }).unwrap();
+    let stage = Stage::new(&node.url()).await.unwrap();
+    let direct = store_at(&stage, stage.server(), stage.options()).await;
+    let pooled = store_at(&stage, stage.server().extra_float_digits(None), stage.options()).await;
+    node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
+    node.restart(Shutdown::Fast).unwrap();
+    let mut conn = stage.look().await.unwrap();
+
+    for (round, (store, size)) in
+        [(&direct, 1), (&direct, 2), (&pooled, 1), (&pooled, 2)].into_iter().enumerate()
+    {
+        for commit in [Commit, FullProof] {
+            let names = Vec::from_iter((0..size).map(|number| format!("{round} {commit:?} {number}")));
+            let result = while_repeating(&mut conn, CANCEL, obtain(store, commit, &names)).await;
+            assert_eq!(result.map_err(|error| error.fault()), Err(Fault::Unknown), "{names:?}");
+            for evidence in [Duplicate, UnpreparedDuplicate, Start, Lease, Lookup] {
+                let result = while_repeating(&mut conn, CANCEL, obtain(store, evidence, &names)).await;
+                let error = result.expect_err(&format!("{evidence:?} of {names:?}"));
+                assert!(
+                    error.fault() == Fault::Unavailable && error.to_string().contains("standby"),
+                    "{error}"
+                );
+            }
+        }
+    }
+
+    // The operator gives up the standby while a duplicate waits.
+    node.sql("ALTER SYSTEM RESET synchronous_standby_names").unwrap();
+    let reload = "SELECT pg_reload_conf() FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    while_repeating(&mut conn, reload, obtain(&direct, Duplicate, &["0 Commit 0".to_owned()])).await.unwrap();
+    let leftovers = node.sql(&format!("SELECT count(*) FROM {}.inbox_attempts", stage.schema())).unwrap();
+    assert_eq!(leftovers.trim(), "0");
+}
