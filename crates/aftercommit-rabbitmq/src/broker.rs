@@ -11,12 +11,13 @@ use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::publisher::RabbitPublisher;
 use crate::source::RabbitSource;
-use crate::topology;
+use crate::topology::{self, QueueSettings};
 
 /// A RabbitMQ [`Broker`]. Each source and publisher opens its own connection.
 #[derive(Clone, Debug)]
 pub struct RabbitMq {
     config: Arc<Config>,
+    settings: QueueSettings,
 }
 
 /// Connects to RabbitMQ once to verify the host, credentials and virtual host.
@@ -24,7 +25,7 @@ pub struct RabbitMq {
 /// # Errors
 /// - [`BrokerError::Denied`] if the credentials are wrong, or the virtual host is missing or inaccessible.
 /// - [`BrokerError::Unreachable`] if no connection is established within the connect timeout.
-/// - [`BrokerError::Config`] if a TLS file cannot be read.
+/// - [`BrokerError::Config`] if a TLS file is unusable, or a setting would have no effect, such as `cacertfile` without TLS.
 ///
 /// # Cancel safety
 /// Dropping the future closes the connection.
@@ -41,8 +42,10 @@ impl RabbitMq {
     /// # Cancel safety
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
+        config.validate()?;
         Client::open(&config, "first connection").await?.close(None).await;
-        Ok(Self { config: Arc::new(config) })
+        let config = Arc::new(config);
+        Ok(Self { settings: QueueSettings::new(Arc::clone(&config)), config })
     }
 }
 
@@ -57,11 +60,11 @@ impl Broker for RabbitMq {
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        topology::check(&self.config, subscription).await
+        topology::check(&self.settings, subscription).await
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        Ok(Box::new(RabbitSource::open(Arc::clone(&self.config), subscription).await?))
+        Ok(Box::new(RabbitSource::open(self.settings.clone(), subscription).await?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -82,10 +85,10 @@ impl Broker for RabbitMq {
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        Ok(Box::new(RabbitSource::open_dead_letters(Arc::clone(&self.config), subscription).await?))
+        Ok(Box::new(RabbitSource::open_dead_letters(self.settings.clone(), subscription).await?))
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
-        topology::ready(&self.config, &subscription.source).await
+        topology::ready(&self.settings, &subscription.source).await
     }
 }

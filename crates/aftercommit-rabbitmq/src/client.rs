@@ -1,20 +1,22 @@
 //! An AMQP connection.
 
+pub(crate) mod tls;
 pub(crate) mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BrokerError, ConfigError};
+use aftercommit_core::BrokerError;
 use futures_util::future::join;
-use lapin::tcp::{AsyncTcpStream, OwnedIdentity, OwnedTLSConfig};
+use lapin::tcp::{AsyncTcpStream, RustlsConnector};
 use lapin::uri::{AMQPAuthority, AMQPQueryString, AMQPScheme, AMQPUri, AMQPUserInfo, SASLMechanism};
 use lapin::{Channel, Connection, ConnectionProperties};
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{Config, Host, Sasl};
-use crate::error::{self, PRODUCT};
+use crate::error::{self, PRODUCT, code, reply_code};
 use wire::Captured;
 
 /// How long the closing handshake may take before the socket is aborted.
@@ -30,34 +32,46 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects to the first host that responds. `purpose` becomes part of the connection's name at the broker.
+    /// Connects to the first host that accepts the connection. `purpose` becomes part of the connection's name at the broker.
     pub(crate) async fn open(config: &Config, purpose: &str) -> Result<Self, BrokerError> {
-        let (hosts, mut failures) = (config.hosts.in_order(), Vec::new());
+        let tls = tls_connector(config).await?.map(Arc::new);
+        let (hosts, mut failures, mut is_denied) = (config.hosts.in_order(), Vec::new(), false);
         for host in &hosts {
-            match Self::open_at(config, host, purpose).await {
-                Err(BrokerError::Unreachable { reason, .. }) if hosts.len() > 1 => {
+            let (reply, error) = match Self::open_at(config, host, tls.clone(), purpose).await {
+                Ok(Ok(client)) => {
+                    if !failures.is_empty() {
+                        tracing::warn!(%host, unavailable = failures.join("; "), "connected to another RabbitMQ node");
+                    }
+                    return Ok(client);
+                }
+                Ok(Err(error)) => (reply_code(&error), error::connect_failed(config.address(), error)),
+                Err(_) => (None, timed_out(config)),
+            };
+            match error {
+                // The nodes of a cluster have the same users, but each has its own connection limit (`NOT_ALLOWED`).
+                BrokerError::Unreachable { reason, .. } | BrokerError::Denied { reason, .. }
+                    if hosts.len() > 1 && reply != Some(code::ACCESS_REFUSED) =>
+                {
+                    is_denied |= reply == Some(code::NOT_ALLOWED);
                     config.hosts.avoid(host);
                     failures.push(format!("{host}: {reason}"));
                 }
-                // The nodes of a cluster have the same users, so the others would deny access too.
-                opened => {
-                    if opened.is_ok() && !failures.is_empty() {
-                        tracing::warn!(%host, unavailable = failures.join("; "), "connected to another RabbitMQ node");
-                    }
-                    return opened;
-                }
+                error => return Err(error),
             }
         }
-        Err(BrokerError::Unreachable {
-            product: PRODUCT,
-            address: config.address(),
-            reason: failures.join("; "),
-            source: None,
+        let (product, address, reason) = (PRODUCT, config.address(), failures.join("; "));
+        Err(match is_denied {
+            true => BrokerError::Denied { product, address, reason },
+            false => BrokerError::Unreachable { product, address, reason, source: None },
         })
     }
 
-    async fn open_at(config: &Config, host: &Host, purpose: &str) -> Result<Self, BrokerError> {
-        let tls = tls(config).await?.map(Arc::new);
+    async fn open_at(
+        config: &Config,
+        host: &Host,
+        tls: Option<Arc<RustlsConnector>>,
+        purpose: &str,
+    ) -> Result<Result<Self, lapin::Error>, Elapsed> {
         let abort = CancellationToken::new();
         let (end, guard) = (abort.clone(), abort.clone().drop_guard());
         let captured = Arc::new(Captured::default());
@@ -81,13 +95,13 @@ impl Client {
         let opening = Connection::connector(uri(config, host), wire::runtime(), connector, properties);
         // The first poll of `opening` queues the handshake.
         let (opened, ()) = join(timeout(config.connect_timeout, opening), async { queued.cancel() }).await;
-        match opened {
-            Ok(Ok(connection)) => {
-                Ok(Self { host: host.clone(), connection, captured, abort: end, _abort_on_drop: guard })
-            }
-            Ok(Err(error)) => Err(error::connect_failed(config.address(), error)),
-            Err(_) => Err(timed_out(config)),
-        }
+        Ok(opened?.map(|connection| Self {
+            host: host.clone(),
+            connection,
+            captured,
+            abort: end,
+            _abort_on_drop: guard,
+        }))
     }
 
     /// Opens a channel within the connect timeout.
@@ -179,33 +193,13 @@ fn uri(config: &Config, host: &Host) -> AMQPUri {
     }
 }
 
-/// Rereads the files for each connection, to pick up renewed certificates.
-async fn tls(config: &Config) -> Result<Option<OwnedTLSConfig>, BrokerError> {
+async fn tls_connector(config: &Config) -> Result<Option<RustlsConnector>, BrokerError> {
     if !config.tls {
         return Ok(None);
     }
     let config = config.clone();
-    let read = tokio::task::spawn_blocking(move || {
-        let read = |what, path: &std::path::Path| {
-            std::fs::read(path).map_err(|error| ConfigError::Invalid {
-                what,
-                reason: format!("failed to read {}: {error}", path.display()),
-            })
-        };
-        let mut tls = OwnedTLSConfig::default();
-        if let Some(path) = &config.authority {
-            let pem = read("the CA certificate", path)?;
-            tls.cert_chain = Some(String::from_utf8_lossy(&pem).into_owned());
-        }
-        if let Some((certificate, key)) = &config.client_certificate {
-            let pem = read("the client certificate", certificate)?;
-            let key = read("the client certificate's key", key)?;
-            tls.identity = Some(OwnedIdentity::PKCS8 { pem, key });
-        }
-        Ok::<_, ConfigError>(tls)
-    });
-    match read.await {
-        Ok(tls) => Ok(Some(tls?)),
+    match tokio::task::spawn_blocking(move || tls::amqp(&config)).await {
+        Ok(tls) => Ok(Some(tls?.into())),
         Err(error) => {
             let action = "read the TLS files";
             Err(BrokerError::Backend { product: PRODUCT, action, source: Box::new(error) })

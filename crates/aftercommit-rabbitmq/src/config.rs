@@ -59,6 +59,8 @@ pub struct Config {
     pub(crate) queue_type: QueueType,
     pub(crate) delivery_limit: Option<i32>,
     pub(crate) assume_no_delivery_limit: bool,
+    pub(crate) assumed_delivery_limit: Option<u32>,
+    pub(crate) accept_lossy_queue: bool,
     pub(crate) max_message_size: usize,
     pub(crate) management: Option<Management>,
 }
@@ -72,6 +74,12 @@ pub(crate) struct Management {
     pub(crate) password: Secret,
 }
 
+impl Management {
+    pub(crate) fn has_tls(&self) -> bool {
+        self.base.starts_with("https:")
+    }
+}
+
 impl Config {
     /// Parses a URL: `amqp://user:password@host:port,host2:port/vhost`, or `amqps://` for TLS.
     ///
@@ -81,8 +89,8 @@ impl Config {
     ///
     /// Query keys: `heartbeat` (seconds), `connection_timeout` (milliseconds), `auth_mechanism` (`plain`, `external`),
     /// `cacertfile`, `certfile`, `keyfile`, `connection_name`, `queue_type` (`quorum`, `classic`), `management` (a
-    /// percent-encoded URL, see [`with_management`](Self::with_management)), `assume_no_delivery_limit` (`true`,
-    /// `false`).
+    /// percent-encoded URL, see [`with_management`](Self::with_management)), `assume_delivery_limit` (a number),
+    /// `assume_no_delivery_limit` and `accept_lossy_queue` (`true`, `false`).
     ///
     /// # Errors
     /// Fails if the URL is invalid or has an unknown query key. The error never contains the URL.
@@ -108,6 +116,8 @@ impl Config {
             queue_type: QueueType::Quorum,
             delivery_limit: None,
             assume_no_delivery_limit: false,
+            assumed_delivery_limit: None,
+            accept_lossy_queue: false,
             max_message_size: 128 << 20,
             management: None,
         }
@@ -228,6 +238,24 @@ impl Config {
         self
     }
 
+    /// States the delivery limit that a policy sets on the source and dead-letter queues, so that a message is republished before
+    /// the limit drops it. A lower `x-delivery-limit` argument still applies.
+    ///
+    /// Not needed with [`with_management`](Self::with_management), which shows the limit.
+    #[must_use]
+    pub const fn assume_delivery_limit(mut self, limit: u32) -> Self {
+        self.assumed_delivery_limit = Some(limit);
+        self
+    }
+
+    /// Lets a consumer start on a source queue whose settings lose messages, such as a stream or an auto-delete queue.
+    /// [`Broker::check`](aftercommit_core::Broker::check) then warns of them instead of refusing.
+    #[must_use]
+    pub const fn accept_lossy_queue(mut self) -> Self {
+        self.accept_lossy_queue = true;
+        self
+    }
+
     /// Sets the server's `max_message_size` in bytes (default 128 MiB, as on RabbitMQ 3; RabbitMQ 4 has 16 MiB).
     ///
     /// Larger bodies are rejected before they are sent, because the broker would close the channel.
@@ -252,6 +280,31 @@ impl Config {
     pub fn with_management(mut self, management_url: &str) -> Result<Self, ConfigError> {
         self.management = Some(url::management(management_url, &self)?);
         Ok(self)
+    }
+
+    /// Refuses settings that would be ignored. Called when connecting, because builder methods can follow the URL.
+    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+        const NO_TLS: &str =
+            "amqp:// has no TLS and sends the password in plain text; use amqps://, or remove this setting";
+        let has_tls = self.tls || self.management.as_ref().is_some_and(Management::has_tls);
+        let conflicts = [
+            (self.authority.is_some() && !has_tls, "cacertfile", NO_TLS),
+            (self.client_certificate.is_some() && !has_tls, "certfile with keyfile", NO_TLS),
+            (
+                self.sasl == Sasl::External && !self.tls,
+                "auth_mechanism=external",
+                "it needs a TLS client certificate; use amqps://",
+            ),
+            (
+                self.assumed_delivery_limit.is_some() && self.assume_no_delivery_limit,
+                "assume_delivery_limit",
+                "it contradicts assume_no_delivery_limit; remove one of them",
+            ),
+        ];
+        match conflicts.into_iter().find(|(applies, ..)| *applies) {
+            Some((_, what, reason)) => Err(ConfigError::Invalid { what, reason: reason.to_owned() }),
+            None => Ok(()),
+        }
     }
 
     /// All hosts with their ports, for error messages.

@@ -1,13 +1,12 @@
 //! Converts between messages and AMQP properties and headers. `docs/rabbitmq.md` lists the mapping.
 
-mod copy_mark;
 mod envelope;
 mod incoming;
 mod outgoing;
 mod packed;
+pub(crate) mod replacement;
 mod value;
 
-pub(crate) use copy_mark::CopyMark;
 pub(crate) use incoming::incoming;
 pub(crate) use outgoing::{Prepared, Unsendable, prepare};
 pub(crate) use packed::{pack, unpack};
@@ -25,7 +24,9 @@ pub(crate) mod own {
     pub(crate) const REQUIRED: [&str; 3] = [NONCE, ABSENT_BODY, RAW_ID];
     /// The body starts with the rest of the header table.
     pub(crate) const PACKED: &str = "aftercommit-headers-in-body";
-    /// See [`CopyMark`](super::CopyMark).
+    /// The original's commands, on a [replacement](super::replacement).
+    pub(crate) const COMMANDS: &str = "aftercommit-commands";
+    /// Written on copies by an earlier release.
     pub(crate) const COPY: &str = "aftercommit-copy";
     /// This is the copy of a message that the broker had delivered before.
     pub(crate) const REDELIVERED: &str = "aftercommit-redelivered";

@@ -19,8 +19,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::config::Config;
 use crate::error::PRODUCT;
+use crate::topology::QueueSettings;
 use session::Session;
 use supervisor::Supervisor;
 
@@ -43,16 +43,19 @@ pub(crate) struct RabbitSource {
 
 impl RabbitSource {
     /// Subscribes to the source queue. The first attempt is not retried.
-    pub(crate) async fn open(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
-        Self::start(SubscriptionSpec::source(config, subscription)?, subscription.memory_budget).await
+    pub(crate) async fn open(
+        settings: QueueSettings,
+        subscription: &Subscription,
+    ) -> Result<Self, BrokerError> {
+        Self::start(SubscriptionSpec::source(settings, subscription)?, subscription.memory_budget).await
     }
 
     /// Subscribes to the dead-letter queue. Also fails if reading could destroy dead letters.
     pub(crate) async fn open_dead_letters(
-        config: Arc<Config>,
+        settings: QueueSettings,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        Self::start(SubscriptionSpec::dead_letters(config, subscription)?, None).await
+        Self::start(SubscriptionSpec::dead_letters(settings, subscription)?, None).await
     }
 
     async fn start(spec: SubscriptionSpec, memory_budget: Option<usize>) -> Result<Self, BrokerError> {

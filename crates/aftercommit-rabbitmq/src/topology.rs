@@ -2,6 +2,7 @@
 
 mod admin;
 mod check;
+mod declaration;
 mod declare;
 mod depth;
 mod findings;
@@ -9,6 +10,7 @@ mod inspect;
 mod pattern;
 mod permissions;
 mod replicas;
+mod settings;
 mod tier;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
@@ -21,8 +23,8 @@ use crate::message::short;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use depth::ready;
-pub(crate) use inspect::has_no_delivery_limit;
 pub(crate) use replicas::lost_majority;
+pub(crate) use settings::{DeliveryLimit, QueueSettings};
 pub(crate) use tier::tier_queue;
 
 /// AMQP's limit for names, in bytes.

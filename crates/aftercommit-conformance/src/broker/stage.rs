@@ -222,6 +222,12 @@ pub trait Stage: Send + Sync {
         Ok(())
     }
 
+    /// Whether the source saves a message from the [delivery limit](Self::limit_deliveries) by moving it behind newer ones.
+    /// Default: `false`.
+    fn reorders_at_delivery_limit(&self) -> bool {
+        false
+    }
+
     /// Makes the broker drop a message that is redelivered more than twice from the subscription's source or dead
     /// letters. Default: does nothing, for a broker without a delivery limit.
     async fn limit_deliveries(&self, subscription: &Subscription) -> Result<(), BoxError> {

@@ -95,3 +95,24 @@ fn no_delivery_limit_is_assumed_only_on_request() {
     assert!(assumed("?assume_no_delivery_limit=true").unwrap());
     assert!(assumed("?assume_no_delivery_limit=yes").unwrap_err().to_string().contains("true or false"));
 }
+
+#[test]
+fn settings_without_effect_are_refused_by_name() {
+    let validate =
+        |query: &str| Config::new(&format!("amqp://h?{query}")).and_then(|config| config.validate());
+    for query in [
+        "cacertfile=/ca.pem",
+        "cacertfile=/ca.pem&management=http://h",
+        "certfile=/c.pem&keyfile=/k.pem",
+        "auth_mechanism=external",
+        "assume_delivery_limit=5&assume_no_delivery_limit=true",
+        "assume_delivery_limit=-1",
+        "accept_lossy_queue=yes",
+    ] {
+        let error = validate(query).unwrap_err().to_string();
+        assert!(error.contains(query.split_once('=').unwrap().0), "{error}");
+    }
+    validate("cacertfile=/ca.pem&management=https://h").unwrap();
+    let config = Config::new("amqp://h?assume_delivery_limit=5&accept_lossy_queue=true").unwrap();
+    assert_eq!((config.assumed_delivery_limit, config.accept_lossy_queue), (Some(5), true));
+}

@@ -1,5 +1,6 @@
 //! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a password.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
@@ -89,9 +90,12 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
             "queue_type" => config.queue_type = queue_type(&value)?,
             "management" => config = config.with_management(&value)?,
             "assume_no_delivery_limit" => {
-                let not_boolean = |_| invalid("assume_no_delivery_limit", "it must be true or false");
-                config.assume_no_delivery_limit = value.parse().map_err(not_boolean)?;
+                config.assume_no_delivery_limit = flag("assume_no_delivery_limit", &value)?
             }
+            "assume_delivery_limit" => {
+                config = config.assume_delivery_limit(number("assume_delivery_limit", &value)?)
+            }
+            "accept_lossy_queue" => config.accept_lossy_queue = flag("accept_lossy_queue", &value)?,
             other => return Err(invalid(WHAT, unknown_key(url.as_str(), other))),
         }
     }
@@ -102,7 +106,11 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
     }
 }
 
-fn number(what: &'static str, value: &str) -> Result<u64, ConfigError> {
+fn flag(what: &'static str, value: &str) -> Result<bool, ConfigError> {
+    value.parse().map_err(|_| invalid(what, "it must be true or false"))
+}
+
+fn number<T: FromStr>(what: &'static str, value: &str) -> Result<T, ConfigError> {
     value.parse().map_err(|_| invalid(what, "it must be a whole number"))
 }
 

@@ -3,6 +3,7 @@ use bytes::Bytes;
 use lapin::BasicProperties;
 use lapin::types::ShortString;
 
+use super::replacement::{EXPIRATION, USER_ID, property};
 use super::value::{short, table_len, table_out};
 use super::{envelope, is_command, native, own};
 
@@ -90,7 +91,7 @@ fn text_id(message: &Message) -> Option<&str> {
 type Set = fn(BasicProperties, ShortString) -> BasicProperties;
 
 /// The short-string properties. A native property that is not text comes from another broker and is skipped.
-fn texts(message: &Message) -> [(Option<&str>, &'static str, Set); 8] {
+fn texts(message: &Message) -> [(Option<&str>, &'static str, Set); 10] {
     let native = |name| message.native.get(name).and_then(HeaderValue::as_str);
     [
         (text_id(message), "the message id", BasicProperties::with_message_id),
@@ -101,5 +102,7 @@ fn texts(message: &Message) -> [(Option<&str>, &'static str, Set); 8] {
         (native(native::REPLY_TO), native::REPLY_TO, BasicProperties::with_reply_to),
         (native(native::APP_ID), native::APP_ID, BasicProperties::with_app_id),
         (native(native::CLUSTER_ID), native::CLUSTER_ID, BasicProperties::with_cluster_id),
+        (property(message, EXPIRATION), EXPIRATION, BasicProperties::with_expiration),
+        (property(message, USER_ID), USER_ID, BasicProperties::with_user_id),
     ]
 }

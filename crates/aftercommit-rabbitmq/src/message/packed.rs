@@ -31,15 +31,20 @@ pub(crate) fn pack(prepared: &mut Prepared, room: usize) {
     if !(prepared.exchange.as_str().is_empty() && (is_replay_or_republish || never_fits)) {
         return;
     }
-    let foreign = select(|name| !name.starts_with(HEADER_PREFIX));
+    let foreign = select(is_moved);
     let Ok(written) = gen_field_table(&foreign)(Vec::new().into()) else { return };
     let mut body: Vec<u8> = written.write;
     body.extend_from_slice(&prepared.body);
-    let mut internal = select(|name| name.starts_with(HEADER_PREFIX));
+    let mut internal = select(|name| !is_moved(name));
     internal.insert(own::PACKED.into(), AMQPValue::Boolean(true));
     prepared.header_len = other_properties + table_len(&internal);
     prepared.properties = prepared.properties.clone().with_headers(internal);
     prepared.body = Bytes::from(body);
+}
+
+/// Whether the producer determines the size of this header.
+fn is_moved(name: &str) -> bool {
+    !name.starts_with(HEADER_PREFIX) || name == own::COMMANDS
 }
 
 /// Reverses [`pack`]. A body that does not start with a table is left as it is.

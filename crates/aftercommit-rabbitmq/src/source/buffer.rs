@@ -9,7 +9,7 @@ use aftercommit_core::budget::{Budget, Buffered};
 use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep_until};
 
 use crate::acker::RabbitAcker;
@@ -21,6 +21,8 @@ pub(crate) struct Generation {
     ended: AtomicBool,
     has_acked: AtomicBool,
     received: AtomicU64,
+    /// Acknowledgements wait while this is locked for writing.
+    pub(super) ack_gate: RwLock<()>,
     /// Received and not acknowledged, by delivery tag. Only dead letters are kept here, for their rotation.
     unacked: Mutex<BTreeMap<u64, Option<Arc<Message>>>>,
 }
@@ -32,6 +34,7 @@ impl Generation {
             ended: AtomicBool::new(false),
             has_acked: AtomicBool::new(false),
             received: AtomicU64::new(0),
+            ack_gate: RwLock::new(()),
             unacked: Mutex::default(),
         }
     }
@@ -39,6 +42,7 @@ impl Generation {
     /// Sends an acknowledgement. Not through lapin's acker, which returns `Ok(false)` instead of an error. A closed channel
     /// is never reopened under the same handle, so a tag cannot reach another delivery.
     pub(crate) async fn ack(&self, tag: u64) -> Result<(), lapin::Error> {
+        drop(self.ack_gate.read().await);
         self.has_acked.store(true, Ordering::Release);
         self.channel.basic_ack(tag, BasicAckOptions::default()).await?;
         self.unacked().remove(&tag);
@@ -91,10 +95,6 @@ impl Item {
 
     pub(super) fn load(&mut self) -> Result<Arc<Message>, SourceError> {
         self.message.load()
-    }
-
-    pub(super) const fn redelivered(&self) -> Redelivered {
-        self.redelivered
     }
 
     pub(crate) fn generation(&self) -> &Generation {

@@ -2,10 +2,9 @@
 //!
 //! The broker counts a delivery for every unacknowledged message when a channel closes, and drops those above the limit.
 //! RabbitMQ 4 has a limit of 20 by default, and a policy can set any other without AMQP showing it. A copy starts at zero, so a
-//! message at risk is published to its own queue again, and acknowledged once that copy is confirmed.
+//! message near the limit is published to its own queue again, and acknowledged once that copy is confirmed.
 
 mod copier;
-mod order;
 mod republisher;
 mod rotation;
 

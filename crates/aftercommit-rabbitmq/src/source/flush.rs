@@ -12,11 +12,14 @@ use tokio::time::timeout;
 
 use super::depth::{Depth, depth};
 use super::session::{Session, barrier};
+use crate::topology::declare_passive;
 
 /// How long no delivery must arrive before the queue is asked whether it is empty.
 const IDLE: Duration = Duration::from_millis(25);
 /// How many such periods count as an empty queue where its depth is unknown.
 const IDLE_PERIODS: u32 = 20;
+/// How many such periods a consumer that may be a standby waits for its first delivery.
+const STANDBY_PERIODS: u32 = 8;
 
 pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), BoxError> {
     // A delivery that is at risk must be republished before this close counts against it.
@@ -27,8 +30,8 @@ pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), BoxErr
     Ok(barrier(session.generation().channel(), &session.spec.queue).await?)
 }
 
-/// Receives until the prefetch window is full (`true`) or the queue is empty (`false`). The queue refills the window only for
-/// acknowledgements that it has applied, so a full window proves all of them.
+/// Receives until the prefetch window is full (`true`) or the queue has nothing for us (`false`). The queue refills the window
+/// only for acknowledgements that it has applied, so a full window proves all of them.
 pub(super) async fn fill(session: &mut Session) -> Result<bool, BoxError> {
     let mut idle = 0;
     loop {
@@ -51,6 +54,14 @@ pub(super) async fn fill(session: &mut Session) -> Result<bool, BoxError> {
                 match depth(&session.client, &session.spec).await {
                     Depth::Ready(0) => return Ok(false),
                     Depth::Denied | Depth::Unavailable if idle >= IDLE_PERIODS => return Ok(false),
+                    // The messages may all be for another, single active consumer.
+                    Depth::Ready(_) if session.generation().received() == 0 => {
+                        if idle >= STANDBY_PERIODS {
+                            return Ok(false);
+                        }
+                        // On the consumer's channel, the reply follows the deliveries that are in transit.
+                        declare_passive(session.generation().channel(), &session.spec.queue).await?;
+                    }
                     _ => {}
                 }
             }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use aftercommit_core::Signal;
 use lapin::Channel;
-use lapin::options::BasicGetOptions;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -22,25 +21,14 @@ const PERIOD: Duration = Duration::from_secs(4);
 const FAILURES: u32 = 2;
 const ADVICE: &str = "check that a majority of its nodes is running";
 
-/// How an idle queue is probed.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Probe {
-    /// `basic.get` needs a majority. It returns no message unless a burst fills our prefetch window at that moment; that
-    /// message is requeued, possibly out of order.
-    Get,
-    /// A queue with a single active consumer refuses `basic.get`. A consumer that joins and leaves needs a majority too.
-    Subscribe,
-    /// A passive declare takes no message, but needs only a leader. The management API, if there is one, shows the majority.
-    Declare,
-}
-
 /// Keeps `signal` in step with the queue's availability while the session is subscribed.
 pub(super) async fn watch(
     spec: &SubscriptionSpec,
     generation: Arc<Generation>,
     signal: &Signal,
 ) -> Infallible {
-    let mut prober = Prober { spec, connection: None, probe: Some(spec.probe) };
+    let mut prober =
+        Prober { spec, generation: &generation, connection: None, is_supported: None, last_depth: None };
     let (mut received, mut failures) = (generation.received(), 0);
     loop {
         sleep(PERIOD).await;
@@ -63,77 +51,80 @@ pub(super) async fn watch(
     }
 }
 
-enum ProbeResult {
-    Available,
-    /// There is a leader, with or without a majority.
-    Leader,
-    NoLeader,
-    /// The probe received a message, which closing its channel requeues.
-    Message,
-}
-
 /// Has its own connection, which the broker may close in response to a probe.
 struct Prober<'a> {
     spec: &'a SubscriptionSpec,
+    generation: &'a Generation,
     connection: Option<(Client, Channel)>,
-    /// `None` if the queue cannot be probed.
-    probe: Option<Probe>,
+    /// Whether the queue can be probed and may be a quorum queue. `None` before the first probe.
+    is_supported: Option<bool>,
+    last_depth: Option<u32>,
 }
 
 impl Prober<'_> {
     /// Why the queue is unavailable; `None` if there is no evidence of that.
     async fn failure(&mut self) -> Option<String> {
-        let (SubscriptionSpec { config, queue, .. }, probe) = (self.spec, self.probe?);
+        let SubscriptionSpec { config, queue, settings, .. } = self.spec;
+        if self.is_supported.is_none() {
+            let declared = settings.declared(queue.as_str()).await;
+            self.is_supported = Some(declared.is_null() || declared["type"] == "quorum");
+        }
+        if self.is_supported == Some(false) {
+            return None;
+        }
         let (client, channel) =
             match self.connection.take().filter(|(_, channel)| channel.status().connected()) {
                 Some(open) => open,
                 // An unreachable broker is detected by the session's heartbeats.
                 None => self.connect().await?,
             };
-        let probing = async {
-            Ok::<_, lapin::Error>(match probe {
-                Probe::Get => match channel.basic_get(queue.clone(), BasicGetOptions::default()).await? {
-                    Some(_) => ProbeResult::Message,
-                    None => ProbeResult::Available,
-                },
-                Probe::Subscribe => barrier(&channel, queue).await.map(|()| ProbeResult::Available)?,
-                // Without a leader the broker reports no consumers, although we are one.
-                Probe::Declare => match declare_passive(&channel, queue).await?.consumer_count() {
-                    0 => ProbeResult::NoLeader,
-                    _ => ProbeResult::Leader,
-                },
-            })
-        };
-        match timeout(PERIOD, probing).await {
-            Ok(Ok(ProbeResult::Message)) => {
-                client.close(Some(&channel)).await;
-                None
-            }
-            Ok(Ok(response)) => {
+        match timeout(PERIOD, self.probe(&client, &channel)).await {
+            Ok(Ok(reason)) => {
                 self.connection = Some((client, channel));
-                let reason = match response {
-                    ProbeResult::NoLeader => "it has no leader".to_owned(),
-                    ProbeResult::Leader => {
-                        timeout(PERIOD, lost_majority(config, queue.as_str())).await.ok()??
-                    }
-                    ProbeResult::Available | ProbeResult::Message => return None,
+                let reason = match reason {
+                    Some(reason) => reason,
+                    None => timeout(PERIOD, lost_majority(config, queue.as_str())).await.ok()??,
                 };
                 Some(format!("{reason}; {ADVICE}"))
             }
-            Ok(Err(error))
-                if matches!(probe, Probe::Get) && reply_code(&error) == Some(code::RESOURCE_LOCKED) =>
-            {
-                self.probe = Some(Probe::Subscribe);
-                None
-            }
             Ok(Err(error)) if is_unsupported(&error) => {
                 debug!(%queue, %error, "the queue cannot be probed");
-                self.probe = None;
+                self.is_supported = Some(false);
                 None
             }
             Ok(Err(error)) => Some(error::reason(&error)),
             Err(_) => Some(format!("no response within {PERIOD:?}; {ADVICE}")),
         }
+    }
+
+    /// A passive declare needs only a leader, so the majority is inferred from its counts.
+    async fn probe(&mut self, client: &Client, channel: &Channel) -> Result<Option<String>, lapin::Error> {
+        let queue = declare_passive(channel, &self.spec.queue).await?;
+        let (depth, consumers) = (queue.message_count(), queue.consumer_count());
+        let is_unchanged = self.last_depth.replace(depth) == Some(depth);
+        // The consumer count leaves out those that wait behind a single active consumer.
+        let may_be_standby = self.generation.received() == 0;
+        match (depth, consumers) {
+            // Without a leader the broker reports no consumers, although we are one.
+            (_, 0) => Ok(Some("it has no leader".to_owned())),
+            (0, _) => self.await_majority(client).await.map(|()| None),
+            _ => Ok((is_unchanged && !may_be_standby)
+                .then(|| format!("it delivers none of its {depth} messages"))),
+        }
+    }
+
+    /// The counts of an empty queue show nothing, so without the management API only a [`barrier`] can tell.
+    async fn await_majority(&self, client: &Client) -> Result<(), lapin::Error> {
+        let SubscriptionSpec { config, queue, is_ordered, .. } = self.spec;
+        // If more than a whole prefetch arrives during the barrier, it is assigned one message. That message returns to the head
+        // of the queue when the channel closes, and no other can overtake it while our window stays full.
+        let _no_acks = self.generation.ack_gate.write().await;
+        if *is_ordered || config.management.is_some() || !self.generation.unacked().is_empty() {
+            return Ok(());
+        }
+        let channel = client.connection().create_channel().await?;
+        barrier(&channel, queue).await?;
+        channel.close(200, "closed".into()).await
     }
 
     async fn connect(&self) -> Option<(Client, Channel)> {
@@ -144,7 +135,7 @@ impl Prober<'_> {
     }
 }
 
-/// A missing permission, an exclusive queue, or a stream.
+/// A missing permission, an exclusive queue, or a queue type without consumer priorities.
 fn is_unsupported(error: &lapin::Error) -> bool {
     matches!(reply_code(error), Some(code::ACCESS_REFUSED | code::RESOURCE_LOCKED | code::NOT_IMPLEMENTED))
 }

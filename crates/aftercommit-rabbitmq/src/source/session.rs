@@ -18,13 +18,12 @@ use tracing::{debug, warn};
 
 use super::buffer::{DeliveryBuffer, Generation, Item};
 use super::delivery_limit::{Republisher, Rotation};
-use super::health::Probe;
 use super::{PREFETCH, depth, flush};
 use crate::client::Client;
 use crate::config::Config;
 use crate::error::{self, PRODUCT};
-use crate::message::{CopyMark, incoming, own, unpack};
-use crate::topology::{dead_letter_queue, name};
+use crate::message::{incoming, own, replacement, unpack};
+use crate::topology::{QueueSettings, dead_letter_queue, name};
 
 /// How often the channel's status is polled, in case an event was missed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,31 +37,33 @@ pub(crate) struct SubscriptionSpec {
     pub(super) queue: ShortString,
     pub(super) prefetch: u16,
     is_dead_letters: bool,
-    pub(super) probe: Probe,
+    pub(super) is_ordered: bool,
+    pub(super) settings: QueueSettings,
 }
 
 impl SubscriptionSpec {
-    pub(super) fn source(config: Arc<Config>, subscription: &Subscription) -> Result<Self, BrokerError> {
-        let is_ordered = subscription.retry.blocks_keys();
+    pub(super) fn source(settings: QueueSettings, subscription: &Subscription) -> Result<Self, BrokerError> {
         Ok(Self {
-            config,
+            config: Arc::clone(&settings.config),
+            settings,
             queue: name(&subscription.source, "the queue's name")?,
             prefetch: subscription.prefetch.unwrap_or(PREFETCH),
             is_dead_letters: false,
-            probe: if is_ordered { Probe::Declare } else { Probe::Get },
+            is_ordered: subscription.retry.blocks_keys(),
         })
     }
 
     pub(super) fn dead_letters(
-        config: Arc<Config>,
+        settings: QueueSettings,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
         Ok(Self {
-            config,
+            config: Arc::clone(&settings.config),
+            settings,
             queue: name(&dead_letter_queue(subscription), "the queue's name")?,
             prefetch: subscription.prefetch.unwrap_or(PREFETCH),
             is_dead_letters: true,
-            probe: Probe::Declare,
+            is_ordered: true,
         })
     }
 
@@ -162,9 +163,8 @@ impl Session {
                 }
                 () = async {}, if pending_query.is_some() => {
                     if let Some((query, backlog)) = pending_query.take() {
-                        let is_empty = buffer.is_empty() && !self.republisher.expects_copies();
                         // The caller may have been cancelled.
-                        let _ = query.send(if is_empty { backlog } else { Backlog::Remaining });
+                        let _ = query.send(if buffer.is_empty() { backlog } else { Backlog::Remaining });
                     }
                     continue;
                 }
@@ -181,6 +181,8 @@ impl Session {
             };
             match next {
                 Some(Ok(delivery)) => {
+                    // This delivery or its copy remains, which is what no reply means.
+                    pending_query = None;
                     if let Err(error) = self.accept(delivery, |item| buffer.put(item)).await {
                         return End::Lost(aftercommit_core::chain(&error));
                     }
@@ -201,8 +203,8 @@ impl Session {
         mut keep: impl FnMut(Item),
     ) -> Result<(), SourceError> {
         let is_redelivered = delivery.redelivered;
-        let (item, mark) = self.receive(delivery)?;
-        let kept = self.republisher.offer(item, mark, is_redelivered, (&self.client, &self.spec)).await?;
+        let item = self.receive(delivery)?;
+        let kept = self.republisher.offer(item, is_redelivered, (&self.client, &self.spec)).await?;
         // A handler can kill the process, so none gets a message while an original and its copy both exist.
         if kept.is_some() || self.republisher.is_full() {
             self.republisher.publish().await.into_iter().chain(kept).for_each(&mut keep);
@@ -211,7 +213,7 @@ impl Session {
     }
 
     /// Converts a delivery and records it as unacknowledged.
-    pub(super) fn receive(&self, mut delivery: Delivery) -> Result<(Item, Option<CopyMark>), SourceError> {
+    pub(super) fn receive(&self, mut delivery: Delivery) -> Result<Item, SourceError> {
         let tag = delivery.delivery_tag;
         let mut raw = self.client.captured().take_raw(self.generation.channel().id(), tag);
         // The filter has validated the table.
@@ -225,18 +227,19 @@ impl Session {
         }
         unpack(&mut delivery);
         let headers = delivery.properties.headers().as_ref();
-        let mark = headers.and_then(CopyMark::read);
         let redelivered =
             delivery.redelivered || headers.is_some_and(|table| table.contains_key(own::REDELIVERED));
-        let message = match (incoming(delivery, raw.id), raw.body) {
-            (message, None) => self.budget.buffer(message),
-            (message, body) => self.budget.buffer_parts(message, body),
+        let mut message = incoming(delivery, raw.id);
+        replacement::restore(&mut message, &self.spec.config.user);
+        let message = match raw.body {
+            None => self.budget.buffer(message),
+            body => self.budget.buffer_parts(message, body),
         };
         let mut item = Item::new(message, redelivered, tag, Arc::clone(&self.generation));
         if self.spec.is_dead_letters {
             self.generation.unacked().insert(tag, Some(item.load()?));
         }
-        Ok((item, mark))
+        Ok(item)
     }
 
     /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
@@ -252,9 +255,6 @@ impl Session {
         match timeout(within, flush::acknowledgements(self)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%queue, %error, "the last acknowledgements may be lost"),
-            Err(_) if self.republisher.expects_copies() => {
-                warn!(%queue, "closed while republishing: newer messages will overtake the republished ones");
-            }
             Err(_) => warn!(%queue, "the broker is unresponsive: the last acknowledgements may be lost"),
         }
         // After a timeout, the originals of the copies in flight are still to be acknowledged.

@@ -9,8 +9,9 @@ use base64::prelude::BASE64_STANDARD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use ureq::Agent;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::TlsConfig;
 
+use crate::client::tls;
 use crate::config::{Config, Management};
 use crate::error::PRODUCT;
 
@@ -24,21 +25,11 @@ pub(super) struct Api<'a> {
 
 impl<'a> Api<'a> {
     pub(super) fn new(config: &'a Config, management: &'a Management) -> Result<Self, BrokerError> {
-        let mut tls = TlsConfig::builder();
-        if let Some(path) = &config.authority {
-            let pem = std::fs::read(path).map_err(|error| backend(Box::new(error)))?;
-            let certificates: Vec<_> = parse_pem(&pem)
-                .filter_map(|item| match item {
-                    Ok(PemItem::Certificate(certificate)) => Some(certificate),
-                    _ => None,
-                })
-                .collect();
-            tls = tls.root_certs(RootCerts::new_with_certs(&certificates));
-        }
+        let tls = if management.has_tls() { tls::management(config)? } else { TlsConfig::default() };
         let agent = Agent::config_builder()
             .timeout_global(Some(REQUEST_TIMEOUT))
             .http_status_as_error(false)
-            .tls_config(tls.build())
+            .tls_config(tls)
             .build()
             .new_agent();
         Ok(Self { management, agent, vhost: &config.vhost })

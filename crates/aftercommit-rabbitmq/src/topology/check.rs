@@ -7,68 +7,100 @@ use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
+use super::findings::{Queue, overridable, without_policies};
 use super::tier::tiers;
-use super::{check_settings, dead_letter_queue, declare_passive, inspect, name};
+use super::{
+    DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name,
+};
 use crate::client::Client;
 use crate::config::Config;
 use crate::error::{PRODUCT, code, operation_failed, reason, reply_code};
 
 pub(crate) async fn check(
-    config: &Arc<Config>,
+    settings: &QueueSettings,
     subscription: &Subscription,
 ) -> Result<Vec<Finding>, BrokerError> {
     check_settings(subscription)?;
+    let (config, source) = (&settings.config, &subscription.source);
     let client = Client::open(config, "check").await?;
     let major = client.captured().server_major();
     let found = over_amqp(config, &client, subscription).await;
     client.close(None).await;
     let mut findings = found?;
-    if config.management.is_none() {
-        findings.push(api_not_configured(subscription));
-        return Ok(findings);
-    }
-    let inspection = tokio::task::spawn_blocking({
-        let (config, subscription) = (Arc::clone(config), subscription.clone());
-        move || inspect::inspect(&config, &subscription, major)
-    });
-    match inspection.await {
-        Ok(Ok(inspected)) => findings.extend(inspected),
-        // An unavailable management API must not stop a consumer. The findings from AMQP still apply.
-        Ok(Err(error @ BrokerError::Unreachable { .. })) => {
-            findings.push(api_unavailable(subscription, &error))
-        }
-        Ok(Err(error)) => return Err(error),
-        Err(error) => {
-            let action = "inspect the topology";
-            return Err(BrokerError::Backend { product: PRODUCT, action, source: Box::new(error) });
-        }
-    }
+    let unavailable = match config.management {
+        None => None,
+        Some(_) => match over_management(config, subscription, major).await {
+            Ok(inspected) => {
+                // Remembers the limit, in case the API is unavailable when messages are redelivered.
+                settings.delivery_limit(source, major).await;
+                findings.extend(inspected);
+                return Ok(findings);
+            }
+            // An unavailable management API must not stop a consumer. The findings from AMQP still apply.
+            Err(error @ BrokerError::Unreachable { .. }) => Some(error),
+            Err(error) => return Err(error),
+        },
+    };
+    let declared = settings.declared(source).await;
+    let limit = settings.known_delivery_limit(source, &declared, major);
+    findings.extend(overridable(
+        without_policies(&Queue::new(source, &declared), limit),
+        config.accept_lossy_queue,
+    ));
+    findings.push(not_inspected(subscription, unavailable, !declared.is_null(), limit));
     Ok(findings)
 }
 
-/// Selects the kind of finding for a skipped inspection. If the subscription has bindings, one may be missing.
-fn unchecked(subscription: &Subscription) -> fn(String, String, String) -> Finding {
-    if subscription.bindings.is_empty() { Finding::unchecked } else { Finding::unseen }
+async fn over_management(
+    config: &Arc<Config>,
+    subscription: &Subscription,
+    major: Option<u32>,
+) -> Result<Vec<Finding>, BrokerError> {
+    let (config, subscription) = (Arc::clone(config), subscription.clone());
+    let inspection = tokio::task::spawn_blocking(move || inspect::inspect(&config, &subscription, major));
+    let action = "inspect the topology";
+    inspection.await.map_err(|error| BrokerError::Backend {
+        product: PRODUCT,
+        action,
+        source: Box::new(error),
+    })?
 }
 
-fn api_unavailable(subscription: &Subscription, error: &BrokerError) -> Finding {
-    unchecked(subscription)(
-        format!("queue {}", subscription.source),
-        format!("failed to fetch its bindings, arguments and policies: {error}"),
-        "make the management API available; the check is repeated automatically".to_owned(),
-    )
-}
-
-fn api_not_configured(subscription: &Subscription) -> Finding {
-    unchecked(subscription)(
-        format!("queue {}", subscription.source),
-        "its bindings, arguments and policies cannot be seen over AMQP: a missing binding or a limit that \
-         drops messages would not be noticed"
-            .to_owned(),
-        "set the management API's URL with Config::with_management, or append it to the broker URL: \
-         ?management=http%3A%2F%2Fuser:password@host%3A15672"
-            .to_owned(),
-    )
+/// Names what only the management API would show. `unavailable` is its error, if it is configured.
+fn not_inspected(
+    subscription: &Subscription,
+    unavailable: Option<BrokerError>,
+    has_arguments: bool,
+    limit: DeliveryLimit,
+) -> Finding {
+    let unseen =
+        if has_arguments { "bindings and policies" } else { "type, arguments, bindings and policies" };
+    let (mut what, fix) = match unavailable {
+        Some(error) => (
+            format!("failed to fetch its {unseen}: {error}"),
+            "make the management API available; the check is repeated automatically",
+        ),
+        None => (
+            format!(
+                "its {unseen} cannot be seen over AMQP: a missing binding or a limit that drops messages would not be \
+                 noticed"
+            ),
+            "set the management API's URL with Config::with_management, or append it to the broker URL: \
+             ?management=http%3A%2F%2Fuser:password@host%3A15672",
+        ),
+    };
+    let mut fix = fix.to_owned();
+    if !limit.is_certain {
+        let assumed =
+            limit.max.map_or("no delivery limit".to_owned(), |max| format!("a delivery limit of {max}"));
+        what = format!("{what}; assuming {assumed}, so restarts can drop messages if a policy lowers it");
+        fix = format!(
+            "state the limit with assume_delivery_limit=N or assume_no_delivery_limit=true, or {fix}"
+        );
+    }
+    // If the subscription has bindings, one may be missing.
+    let finding = if subscription.bindings.is_empty() { Finding::unchecked } else { Finding::unseen };
+    finding(format!("queue {}", subscription.source), what, fix)
 }
 
 /// Checks that the queues and exchanges exist, which is all that a passive declare shows.

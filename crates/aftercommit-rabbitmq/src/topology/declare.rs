@@ -57,7 +57,7 @@ async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<
     }
     warn!(
         queue = source, %error,
-        "using the existing queue as it is; with a management URL, the startup check verifies its settings"
+        "using the existing queue as it is; the startup check verifies its settings"
     );
     Ok(())
 }

@@ -1,22 +1,29 @@
 //! Counts the messages that a queue has not delivered yet.
 
-use std::sync::Arc;
-
 use aftercommit_core::BrokerError;
 
 use super::admin::queue_json;
-use super::{declare_passive, name};
+use super::replicas::has_leader;
+use super::{QueueSettings, declare_passive, name};
 use crate::client::Client;
-use crate::config::Config;
 use crate::error::{code, operation_failed, reply_code};
 
-/// Returns `None` if this user may not ask. Cancel safe.
-pub(crate) async fn ready(config: &Arc<Config>, queue: &str) -> Result<Option<u64>, BrokerError> {
+/// Returns `None` if this user may not ask, or the queue may have no leader. Cancel safe.
+pub(crate) async fn ready(settings: &QueueSettings, queue: &str) -> Result<Option<u64>, BrokerError> {
+    let config = &settings.config;
     let name = name(queue, "the queue's name")?;
     let client = Client::open(config, "lag").await?;
     let declared = client.on_channel(config, async |channel| declare_passive(channel, &name).await).await;
     client.close(None).await;
     match declared? {
+        // A quorum queue without a leader reports the same as an empty one without consumers.
+        Ok(declared) if declared.message_count() == 0 && declared.consumer_count() == 0 => {
+            let json = match queue_json(config, queue).await {
+                Some(json) => json,
+                None => settings.declared(queue).await,
+            };
+            Ok((json["type"] == "classic" || has_leader(&json)).then_some(0))
+        }
         Ok(declared) => Ok(Some(declared.message_count().into())),
         // Since RabbitMQ 4.2.6 a passive declare needs a permission that consuming does not.
         Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => {

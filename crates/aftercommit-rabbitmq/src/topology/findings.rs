@@ -2,8 +2,10 @@
 
 mod tier;
 
-use aftercommit_core::Finding;
+use aftercommit_core::{Finding, Severity};
 use serde_json::Value;
+
+use super::DeliveryLimit;
 
 pub(super) use tier::findings as tier_findings;
 
@@ -88,14 +90,18 @@ impl<'a> Queue<'a> {
         if is_overridden { self.numbers(KEY).max_by_key(|found| found.0) } else { self.number(KEY) }
     }
 
-    /// Whether the broker is known to redeliver a message any number of times.
-    pub(super) fn has_no_delivery_limit(&self, major: Option<u32>) -> bool {
-        if self.json["type"] == "classic" {
-            return true;
+    /// `stated` takes the place of policies that are not visible.
+    pub(super) fn effective_delivery_limit(&self, major: Option<u32>, stated: Option<u32>) -> DeliveryLimit {
+        if self.json["type"] == "classic" || self.json["type"] == "stream" {
+            return DeliveryLimit::NONE;
         }
-        let Some(since_4) = major.map(|major| major >= 4) else { return false };
-        self.shows_policies()
-            && self.delivery_limit(since_4).map_or(!since_4, |(limit, _)| since_4 && limit < 0)
+        let since_4 = major.is_none_or(|major| major >= 4);
+        let stated = stated.filter(|_| !self.shows_policies()).map(i64::from);
+        let max = match [self.delivery_limit(since_4).map(|(limit, _)| limit), stated] {
+            [None, None] => since_4.then_some(DEFAULT_LIMIT_SINCE_4),
+            limits => limits.into_iter().flatten().filter(|limit| !since_4 || *limit >= 0).min(),
+        };
+        DeliveryLimit { max, is_certain: self.shows_policies() || stated.is_some() }
     }
 
     /// The number of replicas of a quorum queue.
@@ -140,6 +146,30 @@ pub(super) fn findings(queue: &Queue<'_>, role: Role, target: Target, major: Opt
     findings
 }
 
+/// The findings for a source whose policies are unknown. Only a loss at a graceful restart is refused.
+pub(super) fn without_policies(queue: &Queue<'_>, limit: DeliveryLimit) -> Vec<Finding> {
+    let mut findings = lost_at_restart(queue);
+    if limit.max.is_some_and(|max| max < 1) && queue.dead_letter_exchange().is_none() {
+        let what = "its delivery limit allows no redelivery: a restart drops the prefetched messages";
+        findings.push(Finding::refuse(queue.place(), what, "remove or raise its delivery-limit"));
+    }
+    findings.extend(overridable(lost_in_outage(queue), true));
+    findings
+}
+
+/// Turns a source's refusals into warnings if the loss is accepted, and otherwise names the setting that accepts it.
+pub(super) fn overridable(mut findings: Vec<Finding>, is_accepted: bool) -> Vec<Finding> {
+    for finding in findings.iter_mut().filter(|finding| finding.severity == Severity::Refuse) {
+        match is_accepted {
+            true => finding.severity = Severity::Warn,
+            false => {
+                finding.mend.push_str("; or accept the risk with accept_lossy_queue=true in the broker URL")
+            }
+        }
+    }
+    findings
+}
+
 /// A retry tier or the dead-letter queue holds the only copy of a message, so it needs as many replicas as the source.
 pub(super) fn fewer_replicas(queue: &Queue<'_>, source: &Queue<'_>) -> Option<Finding> {
     let (found, wanted) = (queue.replicas()?, source.replicas()?);
@@ -169,17 +199,17 @@ fn unseen_policies(queue: &Queue<'_>) -> Option<Finding> {
 }
 
 fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
+    [lost_at_restart(queue), lost_in_outage(queue)].concat()
+}
+
+fn lost_at_restart(queue: &Queue<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let refuse = |what, fix| Finding::refuse(queue.place(), what, fix);
     if queue.json["type"] == "stream" {
         findings.push(refuse(
-            "it is a stream, which retains acknowledged messages",
+            "it is a stream: a consumer starts at its end, so a restart skips the unhandled messages",
             "consume from a quorum or classic queue",
         ));
-    }
-    if queue.json["durable"] == Value::Bool(false) {
-        let what = "it is not durable: a broker restart loses its messages, including confirmed ones";
-        findings.push(refuse(what, "declare it durable, or as a quorum queue"));
     }
     if queue.is("auto_delete") {
         let what = "it is auto-delete: it is deleted with its messages when its last consumer disconnects or restarts";
@@ -188,6 +218,15 @@ fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
     if queue.is("exclusive") {
         let what = "it is exclusive: it is deleted with its messages when its connection closes";
         findings.push(refuse(what, "declare it without exclusive"));
+    }
+    findings
+}
+
+fn lost_in_outage(queue: &Queue<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if queue.json["durable"] == Value::Bool(false) {
+        let what = "it is not durable: a broker restart loses its messages, including confirmed ones";
+        findings.push(Finding::refuse(queue.place(), what, "declare it durable, or as a quorum queue"));
     }
     if let Some((after, fix)) = queue.number("expires") {
         let what = format!(

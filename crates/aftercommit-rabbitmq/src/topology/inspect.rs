@@ -1,13 +1,12 @@
 //! Inspects a subscription's topology through the management API.
 
-use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use serde_json::Value;
 
-use super::admin::{Api, queue_json};
+use super::admin::Api;
 use super::findings::{Queue, Role, Target};
 use super::pattern::covers;
 use super::permissions;
@@ -37,7 +36,8 @@ pub(super) fn inspect(
     let source_json = queue_with_policies(&api, &subscription.source, until)?.unwrap_or_default();
     let source_queue = Queue::new(&subscription.source, &source_json);
     if !source_json.is_null() {
-        findings.extend(findings::findings(&source_queue, source, target(&api, &source_queue)?, major));
+        let found = findings::findings(&source_queue, source, target(&api, &source_queue)?, major);
+        findings.extend(findings::overridable(found, config.accept_lossy_queue));
     }
     if let Some(json) = queue_with_policies(&api, &dead, until)? {
         let queue = Queue::new(&dead, &json);
@@ -55,15 +55,6 @@ pub(super) fn inspect(
     }
     findings.extend(permissions::findings(&api, config, subscription)?);
     Ok(findings)
-}
-
-/// Whether a queue is known to have no delivery limit. Policies are invisible over AMQP, so only the management API or the
-/// operator can tell.
-pub(crate) async fn has_no_delivery_limit(config: &Arc<Config>, queue: &str, major: Option<u32>) -> bool {
-    config.assume_no_delivery_limit
-        || queue_json(config, queue)
-            .await
-            .is_some_and(|json| Queue::new(queue, &json).has_no_delivery_limit(major))
 }
 
 /// Fetches a queue, polling until its policies are visible or `until` has passed.

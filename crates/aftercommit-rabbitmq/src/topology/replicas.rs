@@ -27,6 +27,12 @@ pub(crate) async fn lost_majority(config: &Arc<Config>, queue: &str) -> Option<S
     (members > 0 && online <= members / 2).then(|| format!("{online} of its {members} replicas are online"))
 }
 
+/// Whether the leader and a majority of the replicas are online.
+pub(super) fn has_leader(json: &Value) -> bool {
+    let Some((online, members)) = json["online"].as_array().zip(count(json, "members")) else { return false };
+    online.contains(&json["leader"]) && online.len() > members / 2
+}
+
 fn count(json: &Value, nodes: &str) -> Option<usize> {
     json[nodes].as_array().map(Vec::len)
 }

@@ -1,8 +1,9 @@
-//! A delivery limit that the client cannot see loses nothing.
+//! A delivery limit loses nothing, and only messages near it are copied.
 
-use aftercommit_core::{
-    Backlog, BrokerError, Delivery, Destination, Message, Redelivered, Source, Subscription,
-};
+use aftercommit_core::{Backlog, BrokerError, Delivery, Message, Redelivered, Source, Subscription};
+use lapin::options::BasicPublishOptions;
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{BasicProperties, Connection, ConnectionProperties};
 use serde_json::json;
 
 use crate::management;
@@ -33,58 +34,95 @@ async fn read(queue: &Queue) -> Box<dyn Source> {
     queue.broker.dead_letters(&queue.subscription).await.unwrap()
 }
 
-/// A source that an operator declared with the lowest delivery limit that is protected.
+/// A source that an operator declared with a delivery limit of 2.
 async fn limited(prefetch: u16) -> Queue {
-    let subscription =
-        Subscription::new("tester", unique("limited")).unwrap().with_prefetch(prefetch).unwrap();
-    let queue = Queue::of(broker(plain_config()).await, subscription);
-    management::queue(
-        &queue.subscription.source,
-        &json!({ "x-queue-type": "quorum", "x-delivery-limit": 2 }),
-    );
-    queue
+    Queue::existing(plain_config(), &json!({ "x-queue-type": "quorum", "x-delivery-limit": 2 }), prefetch)
+        .await
 }
 
-#[tokio::test]
-async fn a_crash_loop_loses_nothing_and_keeps_the_order_of_the_backlog() {
-    let queue = limited(20).await;
-    queue.publish(numbers(70)).await;
-    for start in 0..10 {
-        // Dropped without a close, as by a crash.
-        let mut source = queue.source().await;
-        let deliveries = many(&mut source, 20).await;
-        assert_eq!(texts(&deliveries), numbers(20), "start {start}");
-        let expected = if start == 0 { Redelivered::No } else { Redelivered::Yes };
-        for delivery in &deliveries {
-            assert_eq!(
-                (delivery.redelivered, delivery.message.headers.len()),
-                (expected, 0),
-                "start {start}"
-            );
-        }
-    }
-    let mut source = queue.source().await;
-    for expected in numbers(70) {
+/// Acknowledges the queue's `count` messages, and returns their numbers.
+async fn drain(queue: &Queue, count: usize) -> Vec<usize> {
+    let (mut source, mut handled) = (queue.source().await, Vec::new());
+    for _ in 0..count {
         let delivery = one(&mut source).await;
-        assert_eq!(text(&delivery), expected);
+        handled.push(text(&delivery).parse().unwrap());
         ack(delivery).await.unwrap();
     }
     assert_no_delivery(&mut source).await;
+    handled
+}
+
+async fn restart(queue: &Queue, times: usize, window: usize) {
+    for _ in 0..times {
+        let mut source = queue.source().await;
+        many(&mut source, window).await;
+        source.close().await.unwrap();
+    }
 }
 
 #[tokio::test]
-async fn restarts_keep_the_order_and_the_origin_while_messages_arrive() {
-    let (queue, exchange) = (limited(10).await, "amq.topic");
-    let key = &queue.subscription.source;
-    management::bind(key, exchange, key);
-    let publisher = queue.broker.publisher().await.unwrap();
-    let publishing = async {
-        for body in numbers(300) {
-            send(&*publisher, Destination::new(exchange).with_routing_key(key), Message::new(body))
-                .await
-                .unwrap();
+async fn a_crash_loop_loses_nothing() {
+    let arguments =
+        json!({ "x-queue-type": "quorum", "x-delivery-limit": 2, "x-single-active-consumer": true });
+    let queue = Queue::existing(plain_config(), &arguments, 20).await;
+    queue.publish(0..70).await;
+    for _ in 0..10 {
+        // Dropped without a close.
+        many(&mut queue.source().await, 20).await;
+    }
+    let mut handled = drain(&queue, 70).await;
+    handled.sort_unstable();
+    assert_eq!(handled, (0..70).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn only_messages_near_a_stated_limit_are_copied() {
+    let queue = Queue::with(plain_config().assume_delivery_limit(4), "stated", Some(5)).await;
+    let policy = management::Policy::on(&queue.subscription.source, &json!({ "delivery-limit": 4 }));
+    policy.await_key("delivery-limit");
+    queue.publish(0..30).await;
+    restart(&queue, 5, 5).await;
+    assert_eq!(drain(&queue, 30).await, (5..30).chain(0..5).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_queue_that_was_declared_without_a_limit_is_never_copied() {
+    let queue = Queue::with(plain_config(), "unlimited", Some(5)).await;
+    queue.publish(0..10).await;
+    restart(&queue, 22, 5).await;
+    let first = one(&mut queue.source().await).await;
+    assert_eq!((text(&first).as_str(), delivery_count(&first)), ("0", 22));
+}
+
+fn delivery_count(delivery: &Delivery) -> i64 {
+    delivery.message.commands.get("x-delivery-count").map_or(0, |count| count.as_i64().unwrap())
+}
+
+#[tokio::test]
+async fn forty_takeovers_under_the_default_limit_copy_and_reorder_nothing() {
+    let arguments = json!({ "x-queue-type": "quorum", "x-single-active-consumer": true });
+    let queue = Queue::existing(plain_config(), &arguments, 16).await;
+    queue.publish(0..70).await;
+    let mut active = queue.source().await;
+    for round in 0..40 {
+        let mut window = many(&mut active, 16).await;
+        let standby = queue.source().await;
+        assert_eq!(texts(&window), numbers(round + 16)[round..]);
+        // A copy would start at zero.
+        assert_eq!(usize::try_from(delivery_count(&window[0])).unwrap(), round.min(16));
+        ack(window.remove(0)).await.unwrap();
+        // The next delivery proves that the queue has applied the acknowledgement.
+        drop(one(&mut active).await);
+        let stopped = std::mem::replace(&mut active, standby);
+        if round % 2 == 0 {
+            stopped.close().await.unwrap();
         }
-    };
+    }
+}
+
+#[tokio::test]
+async fn restarts_lose_and_repeat_nothing_while_messages_arrive() {
+    let queue = limited(10).await;
     let consuming = async {
         let mut handled = Vec::new();
         // Some runs end before they have received anything.
@@ -92,29 +130,88 @@ async fn restarts_keep_the_order_and_the_origin_while_messages_arrive() {
             let mut source = queue.source().await;
             for _ in 0..count {
                 let delivery = one(&mut source).await;
-                let origin = &delivery.message.origin;
-                assert_eq!((&*origin.destination, origin.routing_key.as_ref()), (exchange, Some(key)));
-                handled.push(text(&delivery));
+                handled.push(text(&delivery).parse::<usize>().unwrap());
                 ack(delivery).await.unwrap();
             }
             source.close().await.unwrap();
         }
         handled
     };
-    let ((), handled) = tokio::join!(publishing, consuming);
-    assert_eq!(handled, numbers(300));
+    let ((), mut handled) = tokio::join!(queue.publish(0..300), consuming);
+    handled.sort_unstable();
+    assert_eq!(handled, (0..300).collect::<Vec<_>>());
     assert_no_delivery(&mut queue.source().await).await;
+}
+
+#[tokio::test]
+async fn a_copy_equals_its_original_and_reaches_no_other_queue() {
+    let (queue, other, user) = (limited(1).await, limited(1).await, unique("producer"));
+    let key = queue.subscription.source.as_str();
+    management::bind(key, "amq.topic", key);
+    management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));
+    management::put(
+        &format!("permissions/%2f/{user}"),
+        &json!({ "configure": "", "read": "", "write": ".*" }),
+    );
+    let mut url = url::Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+    url.set_username(&user).and(url.set_password(Some("p"))).unwrap();
+    let producer = Connection::connect(url.as_str(), ConnectionProperties::default()).await.unwrap();
+    let mut headers = FieldTable::default();
+    headers.insert("tenant".into(), AMQPValue::ShortInt(7));
+    let cc = AMQPValue::LongString(other.subscription.source.as_str().into());
+    headers.insert("CC".into(), AMQPValue::FieldArray(vec![cc].into()));
+    let properties = BasicProperties::default()
+        .with_headers(headers)
+        .with_message_id("id".into())
+        .with_user_id(user.as_str().into())
+        .with_expiration("3600000".into())
+        .with_priority(7)
+        .with_timestamp(1_700_000_000)
+        .with_reply_to("replies".into())
+        .with_delivery_mode(2);
+    let channel = producer.create_channel().await.unwrap();
+    let options = BasicPublishOptions::default();
+    channel
+        .basic_publish("amq.topic".into(), key.into(), options, b"body", properties)
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+
+    let mut original = None;
+    for start in 0..5 {
+        let mut source = queue.source().await;
+        let delivery = one(&mut source).await;
+        assert_eq!(
+            (delivery_count(&delivery), delivery.redelivered == Redelivered::Yes),
+            (start % 2, start > 0)
+        );
+        let Message { id, origin, headers, native, body, commands, .. } = Message::clone(&delivery.message);
+        let commands = ["CC", "expiration", "user_id"].map(|name| commands.get(name).expect(name).clone());
+        let received = (id, origin, headers, native, body, commands);
+        assert_eq!(original.get_or_insert_with(|| received.clone()), &received, "start {start}");
+        source.close().await.unwrap();
+    }
+    management::delete(&format!("users/{user}"));
+    assert_no_delivery(&mut other.source().await).await;
+}
+
+#[tokio::test]
+async fn dead_letters_are_copied_only_near_a_known_limit() {
+    let queue = dead_letters(4, 1).await;
+    let reader = broker(plain_config().assume_delivery_limit(4)).await;
+    for expected in [0, 1, 2, 0, 1, 2] {
+        let mut source = reader.dead_letters(&queue.subscription).await.unwrap();
+        assert_eq!(delivery_count(&one(&mut source).await), expected);
+        source.close().await.unwrap();
+    }
 }
 
 #[tokio::test]
 async fn two_consumers_receive_each_republished_message_once() {
     let queue = limited(10).await;
     queue.publish(numbers(100)).await;
-    for _ in 0..2 {
-        let mut source = queue.source().await;
-        many(&mut source, 10).await;
-        source.close().await.unwrap();
-    }
+    restart(&queue, 2, 10).await;
     let (mut first, mut second) = tokio::join!(queue.source(), queue.source());
     let mut handled = Vec::new();
     while handled.len() < 100 {

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 #![allow(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 
+mod declaration;
 mod delivery_limit;
 mod faults;
 mod management;
@@ -12,6 +13,7 @@ mod raw;
 mod replicas;
 mod restarts;
 mod source;
+mod standby;
 mod support;
 mod tiers;
 mod topology;

@@ -54,6 +54,11 @@ pub(crate) fn unbind(queue: &str, exchange: &str, key: &str) {
 pub(crate) struct Policy(String);
 
 impl Policy {
+    /// Waits until the queue has applied this key of the policy.
+    pub(crate) fn await_key(&self, key: &str) {
+        operator().await_policy(&self.0, key).unwrap();
+    }
+
     pub(crate) fn on(queue: &str, definition: &Value) -> Self {
         operator().set_policy(queue, definition).unwrap();
         Self(queue.to_owned())

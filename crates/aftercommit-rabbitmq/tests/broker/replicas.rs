@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Message, RetryPolicy, Signal, Subscription};
+use aftercommit_core::{Destination, Message, RetryPolicy, Signal, Subscription};
 use aftercommit_rabbitmq::Config;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -12,7 +12,7 @@ use tokio::time::{Instant, interval};
 use xtask::services::rabbitmq::Cluster;
 
 use crate::management;
-use crate::support::{PATIENCE, Queue, broker, plain_config, unique};
+use crate::support::{PATIENCE, Queue, ack, broker, one, plain_config, send, unique};
 
 /// A management API that shows five replicas for every queue, in place of a five-node cluster.
 async fn five_replicas() -> String {
@@ -82,14 +82,31 @@ async fn an_idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
         assert_eq!(block_in_place(|| cluster.leader(&subscription.source)).unwrap(), 0);
         sources.push(broker(config.clone()).await.source(&subscription).await.unwrap());
     }
+    let backlog = Subscription::new("tester", "backlog").unwrap().with_prefetch(1).unwrap();
+    let leaderless = Subscription::new("tester", "leaderless").unwrap();
+    for (subscription, leader) in [(&backlog, node), (&leaderless, &cluster.nodes()[1])] {
+        let broker = broker(Config::new(&leader.amqp_url()).unwrap()).await;
+        broker.declare(&subscription.clone().with_retry(RetryPolicy::new([]).unwrap())).await.unwrap();
+        let (publisher, to) =
+            (broker.publisher().await.unwrap(), Destination::new("").with_routing_key(&subscription.source));
+        for _ in 0..2 {
+            send(&*publisher, to.clone(), Message::default()).await.unwrap();
+        }
+    }
+    let survivor = broker(plain).await;
+    let mut source = survivor.source(&backlog).await.unwrap();
+    let unacked = one(&mut source).await;
+    sources.push(source);
     let signals: Vec<_> = sources.iter().map(|source| source.health()).collect();
     until(&signals, true, PATIENCE).await;
 
-    block_in_place(|| cluster.nodes()[1..].iter().for_each(|node| node.kill().unwrap()));
+    block_in_place(|| cluster.nodes()[1..].iter().rev().for_each(|node| node.kill().unwrap()));
+    ack(unacked).await.unwrap();
     until(&signals, false, Duration::from_secs(30)).await;
     for signal in &signals {
         assert!(signal.reason().unwrap().contains("majority"), "{:?}", signal.reason());
     }
+    assert_ne!(survivor.lag(&leaderless).await.ok().flatten(), Some(0));
     block_in_place(|| cluster.nodes()[1..].iter().for_each(|node| node.start_again().unwrap()));
     until(&signals, true, PATIENCE).await;
 }

@@ -70,6 +70,14 @@ impl Queue {
         Self { broker, subscription }
     }
 
+    /// A source that an operator declared with these arguments, without tiers or a dead-letter queue.
+    pub(crate) async fn existing(config: Config, arguments: &serde_json::Value, prefetch: u16) -> Self {
+        let subscription =
+            Subscription::new("tester", unique("existing")).unwrap().with_prefetch(prefetch).unwrap();
+        management::queue(&subscription.source, arguments);
+        Self::of(broker(config).await, subscription)
+    }
+
     /// For a source that the test declared itself.
     pub(crate) fn of(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
         Self { broker, subscription }

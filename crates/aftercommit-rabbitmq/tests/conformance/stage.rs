@@ -260,6 +260,10 @@ impl Stage for RabbitStage {
         self.set_policy(subscription.source.clone(), "max-length", 1000).await
     }
 
+    fn reorders_at_delivery_limit(&self) -> bool {
+        self.queue_type == QueueType::Quorum
+    }
+
     async fn limit_deliveries(&self, subscription: &Subscription) -> Result<(), BoxError> {
         let dead = format!("{}.{}.dead", subscription.source, subscription.consumer);
         if self.queue_type == QueueType::Quorum {

@@ -37,7 +37,7 @@ async fn finish(ctx: &TestContext, mut handled: Vec<String>) -> TestResult {
     let mut source = ctx.source().await?;
     let mut expected = numbers(0..MESSAGES);
     handled.extend(ctx.consume(&mut source, expected.len() - handled.len()).await?);
-    if source.capabilities().order == Order::None {
+    if source.capabilities().order == Order::None || ctx.stage.reorders_at_delivery_limit() {
         handled.sort();
         expected.sort();
     }

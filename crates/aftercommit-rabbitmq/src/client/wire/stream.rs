@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use async_rs::traits::Reactor;
 use async_rs::{Runtime, Tokio};
 use futures_io::{AsyncRead, AsyncWrite};
-use lapin::tcp::{AsyncTcpStream, OwnedTLSConfig};
+use lapin::tcp::{AsyncTcpStream, RustlsConnector};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::filter::{Captured, Filter};
@@ -27,7 +27,7 @@ pub(crate) struct Wire {
 /// Connects to a host, with TLS if `tls` is set.
 pub(crate) async fn open(
     (host, port): (&str, u16),
-    tls: Option<&OwnedTLSConfig>,
+    tls: Option<&RustlsConnector>,
     abort: CancellationToken,
     captured: Arc<Captured>,
 ) -> io::Result<Wire> {
@@ -38,7 +38,7 @@ pub(crate) async fn open(
         tcp.get_ref().set_nodelay(true)?;
     }
     if let Some(tls) = tls {
-        socket = socket.into_tls(host, tls.as_ref()).await?;
+        socket = socket.into_rustls(tls, host).await?;
     }
     Ok(Wire {
         socket,

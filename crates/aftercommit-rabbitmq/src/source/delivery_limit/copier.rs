@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use aftercommit_core::{BrokerError, Destination, Message, Outgoing, PublishError, Publisher};
+use tokio::sync::OnceCell;
 
 use crate::error::PRODUCT;
+use crate::message::replacement::{self, USER_ID};
 use crate::publisher::RabbitPublisher;
 use crate::source::buffer::Generation;
 use crate::source::session::SubscriptionSpec;
-use crate::topology::has_no_delivery_limit;
 
 /// How many copies are published at a time. Their acknowledgements stay below the number that the broker buffers and would
 /// drop at a close (see `flush`).
@@ -17,19 +18,28 @@ pub(super) const GROUP: usize = 16;
 pub(in crate::source) struct Copier {
     pub(super) spec: SubscriptionSpec,
     publisher: RabbitPublisher,
+    accepts_user: OnceCell<bool>,
 }
 
 impl Copier {
-    /// `None` if the queue is known to have no delivery limit.
-    pub(super) async fn open(
-        spec: &SubscriptionSpec,
-        server_major: Option<u32>,
-    ) -> Result<Option<Self>, BrokerError> {
-        if has_no_delivery_limit(&spec.config, spec.queue.as_str(), server_major).await {
-            return Ok(None);
-        }
+    pub(super) async fn open(spec: &SubscriptionSpec) -> Result<Self, BrokerError> {
         let publisher = RabbitPublisher::open(Arc::clone(&spec.config)).await?;
-        Ok(Some(Self { spec: spec.clone(), publisher }))
+        Ok(Self { spec: spec.clone(), publisher, accepts_user: OnceCell::new() })
+    }
+
+    /// Creates the copy of a source queue's message.
+    pub(super) async fn copy_of(&self, original: &Message) -> Message {
+        let user = self.spec.config.user.as_str();
+        // With a certificate or a token, the broker may know us by another name. A refusal fails every publish in flight, so
+        // the name is tried on a message that reaches no queue.
+        let try_user = || async {
+            let test =
+                Outgoing::new(Destination::new(""), replacement::create(&Message::default(), Some(user)));
+            matches!(self.publisher.publish(test).await, Err(PublishError::Unroutable { .. }))
+        };
+        let has_user =
+            original.commands.get(USER_ID).is_some() && *self.accepts_user.get_or_init(try_user).await;
+        replacement::create(original, has_user.then_some(user))
     }
 
     pub(super) async fn check_permission(&self) -> Result<(), BrokerError> {

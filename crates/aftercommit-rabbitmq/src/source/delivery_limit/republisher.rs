@@ -1,55 +1,45 @@
-//! Republishes the deliveries of a source queue that are at risk, and those that must stay behind them.
+//! Republishes the deliveries of a source queue that are near its delivery limit.
 
 use std::sync::Arc;
 
-use aftercommit_core::{HeaderValue, Message, PublishError, Redelivered, SourceError, origin};
+use aftercommit_core::{Message, PublishError, SourceError};
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::copier::{Copier, GROUP};
-use super::order::{MAX_REPUBLISHED, Order};
 use crate::client::Client;
-use crate::message::{CopyMark, own};
+use crate::message::replacement::delivery_count;
 use crate::source::buffer::Item;
-use crate::source::depth::{Depth, depth};
 use crate::source::session::SubscriptionSpec;
+use crate::topology::DeliveryLimit;
 
-/// The delivery count at which a message is republished, which is also the lowest limit that loses nothing. At 1, every
-/// restart would republish the backlog.
-const AT_RISK: i64 = 2;
 /// A group is published early once its copies, which are outside the memory budget, have this many bytes.
 const GROUP_BYTES: usize = 4 << 20;
-/// Progress is logged after this many copies.
-const PROGRESS: u64 = 10_000;
-
-enum State {
-    /// Nothing had to be republished yet, so the limit has not been looked up.
-    Unused,
-    Active(Arc<Copier>),
-    /// The queue has no limit, or republishing has failed.
-    Off,
-}
 
 /// One session's republishing.
 pub(in crate::source) struct Republisher {
-    state: State,
-    order: Order,
+    /// Looked up at the first redelivery. Set to no limit once republishing has failed.
+    limit: Option<DeliveryLimit>,
+    copier: Option<Arc<Copier>>,
     /// Deliveries with their copies, not yet published.
     group: Vec<(Item, Message)>,
     /// A task, so that a timeout cannot come between a publish and the acknowledgement of its original. Returns the failures.
     in_flight: Option<JoinHandle<Vec<(Item, PublishError)>>>,
-    count: u64,
 }
 
 impl Republisher {
     pub(in crate::source) fn new(is_enabled: bool) -> Self {
-        let state = if is_enabled { State::Unused } else { State::Off };
-        Self { state, order: Order::new(rand::random()), group: Vec::new(), in_flight: None, count: 0 }
+        Self {
+            limit: (!is_enabled).then_some(DeliveryLimit::NONE),
+            copier: None,
+            group: Vec::new(),
+            in_flight: None,
+        }
     }
 
-    pub(in crate::source) const fn is_enabled(&self) -> bool {
-        !matches!(self.state, State::Off)
+    pub(in crate::source) fn is_enabled(&self) -> bool {
+        self.limit.is_none_or(|limit| limit.max.is_some())
     }
 
     /// Whether [`publish`](Self::publish) has work.
@@ -62,80 +52,57 @@ impl Republisher {
             || self.group.iter().map(|(_, copy)| copy.size()).sum::<usize>() >= GROUP_BYTES
     }
 
-    pub(in crate::source) fn expects_copies(&self) -> bool {
-        self.order.expects_copies()
-    }
-
     /// Takes a delivery if it is to be republished, and returns it otherwise. `is_redelivered`: the broker's flag.
     pub(in crate::source) async fn offer(
         &mut self,
         mut item: Item,
-        mark: Option<CopyMark>,
         is_redelivered: bool,
         (client, spec): (&Client, &SubscriptionSpec),
     ) -> Result<Option<Item>, SourceError> {
-        if !self.is_enabled() {
+        let count = delivery_count(item.envelope());
+        // On a first delivery, the header is the producer's.
+        if !is_redelivered || count < 1 {
             return Ok(Some(item));
         }
-        let is_at_risk = is_redelivered && delivery_count(item.envelope()) >= AT_RISK;
-        if !(self.order.is_early(mark, is_redelivered) || is_at_risk) {
+        if self.limit.is_none() {
+            self.limit = Some(
+                spec.settings.delivery_limit(spec.queue.as_str(), client.captured().server_major()).await,
+            );
+        }
+        if !self.limit.is_some_and(|limit| limit.is_near(count)) {
             return Ok(Some(item));
         }
-        if matches!(self.state, State::Unused) {
-            self.activate(client, spec).await;
+        if self.copier.is_none() {
+            self.activate(spec, count).await;
         }
-        if !self.is_enabled() {
-            return Ok(Some(item));
-        }
-        let mut copy = Message::clone(&*item.load()?);
-        // A copy of a copy carries its first origin already.
-        if copy.headers.get(origin::header::DESTINATION).is_none() {
-            origin::carry(&copy.origin, &mut copy.headers);
-        }
-        let was_ordered = self.order.is_kept();
-        self.order.republish(mark).write(&mut copy.headers);
-        if was_ordered && !self.order.is_kept() {
-            warn_of_reordering(spec);
-        }
-        // The consumer counts crashes only for messages that it knows to be redelivered.
-        if item.redelivered() == Redelivered::Yes {
-            copy.headers.set(own::REDELIVERED, HeaderValue::Bool(true));
-        }
-        self.group.push((item, copy));
-        self.count += 1;
-        if self.count.is_multiple_of(PROGRESS) {
-            info!(queue = %spec.queue, count = self.count, "republishing messages to keep their order");
-        }
+        let Some(copier) = &self.copier else { return Ok(Some(item)) };
+        let original = item.load()?;
+        self.group.push((item, copier.copy_of(&original).await));
         Ok(None)
     }
 
-    async fn activate(&mut self, client: &Client, spec: &SubscriptionSpec) {
-        self.state = match Copier::open(spec, client.captured().server_major()).await {
-            Ok(Some(copier)) => {
+    async fn activate(&mut self, spec: &SubscriptionSpec, redeliveries: i64) {
+        match Copier::open(spec).await {
+            Ok(copier) => {
                 warn!(
-                    queue = %spec.queue,
-                    "messages were redelivered repeatedly and the queue may have a delivery limit: republishing them and the \
-                     messages behind them. To avoid this, remove the limit and configure the management URL"
+                    queue = %spec.queue, redeliveries,
+                    "republishing messages that are near the queue's delivery limit; newer messages overtake them. To avoid \
+                     this, remove the limit"
                 );
-                if matches!(depth(client, spec).await, Depth::Ready(ready) if ready >= MAX_REPUBLISHED) {
-                    warn_of_reordering(spec);
-                    self.order.abandon();
-                }
-                State::Active(Arc::new(copier))
+                self.copier = Some(Arc::new(copier));
             }
-            Ok(None) => State::Off,
             Err(error) => {
                 error!(queue = %spec.queue, %error, "{FAILED}");
-                State::Off
+                self.limit = Some(DeliveryLimit::NONE);
             }
-        };
+        }
     }
 
     /// Publishes the pending copies and acknowledges their originals. Returns the deliveries whose copies failed.
     ///
     /// Cancel safe: the next call continues.
     pub(in crate::source) async fn publish(&mut self) -> Vec<Item> {
-        let State::Active(copier) = &self.state else { return Vec::new() };
+        let Some(copier) = &self.copier else { return Vec::new() };
         if self.in_flight.is_none() && !self.group.is_empty() {
             let (copier, group) = (Arc::clone(copier), std::mem::take(&mut self.group));
             self.in_flight = Some(tokio::spawn(replace_all(copier, group)));
@@ -146,10 +113,9 @@ impl Republisher {
         self.in_flight = None;
         let Some((_, error)) = failures.first() else { return Vec::new() };
         error!(queue = %copier.spec.queue, %error, "{FAILED}");
-        self.order.abandon();
         // Any other failure could hold up the queue for the publish timeout at each further attempt.
         if !failures.iter().all(|(_, error)| matches!(error, PublishError::TooLarge { .. })) {
-            self.state = State::Off;
+            self.limit = Some(DeliveryLimit::NONE);
         }
         let unpublished = self.group.drain(..).map(|(item, _)| item);
         failures.into_iter().map(|(item, _)| item).chain(unpublished).collect()
@@ -158,14 +124,6 @@ impl Republisher {
 
 const FAILED: &str = "failed to republish a message; the queue's delivery limit, if it has one, will drop it after more restarts";
 
-fn warn_of_reordering(spec: &SubscriptionSpec) {
-    warn!(
-        queue = %spec.queue,
-        "more than {MAX_REPUBLISHED} messages would have to be republished to keep the order: newer messages now overtake \
-         the republished ones"
-    );
-}
-
 async fn replace_all(copier: Arc<Copier>, group: Vec<(Item, Message)>) -> Vec<(Item, PublishError)> {
     let copier = &copier;
     let replacing = group.into_iter().map(|(item, copy)| async move {
@@ -173,10 +131,4 @@ async fn replace_all(copier: Arc<Copier>, group: Vec<(Item, Message)>) -> Vec<(I
         Some((item, error))
     });
     join_all(replacing).await.into_iter().flatten().collect()
-}
-
-/// Which of the two headers the limit applies to depends on the broker's version.
-fn delivery_count(message: &Message) -> i64 {
-    let counts = ["x-delivery-count", "x-acquired-count"].map(|name| message.commands.get(name)?.as_i64());
-    counts.into_iter().flatten().max().unwrap_or(0)
 }

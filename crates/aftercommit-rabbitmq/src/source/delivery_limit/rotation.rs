@@ -1,6 +1,7 @@
 //! Releases dead letters without spending their delivery limit.
 //!
-//! Those that were read are republished to the end of the queue. To keep the order, so are all that were behind them.
+//! If one that was read is near the limit, or the limit is unknown, they are republished to the end of the queue. To keep the
+//! order, so are all that were behind them.
 
 use aftercommit_core::{BoxError, BrokerError, Message};
 use futures_util::StreamExt;
@@ -11,9 +12,11 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::copier::{Copier, GROUP};
+use crate::message::replacement::delivery_count;
 use crate::source::depth::{Depth, depth};
 use crate::source::flush::fill;
 use crate::source::session::{Session, SubscriptionSpec, consume};
+use crate::topology::DeliveryLimit;
 
 /// The maximum number of unread dead letters that are republished only to keep the order.
 const MAX_UNREAD: u32 = 10_000;
@@ -21,7 +24,10 @@ const MAX_UNREAD: u32 = 10_000;
 const CHUNK: u16 = 200;
 
 /// Republishes dead letters when their source is closed.
-pub(in crate::source) struct Rotation(Copier);
+pub(in crate::source) struct Rotation {
+    copier: Copier,
+    limit: DeliveryLimit,
+}
 
 impl Rotation {
     /// `None` if the queue is known to have no delivery limit.
@@ -32,15 +38,19 @@ impl Rotation {
         spec: &SubscriptionSpec,
         server_major: Option<u32>,
     ) -> Result<Option<Self>, BrokerError> {
-        let Some(copier) = Copier::open(spec, server_major).await? else { return Ok(None) };
+        let limit = spec.settings.delivery_limit(spec.queue.as_str(), server_major).await;
+        if limit == DeliveryLimit::NONE {
+            return Ok(None);
+        }
+        let copier = Copier::open(spec).await?;
         copier.check_permission().await?;
-        Ok(Some(Self(copier)))
+        Ok(Some(Self { copier, limit }))
     }
 
     pub(in crate::source) async fn rotate(&self, session: &mut Session) {
         if let Err(error) = self.try_rotate(session).await {
             warn!(
-                queue = %self.0.spec.queue, %error,
+                queue = %self.copier.spec.queue, %error,
                 "failed to republish the dead letters that were read; this read counts against the queue's delivery limit, if \
                  it has one"
             );
@@ -48,10 +58,13 @@ impl Rotation {
     }
 
     async fn try_rotate(&self, session: &mut Session) -> Result<(), BoxError> {
-        let (queue, within) = (&self.0.spec.queue, self.0.spec.config.connect_timeout);
+        let (queue, within) = (&self.copier.spec.queue, self.copier.spec.config.connect_timeout);
         // A delivery that is in transit when the consumer is cancelled counts against the limit.
         let is_full = timeout(within, fill(session)).await??;
-        if session.generation().unacked().is_empty() {
+        let highest =
+            session.generation().unacked().values().flatten().map(|read| delivery_count(read)).max();
+        // Closing the channel adds one delivery.
+        if highest.is_none_or(|count| self.limit.is_certain && !self.limit.is_near(count.saturating_add(1))) {
             return Ok(());
         }
         // A window with room holds the whole queue.
@@ -99,7 +112,7 @@ impl Rotation {
         for group in unacked.chunks(GROUP) {
             let mut copies = Vec::new();
             for (tag, message) in group {
-                copies.push(self.0.replace(generation, *tag, Message::clone(message)));
+                copies.push(self.copier.replace(generation, *tag, Message::clone(message)));
             }
             // Every copy is awaited: one that is abandoned would be stored beside its original.
             join_all(copies).await.into_iter().collect::<Result<(), _>>()?;

@@ -81,7 +81,9 @@ fn a_queue_with_fewer_replicas_than_its_source_is_reported() {
 
 #[test]
 fn no_delivery_limit_is_assumed_only_on_evidence() {
-    let unlimited = |json: &Value, major| Queue::new("orders", json).has_no_delivery_limit(Some(major));
+    let unlimited = |json: &Value, major| {
+        Queue::new("orders", json).effective_delivery_limit(Some(major), None) == DeliveryLimit::NONE
+    };
     let plain = queue(&json!({}), &json!({}));
     assert_eq!((unlimited(&plain, 3), unlimited(&plain, 4)), (true, false));
     let minus_one = json!({ "x-delivery-limit": -1 });
@@ -191,4 +193,22 @@ fn a_tier_has_the_settings_that_lead_back() {
     }
     let expires = tier_findings_of(&right, &json!({ "expires": 60_000 }));
     assert_eq!(expires.len(), 1, "{expires:?}");
+}
+
+#[test]
+fn a_message_is_copied_only_near_the_lowest_known_limit() {
+    for (major, argument, stated, copied_at) in [
+        (4, None, None, Some(19)),
+        (3, None, None, None),
+        (4, Some(-1), None, None),
+        (4, Some(-1), Some(5), Some(4)),
+        (4, None, Some(50), Some(49)),
+        (3, Some(2), Some(50), Some(2)),
+        (4, Some(1), None, Some(1)),
+    ] {
+        let json = queue(&json!({ "x-delivery-limit": argument }), &Value::Null);
+        let limit = Queue::new("orders", &json).effective_delivery_limit(Some(major), stated);
+        assert_eq!((0..100).find(|count| limit.is_near(*count)), copied_at, "{json} {stated:?}");
+        assert_eq!(limit.is_certain, stated.is_some());
+    }
 }

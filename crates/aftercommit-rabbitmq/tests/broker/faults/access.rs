@@ -3,8 +3,11 @@ use std::time::Duration;
 
 use aftercommit_core::BrokerError;
 use aftercommit_rabbitmq::{Config, connect};
+use serde_json::json;
+use tokio::task::block_in_place;
 use tokio::time::timeout;
 use url::Url;
+use xtask::services::rabbitmq::{Node, NodeOptions};
 
 use crate::support::{PATIENCE, config, long_timeouts};
 
@@ -74,4 +77,17 @@ async fn wrong_credentials_for_the_management_api_are_denied() {
     let error = queue.broker.check(&queue.subscription).await.unwrap_err();
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
     assert!(!format!("{error} {error:?}").contains("hunter2"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_at_its_connection_limit_is_skipped() {
+    let full = block_in_place(|| Node::start(NodeOptions { extra_config: "" })).unwrap();
+    // The same reply code as for `connection_max`, but it can be set once the node has started.
+    block_in_place(|| full.operator().put("vhost-limits/%2f/max-connections", &json!({ "value": 0 })))
+        .unwrap();
+    let error = refused(long_timeouts(Config::new(&full.amqp_url()).unwrap())).await;
+    assert!(error.to_string().contains("connection limit"), "{error}");
+    let both =
+        xtask::services::rabbitmq::url().unwrap().replace('@', &format!("@127.0.0.1:{},", full.amqp_port()));
+    connect(long_timeouts(Config::new(&both).unwrap())).await.unwrap();
 }

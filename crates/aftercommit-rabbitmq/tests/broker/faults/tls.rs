@@ -50,7 +50,7 @@ impl Drop for Folder {
     }
 }
 
-fn start(folder: &Folder, port: u16) -> Node {
+fn start(folder: &Folder, port: u16, management: u16) -> Node {
     std::fs::write(folder.file("san.txt"), "subjectAltName=DNS:localhost\n").unwrap();
     folder.openssl(
         "req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 2 -subj /CN=test-authority",
@@ -61,7 +61,10 @@ fn start(folder: &Folder, port: u16) -> Node {
     let config = format!(
         "listeners.ssl.1 = 127.0.0.1:{port}\nssl_options.cacertfile = {ca}\nssl_options.certfile = {certificate}\n\
          ssl_options.keyfile = {key}\nssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = false\n\
-         ssl_cert_login_from = common_name\nauth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n"
+         ssl_cert_login_from = common_name\nauth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n\
+         management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {management}\nmanagement.ssl.cacertfile = {ca}\n\
+         management.ssl.certfile = {certificate}\nmanagement.ssl.keyfile = {key}\nmanagement.ssl.verify = verify_peer\n\
+         management.ssl.fail_if_no_peer_cert = true\n"
     );
     let node = Node::start(NodeOptions { extra_config: &config }).expect("failed to start a private node");
     // The plugin for EXTERNAL is started by hand from the directory next to the broker's.
@@ -92,11 +95,11 @@ async fn round_trip(config: Config) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_and_clients_are_known_by_their_certificates() {
     let folder = Folder::new();
-    let port = xtask::ports::reserve().unwrap();
+    let [port, management] = [(); 2].map(|()| xtask::ports::reserve().unwrap());
     let (folder, node) = spawn_blocking({
-        let port = port.get();
+        let (port, management) = (port.get(), management.get());
         move || {
-            let node = start(&folder, port);
+            let node = start(&folder, port, management);
             (folder, node)
         }
     })
@@ -122,6 +125,27 @@ async fn servers_and_clients_are_known_by_their_certificates() {
     let error =
         connect(trusting().with_sasl(Sasl::External)).await.err().expect("login should need a certificate");
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
+
+    let managed = trusting().with_management(&format!("https://localhost:{}", management.get())).unwrap();
+    let with_key = |key| managed.clone().with_client_certificate(file("client.pem"), file(key));
+    for (config, is_refused) in [(with_key("client.key"), false), (managed.clone(), true)] {
+        let subscription = Subscription::new("tester", "missing").unwrap();
+        let findings = connect(config).await.unwrap().check(&subscription).await.unwrap();
+        assert_eq!(
+            findings.iter().any(|found| found.what.contains("failed to fetch")),
+            is_refused,
+            "{findings:?}"
+        );
+    }
+
+    folder.openssl("pkey -in client.key -aes128 -passout pass:secret -out pkcs8.key");
+    folder.openssl("pkey -in client.key -aes128 -passout pass:secret -traditional -out pkcs1.key");
+    for (key, fix) in
+        [("pkcs8.key", "decrypt"), ("pkcs1.key", "decrypt"), ("server.key", "certificate's key")]
+    {
+        let Some(BrokerError::Config(error)) = connect(with_key(key)).await.err() else { panic!("{key}") };
+        assert!(["keyfile", key, fix].iter().all(|part| error.to_string().contains(part)), "{error}");
+    }
 
     let unreadable = connect(Config::new(&url).unwrap().with_authority(file("missing.pem"))).await;
     let error = unreadable.err().expect("a missing CA file should be an error");

@@ -1,0 +1,111 @@
+//! What is known about a queue's settings, from the management API, its declaration and the configuration.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::admin::queue_json;
+use super::declaration::{Declaration, Unreadable};
+use super::findings::Queue;
+use super::name;
+use crate::client::Client;
+use crate::config::Config;
+
+/// A queue's delivery limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DeliveryLimit {
+    /// The highest delivery count at which a message is still delivered. `None`: no limit.
+    pub(crate) max: Option<i64>,
+    /// `false` if a policy that cannot be seen may set another limit.
+    pub(crate) is_certain: bool,
+}
+
+impl DeliveryLimit {
+    pub(crate) const NONE: Self = Self { max: None, is_certain: true };
+
+    /// Whether a message with this delivery count must be replaced by a copy. A limit above 2 leaves one delivery for a process
+    /// that is killed while it copies.
+    pub(crate) fn is_near(self, count: i64) -> bool {
+        self.max.is_some_and(|max| count >= if max > 2 { max - 1 } else { max })
+    }
+}
+
+#[derive(Debug, Default)]
+struct Remembered {
+    /// The first attempt of the next read, because the broker logs an error for each correction.
+    declaration: Option<Declaration>,
+    is_denied: bool,
+    /// Applies while the management API is unavailable.
+    limit: Option<DeliveryLimit>,
+}
+
+/// Reads the settings of queues. Clones share what has been read.
+#[derive(Clone, Debug)]
+pub(crate) struct QueueSettings {
+    pub(crate) config: Arc<Config>,
+    queues: Arc<Mutex<HashMap<String, Remembered>>>,
+}
+
+impl QueueSettings {
+    pub(crate) fn new(config: Arc<Config>) -> Self {
+        Self { config, queues: Arc::default() }
+    }
+
+    /// The queue's type, flags and arguments in the management API's format, or null if they cannot be read.
+    pub(crate) async fn declared(&self, queue: &str) -> Value {
+        self.read(queue).await.map_or(Value::Null, |declaration| declaration.to_json())
+    }
+
+    async fn read(&self, queue: &str) -> Option<Declaration> {
+        let last = self.remembered(queue, |known| (!known.is_denied).then(|| known.declaration.clone()))?;
+        let name = name(queue, "the queue's name").ok()?;
+        let Ok(client) = Client::open(&self.config, "queue settings").await else { return last };
+        let first = last.unwrap_or_else(|| Declaration::usual(client.captured().server_major()));
+        let read = first.read(&self.config, &client, &name).await;
+        client.close(None).await;
+        self.remembered(queue, |known| {
+            known.is_denied = matches!(read, Err(Unreadable::Denied));
+            known.declaration = read.ok().or(known.declaration.take());
+            known.declaration.clone()
+        })
+    }
+
+    /// Looks up the current limit. `major` is the server's major version.
+    pub(crate) async fn delivery_limit(&self, queue: &str, major: Option<u32>) -> DeliveryLimit {
+        // Redeliveries wait for this, so an unresponsive API does not get its whole timeout.
+        match timeout(self.config.connect_timeout / 2, queue_json(&self.config, queue)).await {
+            Ok(Some(json)) => {
+                let limit = self.limit_of(queue, &json, major);
+                self.remembered(queue, |known| *known.limit.insert(limit))
+            }
+            _ => self.known_delivery_limit(queue, &self.declared(queue).await, major),
+        }
+    }
+
+    /// The limit that the management API showed last, or else that of the [`declared`](Self::declared) queue.
+    pub(super) fn known_delivery_limit(
+        &self,
+        queue: &str,
+        declared: &Value,
+        major: Option<u32>,
+    ) -> DeliveryLimit {
+        self.remembered(queue, |known| known.limit).unwrap_or_else(|| self.limit_of(queue, declared, major))
+    }
+
+    fn limit_of(&self, queue: &str, json: &Value, major: Option<u32>) -> DeliveryLimit {
+        match self.config.assume_no_delivery_limit {
+            true => DeliveryLimit::NONE,
+            false => {
+                Queue::new(queue, json).effective_delivery_limit(major, self.config.assumed_delivery_limit)
+            }
+        }
+    }
+
+    fn remembered<T>(&self, queue: &str, access: impl FnOnce(&mut Remembered) -> T) -> T {
+        access(
+            self.queues.lock().unwrap_or_else(PoisonError::into_inner).entry(queue.to_owned()).or_default(),
+        )
+    }
+}
