@@ -1,4 +1,4 @@
-import com.alibaba.fastjson.JSON;
+import com.alibaba.fastjson2.JSON;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.lang.reflect.Field;
@@ -8,6 +8,7 @@ import java.lang.reflect.Proxy;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -86,7 +87,7 @@ public final class Standalone extends ProxyStartup {
         processor.start();
         GrpcMessagingApplication application = GrpcMessagingApplication.create(observed(processor));
         application.start();
-        GrpcServerBuilder grpc = GrpcServerBuilder.newBuilder(createServerExecutor(), config.getGrpcServerPort());
+        GrpcServerBuilder grpc = grpcBuilder(config.getGrpcServerPort());
         Object netty = field(grpc, "serverBuilder").get(grpc);
         field(netty, "listenAddresses").set(netty, new ArrayList<>(List.of(loopback(config.getGrpcServerPort()))));
         grpc.addService(application).configInterceptor().build().start();
@@ -94,6 +95,16 @@ public final class Standalone extends ProxyStartup {
         // A graceful shutdown persists the consumer offsets.
         Runtime.getRuntime().addShutdownHook(new Thread(broker::shutdown));
         serveOperator(operatorPort);
+    }
+
+    /** Versions after 5.3.3 also take a certificate manager, whose class that version lacks. */
+    private static GrpcServerBuilder grpcBuilder(int port) throws Exception {
+        var method = Arrays.stream(GrpcServerBuilder.class.getMethods()).filter(it -> it.getName().equals("newBuilder")).findFirst().get();
+        List<Object> arguments = new ArrayList<>(List.of(createServerExecutor(), port));
+        if (method.getParameterCount() > 2) {
+            arguments.add(method.getParameterTypes()[2].getConstructor().newInstance());
+        }
+        return (GrpcServerBuilder) method.invoke(null, arguments.toArray());
     }
 
     /** Asks the name server that the broker uses, which may be another node's. */
@@ -243,6 +254,8 @@ public final class Standalone extends ProxyStartup {
 
         static synchronized String run(List<String> words) throws Exception {
             SubCommand command = SUB_COMMANDS.stream().filter(it -> it.commandName().equals(words.get(0))).findFirst().get();
+            // Some commands can run only once.
+            command = command.getClass().getConstructor().newInstance();
             Options options = command.buildCommandlineOptions(ServerUtil.buildCommandlineOptions(new Options()));
             String[] arguments = words.subList(1, words.size()).toArray(new String[0]);
             String login = ConfigurationManager.getAuthConfig().getInnerClientAuthenticationCredentials();

@@ -65,7 +65,7 @@ impl Service for Shared {
 
     fn server(&self, place: &Place) -> Box<dyn Server> {
         Box::new(RocketMqServer {
-            folder: place.folder().join(self.name()),
+            folder: place.folder().join(JARS.name),
             ports: ports(place),
             broker_config: String::new(),
             proxy_config: serde_json::Value::Null,
