@@ -1,7 +1,7 @@
 //! A small client for RocketMQ's gRPC API. It knows nothing of subscriptions or leases, so a library could replace it.
 
 mod connection;
-mod handle;
+pub(crate) mod handle;
 mod member;
 pub mod proto;
 mod signature;
@@ -44,6 +44,7 @@ pub struct BrokerRoute {
     pub(crate) name: String,
     pub(crate) is_readable: bool,
     pub(crate) is_writable: bool,
+    pub(crate) has_write_only_queue: bool,
     connection: Arc<Connection>,
 }
 
@@ -127,10 +128,12 @@ impl Client {
                 name: broker.name,
                 is_readable: false,
                 is_writable: false,
+                has_write_only_queue: false,
                 connection: self
                     .connection(reachable(&self.config.hosts, broker.endpoints.unwrap_or_default())),
             });
             entry.is_readable |= matches!(queue.permission, permission::READ | permission::READ_WRITE);
+            entry.has_write_only_queue |= queue.permission == permission::WRITE;
             entry.is_writable |= matches!(queue.permission, permission::WRITE | permission::READ_WRITE);
         }
         Ok(Route { types, brokers: brokers.into_values().collect() })

@@ -27,6 +27,8 @@ pub struct Config {
     pub(crate) queues: usize,
     pub(crate) invisible_time: Duration,
     pub(crate) accept_delivery_limit: bool,
+    pub(crate) accept_start_position: bool,
+    pub(crate) accept_unread_messages: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) publish_deadline: Duration,
@@ -36,12 +38,15 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IdFrom {
-    /// The property `messageId`.
-    #[default]
+    /// Only the property `messageId`.
     Property,
     /// The message's keys, joined by spaces. Use it only if they identify one event: of several events with the same
     /// keys, such as an order number, all but the first are skipped as duplicates.
     Key,
+    /// The property `messageId`, or else RocketMQ's message id with a digest of the content. That detects a redelivery and
+    /// a client's automatic resend, but not an event that the application sends again.
+    #[default]
+    Auto,
 }
 
 impl Config {
@@ -50,7 +55,8 @@ impl Config {
     /// The hosts are RocketMQ's gRPC proxies, and default to `localhost:8081`. Percent-encode the access keys and the
     /// query values. The query keys are named after their `with_…` methods:
     /// - `nameserver`, `cluster`, `group`, `tags`, `queues`, `cacertfile` ([`with_authority`](Self::with_authority))
-    /// - `id` (`property`, `key`); `fifo` and `accept_delivery_limit` (`true`, `false`)
+    /// - `id` (`auto`, `property`, `key`)
+    /// - `true` or `false`: `fifo`, `accept_delivery_limit`, `accept_start_position`, `accept_unread_messages`
     /// - in milliseconds: `invisible_time`, `connect_timeout`, `request_timeout`, `publish_deadline`
     ///
     /// # Errors
@@ -69,11 +75,13 @@ impl Config {
             cluster: "DefaultCluster".to_owned(),
             group: None,
             tags: "*".to_owned(),
-            id: IdFrom::Property,
+            id: IdFrom::Auto,
             fifo: false,
             queues: 4,
             invisible_time: Duration::from_secs(30),
             accept_delivery_limit: false,
+            accept_start_position: false,
+            accept_unread_messages: false,
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(10),
             publish_deadline: Duration::from_secs(10),
@@ -166,8 +174,8 @@ impl Config {
         self
     }
 
-    /// Makes `declare` create a FIFO topic, which preserves the order of each key. An existing FIFO topic is detected
-    /// without this.
+    /// Requires the order of each key: `declare` creates a FIFO topic and an orderly group, and a group that is not
+    /// orderly is refused. An existing FIFO topic is detected without this; a MIXED topic needs it.
     #[must_use]
     pub const fn with_fifo(mut self, fifo: bool) -> Self {
         self.fifo = fifo;
@@ -195,10 +203,26 @@ impl Config {
         Ok(self)
     }
 
-    /// Starts a consumer even if the group's `retryMaxTimes` can move its messages to `%DLQ%GROUP`.
+    /// Neither raises nor refuses a group's `retryMaxTimes`, although it can move messages to `%DLQ%GROUP`.
     #[must_use]
     pub const fn with_accept_delivery_limit(mut self, accept: bool) -> Self {
         self.accept_delivery_limit = accept;
+        self
+    }
+
+    /// Starts a consumer without a [name server](Self::with_nameserver). In a queue that the group has never read, the
+    /// broker may then skip all messages but the newest.
+    #[must_use]
+    pub const fn with_accept_start_position(mut self, accept: bool) -> Self {
+        self.accept_start_position = accept;
+        self
+    }
+
+    /// Ignores the messages that the broker holds for the group in `%DLQ%` and `%RETRY%` topics that no poll reads. By
+    /// default, they make the consumer not ready.
+    #[must_use]
+    pub const fn with_accept_unread_messages(mut self, accept: bool) -> Self {
+        self.accept_unread_messages = accept;
         self
     }
 

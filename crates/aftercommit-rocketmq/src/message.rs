@@ -1,8 +1,10 @@
 //! Converts to and from RocketMQ messages. `docs/rocketmq.md` lists the mapping.
 
 mod compression;
+mod identity;
 mod incoming;
 mod outgoing;
+mod packing;
 mod properties;
 #[cfg(test)]
 mod tests;
@@ -12,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use aftercommit_core::Message;
 use rand::RngExt as _;
 
+pub(crate) use identity::Positions;
 pub(crate) use incoming::{Incoming, incoming};
 pub(crate) use outgoing::{Unsendable, outgoing};
 
@@ -21,8 +24,18 @@ mod own {
     pub(super) const BODY: &str = "aftercommit-body";
     /// The ordering key, unless it is the message group.
     pub(super) const KEY: &str = "aftercommit-key";
-    /// The message is a copy of one that was delivered before.
+    /// `absent`: the message was published without an id, so none is derived for it.
+    pub(super) const ID: &str = "aftercommit-id";
+    /// The index keys, if the proxy would refuse one of them.
+    pub(super) const KEYS: &str = "aftercommit-keys";
+    /// RocketMQ's id for the original of a delayed copy.
+    pub(super) const NATIVE_ID: &str = "aftercommit-native-id";
+    /// The body contains the properties and keys as well.
+    pub(super) const PACKED: &str = "aftercommit-packed";
+    /// The message is a copy of one that was delivered before. Only earlier releases wrote it.
     pub(super) const REDELIVERED: &str = "aftercommit-redelivered";
+
+    pub(super) const ALL: [&str; 7] = [BODY, KEY, ID, KEYS, NATIVE_ID, PACKED, REDELIVERED];
 }
 
 /// The names of RocketMQ's system properties in `Message::native`.
@@ -41,8 +54,6 @@ mod native {
     pub(super) const DECOMPRESSED: &str = "decompressed";
     /// The earliest delivery time, in milliseconds since the Unix epoch. Only sent.
     pub(super) const DELIVERY_TIMESTAMP: &str = "delivery_timestamp";
-    /// Sends [`own::REDELIVERED`](super::own::REDELIVERED). Only sent.
-    pub(super) const REDELIVERED: &str = "redelivered";
 }
 
 /// The property for the content type, as in the CloudEvents Kafka binding.
@@ -64,12 +75,6 @@ pub(crate) fn delayed(mut message: Message, after: Duration) -> Message {
         now_millis() + millis((after.min(MAX_DELAY).mul_f64(jitter) + TIMER_PRECISION).min(MAX_DELAY))
     };
     message.native.set(native::DELIVERY_TIMESTAMP, at);
-    message
-}
-
-/// Marks a copy, so that it is received as a redelivery.
-pub(crate) fn redelivered(mut message: Message) -> Message {
-    message.native.set(native::REDELIVERED, aftercommit_core::HeaderValue::Bool(true));
     message
 }
 

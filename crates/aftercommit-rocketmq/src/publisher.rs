@@ -13,7 +13,7 @@ use futures_util::future::OptionFuture;
 use md5::{Digest as _, Md5};
 use tokio::time::{Instant, timeout};
 
-use crate::client::proto::code;
+use crate::client::proto::{code, message_type};
 use crate::client::{Client, Route};
 use crate::error::ClientError;
 use crate::message::{Unsendable, outgoing};
@@ -66,7 +66,7 @@ impl RocketMqPublisher {
                 }
             })?;
         // A proxy in local mode stores messages in its own broker, so a key must always go to the same one.
-        let choice = match message.key.as_ref().filter(|_| route.is_fifo()) {
+        let choice = match message.key.as_ref().filter(|_| route.accepts(message_type::FIFO)) {
             Some(key) => usize::from(Md5::digest(key)[0]),
             None => self.next_broker.fetch_add(1, Ordering::Relaxed),
         };

@@ -5,6 +5,7 @@ mod buffer;
 mod feed;
 mod health;
 mod lease;
+mod monitor;
 mod supervisor;
 
 use std::sync::Arc;
@@ -25,8 +26,9 @@ pub(crate) use lease::LeaseHandle;
 use crate::client::Client;
 use crate::error::PRODUCT;
 use crate::publisher::RocketMqPublisher;
-use crate::topology::{self, Admin, Names};
+use crate::topology::Names;
 use health::Health;
+use monitor::Monitor;
 use supervisor::Supervisor;
 
 /// The default limit on unsettled deliveries.
@@ -41,6 +43,7 @@ const RELEASES: usize = 32;
 struct Shared {
     client: Arc<Client>,
     subscription: Subscription,
+    names: Names,
     reads_dead_letters: bool,
     /// Publishes the copies that the source itself makes.
     publisher: RocketMqPublisher,
@@ -76,19 +79,14 @@ impl RocketMqSource {
         client: Arc<Client>,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        let names = Names::new(&client.config, subscription)?;
-        let mut source = Self::new(Arc::clone(&client), subscription, false);
-        let shared = &source.shared;
+        let mut source = Self::new(Arc::clone(&client), subscription, false)?;
+        let (shared, names) = (&source.shared, &source.shared.names);
+        let monitor = Monitor::open(Arc::clone(shared)).await?;
         let main = Supervisor::open(Arc::clone(shared), names.source.clone(), &client.config.tags).await?;
         let retry = Supervisor::open(Arc::clone(shared), names.retry.clone(), "*").await?;
-        match Admin::new(&client.config) {
-            Some(admin) => {
-                for subscribed in names.all() {
-                    let set = topology::set_positions(&admin, subscribed).await;
-                    set.map_err(|error| error.into_broker_error("set the consumer group's position"))?;
-                }
-            }
-            None => shared.spawn(&shared.receiving, start_dead_letter_group(client, subscription.clone())),
+        monitor.start(main.is_orderly).await?;
+        if client.config.name_servers.is_empty() {
+            shared.spawn(&shared.receiving, start_dead_letter_group(client, subscription.clone()));
         }
         source.order = if main.is_ordered { Order::PerKey } else { Order::None };
         main.start();
@@ -100,16 +98,20 @@ impl RocketMqSource {
         client: Arc<Client>,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        let Names { dead, .. } = Names::new(&client.config, subscription)?;
-        let source = Self::new(client, subscription, true);
-        Supervisor::open(Arc::clone(&source.shared), dead, "*").await?.start();
+        let source = Self::new(client, subscription, true)?;
+        Supervisor::open(Arc::clone(&source.shared), source.shared.names.dead.clone(), "*").await?.start();
         Ok(source)
     }
 
-    fn new(client: Arc<Client>, subscription: &Subscription, reads_dead_letters: bool) -> Self {
+    fn new(
+        client: Arc<Client>,
+        subscription: &Subscription,
+        reads_dead_letters: bool,
+    ) -> Result<Self, BrokerError> {
         let dropped = CancellationToken::new();
         let memory_budget = subscription.memory_budget.filter(|_| !reads_dead_letters);
         let shared = Shared {
+            names: Names::new(&client.config, subscription)?,
             publisher: RocketMqPublisher::new(Arc::clone(&client)),
             client,
             subscription: subscription.clone(),
@@ -123,7 +125,7 @@ impl RocketMqSource {
             released: CancellationToken::new(),
             supervisors: TaskTracker::new(),
         };
-        Self { shared: Arc::new(shared), order: Order::None, _dropped: dropped.drop_guard() }
+        Ok(Self { shared: Arc::new(shared), order: Order::None, _dropped: dropped.drop_guard() })
     }
 }
 

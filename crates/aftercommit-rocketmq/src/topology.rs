@@ -3,13 +3,17 @@
 mod admin;
 mod check;
 mod declare;
+mod groups;
 mod remoting;
+mod unread;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Finding, Subscription};
 
 pub use admin::Admin;
+pub(crate) use admin::Layout;
 pub(crate) use check::{Caller, check};
-pub(crate) use declare::{declare, set_positions};
+pub(crate) use declare::{declare, prepare, require_start_position};
+pub(crate) use unread::unread;
 
 use crate::client::proto::message_type;
 use crate::config::Config;
@@ -114,6 +118,14 @@ pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new(format!("{}.{}.dead", subscription.source, subscription.consumer))
 }
 
+/// Whether this is the retry or dead-letter topic of a subscription.
+pub(crate) fn is_own_topic(topic: &str) -> bool {
+    ["--retry", "--dead"]
+        .iter()
+        .filter_map(|suffix| topic.strip_suffix(suffix))
+        .any(|rest| rest.contains("--"))
+}
+
 /// Converts a name to RocketMQ's. It allows no dots, which are usual on other brokers, so each becomes `--`.
 pub(crate) fn resource_name(what: &'static str, name: &str) -> Result<String, ConfigError> {
     if name.is_empty() {
@@ -145,7 +157,7 @@ pub(crate) fn create_topic_command(config: &Config, topic: &str, kind: &str, que
     format!("{} -t {topic} -r {queues} -w {queues} -a +message.type={kind}", mqadmin(config, "updateTopic"))
 }
 
-fn group_command(config: &Config, group: &str, is_orderly: bool) -> String {
+pub(crate) fn group_command(config: &Config, group: &str, is_orderly: bool) -> String {
     format!(
         "{} -g {} -o {is_orderly} -r {UNLIMITED_RETRIES}",
         mqadmin(config, "updateSubGroup"),

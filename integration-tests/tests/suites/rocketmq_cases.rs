@@ -61,8 +61,8 @@ impl Setup {
 
     /// Starts a consumer with the shortest invisible time, and without a name server.
     async fn start(&self, handler: &TestHandler) -> Result<Running, BoxError> {
-        let broker =
-            products::connect(&format!("rocketmq://{}?invisible_time=10000", self.proxy.addr())).await?;
+        let url = format!("rocketmq://{}?invisible_time=10000&accept_start_position=true", self.proxy.addr());
+        let broker = products::connect(&url).await?;
         Ok(handler.consumer(&self.database).start(broker, self.subscription.clone()).await?)
     }
 

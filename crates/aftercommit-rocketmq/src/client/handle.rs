@@ -1,4 +1,4 @@
-//! Corrects the receipt handle that a proxy in local mode returns for a renewal.
+//! Reads receipt handles, and corrects the one that a proxy in local mode returns for a renewal.
 //!
 //! A handle's first field identifies the broker's checkpoint by its start offset, and the eighth is the message's offset.
 //! A renewal creates a checkpoint for that message alone, but local mode returns the start offset of the original batch.
@@ -14,6 +14,16 @@ pub(super) fn renewed(handle: String) -> String {
         }
         _ => handle,
     }
+}
+
+/// Whether the message was received by an orderly poll, which has a reserved number in place of a checkpoint queue.
+pub(crate) fn is_orderly(handle: &str) -> bool {
+    handle.split(' ').nth(3) == Some("999")
+}
+
+/// The record's offset in the broker's commit log.
+pub(crate) fn log_offset(handle: &str) -> Option<u64> {
+    handle.split(' ').nth(8)?.parse().ok()
 }
 
 #[cfg(test)]

@@ -56,6 +56,12 @@ pub struct Time {
     pub nanos: i32,
 }
 
+impl Time {
+    pub(crate) fn millis(&self) -> i64 {
+        self.seconds.saturating_mul(1000).saturating_add(i64::from(self.nanos / 1_000_000))
+    }
+}
+
 impl From<Duration> for Time {
     fn from(time: Duration) -> Self {
         let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
@@ -147,10 +153,16 @@ pub struct SystemProperties {
     pub born_timestamp: Option<Time>,
     #[prost(string, tag = "8")]
     pub born_host: String,
+    #[prost(message, tag = "9")]
+    pub store_timestamp: Option<Time>,
     #[prost(message, tag = "11")]
     pub delivery_timestamp: Option<Time>,
     #[prost(string, tag = "12")]
     pub receipt_handle: String,
+    #[prost(int32, tag = "13")]
+    pub queue_id: i32,
+    #[prost(int64, tag = "14")]
+    pub queue_offset: i64,
     #[prost(int32, tag = "16")]
     pub delivery_attempt: i32,
     #[prost(string, optional, tag = "17")]

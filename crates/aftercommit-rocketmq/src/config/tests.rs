@@ -34,6 +34,7 @@ fn an_error_names_the_problem() {
         ("rocketmq://a?tags=a|b", "separated by ||"),
         ("rocketmq://a?tags=a||*", "separated by ||"),
         ("rocketmq://a?tags=", "separated by ||"),
+        ("rocketmq://a?tags=a&tags=b", "given twice"),
         ("rocketmq://a?fifo=yes", "true or false"),
         ("rocketmq://a?group=a%20b", "letters, digits"),
     ] {

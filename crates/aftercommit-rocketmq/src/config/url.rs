@@ -44,15 +44,22 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         "nameserver" => config.with_nameserver(value),
         "cluster" => config.with_cluster(value),
         "group" => config.with_group(value),
+        // The messages of the first filter would be skipped permanently.
+        "tags" if config.tags != "*" && config.tags != value => {
+            Err(invalid("tags", "it is given twice; separate several tags by ||"))
+        }
         "tags" => config.with_tags(value),
         "cacertfile" => config.with_authority(value),
         "id" => match value {
+            "auto" => Ok(config.with_id(IdFrom::Auto)),
             "property" => Ok(config.with_id(IdFrom::Property)),
             "key" => Ok(config.with_id(IdFrom::Key)),
-            _ => Err(invalid("id", "it must be property or key")),
+            _ => Err(invalid("id", "it must be auto, property or key")),
         },
         "fifo" => Ok(config.with_fifo(flag("fifo")?)),
         "accept_delivery_limit" => Ok(config.with_accept_delivery_limit(flag("accept_delivery_limit")?)),
+        "accept_start_position" => Ok(config.with_accept_start_position(flag("accept_start_position")?)),
+        "accept_unread_messages" => Ok(config.with_accept_unread_messages(flag("accept_unread_messages")?)),
         "queues" => config.with_queues(number("queues", value)?),
         "invisible_time" => config.with_invisible_time(millis("invisible_time", value)?),
         "connect_timeout" => config.with_connect_timeout(millis("connect_timeout", value)?),

@@ -1,11 +1,12 @@
 //! Converts a received message.
 
 use aftercommit_core::envelope::{self, header};
+use aftercommit_core::identity::position;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
 
-use super::{CONTENT_TYPE, compression, native, own, properties};
+use super::{CONTENT_TYPE, Positions, compression, native, own, packing, properties};
 use crate::client::proto;
 use crate::config::IdFrom;
 
@@ -14,8 +15,6 @@ use crate::config::IdFrom;
 pub(crate) struct Incoming {
     pub(crate) message: Message,
     pub(crate) receipt: proto::AckMessageEntry,
-    /// The broker's count, from 1.
-    pub(crate) deliveries: i32,
     pub(crate) is_redelivery: bool,
     /// The body does not match its checksum.
     pub(crate) is_corrupt: bool,
@@ -24,15 +23,22 @@ pub(crate) struct Incoming {
 }
 
 /// `topic` is the name that the subscription uses.
-pub(crate) fn incoming(topic: &str, id: IdFrom, wire: proto::Message) -> Incoming {
-    let system = wire.system_properties.unwrap_or_default();
-    let is_corrupt = system.body_digest.as_ref().is_some_and(|digest| {
+pub(crate) fn incoming(topic: &str, id: IdFrom, positions: &mut Positions, wire: proto::Message) -> Incoming {
+    let digest = wire.system_properties.as_ref().and_then(|system| system.body_digest.as_ref());
+    let is_corrupt = digest.is_some_and(|digest| {
         digest.r#type == proto::DIGEST_TYPE_MD5
             && !digest.checksum.eq_ignore_ascii_case(&hex::encode(Md5::digest(&wire.body)))
     });
+    let wire = packing::unpack(wire);
+    let system = wire.system_properties.unwrap_or_default();
     let mut message = Message::default();
     (message.headers, message.commands) = properties::read(wire.user_properties);
     message.native = native_of(&system);
+    for (property, name) in [(own::KEYS, native::KEYS), (own::NATIVE_ID, native::MESSAGE_ID)] {
+        if let Some(value) = message.headers.remove(property) {
+            message.native.set(name, value);
+        }
+    }
 
     let (mut body, mut unreadable) = (wire.body, None);
     if system.body_encoding == proto::ENCODING_GZIP {
@@ -48,11 +54,15 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, wire: proto::Message) -> Incomin
         _ => Some(body),
     };
     let key = message.headers.remove(own::KEY).and_then(|key| key.as_bytes());
-    message.key = key.or_else(|| system.message_group.map(Bytes::from));
+    message.key = key.or_else(|| system.message_group.clone().map(Bytes::from));
     let is_redelivery = message.headers.remove(own::REDELIVERED).is_some() || system.delivery_attempt > 1;
+    let is_id_absent = message.headers.remove(own::ID).is_some();
+    let position = positions.of(&system, &message);
 
     envelope::read(&mut message);
     message.id = match id {
+        IdFrom::Auto => envelope::bytes(&message.headers, header::MESSAGE_ID)
+            .or_else(|| (!is_id_absent).then(|| position.clone().into())),
         IdFrom::Property => envelope::bytes(&message.headers, header::MESSAGE_ID),
         IdFrom::Key => envelope::bytes(&message.native, native::KEYS),
     };
@@ -64,15 +74,18 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, wire: proto::Message) -> Incomin
     message.origin = Origin {
         destination: topic.to_owned(),
         routing_key: system.tag.filter(|tag| !tag.is_empty()),
-        // Queue and offset change with each redelivery, but the limits of a message without an id are keyed by this.
-        position: Some(system.message_id.clone()),
+        position: Some(position),
     };
+    // Earlier releases used RocketMQ's id alone as the position.
+    let current = message.origin.clone();
+    let former = Origin { position: Some(system.message_id.clone()), ..Origin::new(topic) };
+    position::set_origins(&mut message, current, [former]);
     let receipt = proto::AckMessageEntry {
         message_id: system.message_id,
         receipt_handle: system.receipt_handle,
         status: None,
     };
-    Incoming { message, receipt, deliveries: system.delivery_attempt, is_redelivery, is_corrupt, unreadable }
+    Incoming { message, receipt, is_redelivery, is_corrupt, unreadable }
 }
 
 fn native_of(system: &proto::SystemProperties) -> Headers {
@@ -88,8 +101,7 @@ fn native_of(system: &proto::SystemProperties) -> Headers {
         }
     }
     if let Some(at) = &system.born_timestamp {
-        let millis = at.seconds.saturating_mul(1000).saturating_add(i64::from(at.nanos / 1_000_000));
-        kept.append(native::BORN_TIMESTAMP, millis);
+        kept.append(native::BORN_TIMESTAMP, at.millis());
     }
     kept
 }

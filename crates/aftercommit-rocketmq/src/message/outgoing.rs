@@ -8,10 +8,10 @@ use bytes::Bytes;
 use md5::{Digest as _, Md5};
 
 use super::properties::{self, is_plain};
-use super::{CONTENT_TYPE, compression, native, now_millis, own};
+use super::{CONTENT_TYPE, compression, native, now_millis, own, packing};
 use crate::client::Route;
 use crate::client::proto::{self, message_type};
-use crate::topology::type_name;
+use crate::topology::{is_own_topic, type_name};
 
 /// The proxy's default limit is 64 bytes, exclusive.
 const MAX_GROUP: usize = 63;
@@ -38,7 +38,8 @@ pub(crate) fn outgoing(
         Some(proto::Time::from(Duration::from_millis(millis)))
     };
     let delivery_timestamp = time(native::DELIVERY_TIMESTAMP);
-    let message_group = message.key.as_ref().filter(|_| route.is_fifo()).map(|key| group_of(key));
+    let is_ordered = route.accepts(message_type::FIFO) && delivery_timestamp.is_none();
+    let message_group = message.key.as_ref().filter(|_| is_ordered).map(|key| group_of(key));
     let kind = kind(route, delivery_timestamp.is_some(), message_group.is_some())?;
 
     let mut headers = with_envelope(message);
@@ -47,11 +48,21 @@ pub(crate) fn outgoing(
     {
         headers.set(own::KEY, HeaderValue::Text(key.clone()));
     }
+    let mut message_id = text(native::MESSAGE_ID);
+    // The RocksDB timer keeps only one of the messages with the same id and delivery time, even across topics.
+    if let Some(original) = message_id.take_if(|_| kind == message_type::DELAY) {
+        headers.set(own::NATIVE_ID, original.as_str());
+    }
+    let mut keys = keys(message);
+    if !keys.iter().all(|key| key.is_empty() || is_plain(key)) {
+        headers.set(own::KEYS, keys.join(" ").as_str());
+        keys.retain(|key| is_plain(key));
+    }
     let (body, body_encoding) = body(message, &mut headers)?;
     let system = proto::SystemProperties {
         tag: Some(tag.to_owned()).filter(|tag| !tag.is_empty()),
-        keys: keys(message),
-        message_id: text(native::MESSAGE_ID).unwrap_or_else(|| hex::encode_upper(uuid::Uuid::new_v4())),
+        keys,
+        message_id: message_id.unwrap_or_else(|| hex::encode_upper(uuid::Uuid::new_v4())),
         body_encoding,
         message_type: kind,
         born_timestamp: time(native::BORN_TIMESTAMP)
@@ -62,13 +73,15 @@ pub(crate) fn outgoing(
         trace_context: text(native::TRACE_CONTEXT),
         ..proto::SystemProperties::default()
     };
-    Ok(proto::Message {
+    let wire = proto::Message {
         topic: proto::resource(topic),
         user_properties: properties::write(&headers)
             .map_err(|error| Unsendable::Invalid(error.to_string()))?,
         system_properties: Some(system),
         body,
-    })
+    };
+    // Other clients could not read a packed message.
+    Ok(if is_own_topic(topic) { packing::pack(wire) } else { wire })
 }
 
 fn kind(route: &Route, is_delayed: bool, has_group: bool) -> Result<i32, Unsendable> {
@@ -114,7 +127,7 @@ fn keys(message: &Message) -> Vec<String> {
 
 fn with_envelope(message: &Message) -> Headers {
     let mut headers = message.headers.clone();
-    headers.retain(|name, _| ![own::BODY, own::KEY, own::REDELIVERED].contains(&name));
+    headers.retain(|name, _| !own::ALL.contains(&name));
     // An id that was read from the keys must not replace or add the property in a copy.
     let is_copy = message.native.get(native::MESSAGE_ID).is_some();
     if !is_copy || message.id != envelope::bytes(&message.native, native::KEYS) {
@@ -130,8 +143,8 @@ fn with_envelope(message: &Message) -> Headers {
         let content_type = envelope::text(&message.native, native::CONTENT_TYPE);
         envelope::write_text(&mut headers, CONTENT_TYPE, content_type.as_deref());
     }
-    if message.native.get(native::REDELIVERED).is_some() {
-        headers.set(own::REDELIVERED, "true");
+    if message.id.is_none() {
+        headers.set(own::ID, "absent");
     }
     headers
 }

@@ -16,15 +16,18 @@ const ESCAPED: &str = "aftercommit-base64-";
 /// Copies of the message group and the trace context.
 const DUPLICATES: [&str; 2] = ["__SHARDINGKEY", "TRACE_CONTEXT"];
 /// System properties that the proxy passes as user properties. The broker would act on them in a copy.
-const COMMANDS: [&str; 9] = [
+const COMMANDS: [&str; 12] = [
     "__transactionId__",
     "CHECK_IMMUNITY_TIME_IN_SECONDS",
+    "E_T",
     "INNER_BASE",
     "INNER_MULTI_DISPATCH",
     "INNER_NUM",
     "ORIGIN_GROUP",
     "PROPERTY_FORWARD_QUEUE_ID",
     "REDIRECT",
+    "TIMER_ROLL_LABEL",
+    "TRANS_OFFSET",
     "TRANSACTION_CHECK_TIMES",
 ];
 

@@ -14,7 +14,7 @@ fn send(kind: i32, message: &Message) -> Result<proto::Message, Unsendable> {
 }
 
 fn receive(wire: proto::Message) -> Incoming {
-    incoming("orders", IdFrom::Property, wire)
+    incoming("orders", IdFrom::Auto, &mut Positions::default(), wire)
 }
 
 fn foreign(body: &[u8], system: proto::SystemProperties) -> proto::Message {
@@ -72,11 +72,14 @@ fn a_copy_of_a_foreign_fifo_message_keeps_its_keys_and_gains_no_header() {
         (vec!["order-7".to_owned(), "paid".to_owned()], Some("customer-1".to_owned()));
     let mut wire = foreign(b"x", proto::SystemProperties { keys, message_group, ..Default::default() });
     wire.user_properties.insert("__SHARDINGKEY".to_owned(), "customer-1".to_owned());
-    assert_eq!(receive(wire.clone()).message.id, None, "keys are an id only on request");
-    let first = incoming("orders", IdFrom::Key, wire).message;
-    let copy = send(message_type::DELAY, &redelivered(delayed(first, Duration::ZERO))).unwrap();
+    let strict = incoming("orders", IdFrom::Property, &mut Positions::default(), wire.clone());
+    assert_eq!(strict.message.id, None, "keys are an id only on request");
+    let first = incoming("orders", IdFrom::Key, &mut Positions::default(), wire).message;
+    let mut copy = send(message_type::DELAY, &delayed(first, Duration::ZERO)).unwrap();
+    copy.user_properties.insert(own::REDELIVERED.to_owned(), "true".to_owned());
     assert_eq!(copy.system_properties.as_ref().unwrap().message_group, None);
-    let Incoming { message, is_redelivery, .. } = incoming("retry", IdFrom::Key, copy);
+    let Incoming { message, is_redelivery, .. } =
+        incoming("retry", IdFrom::Key, &mut Positions::default(), copy);
     assert_eq!((message.id, message.key), (Some("order-7 paid".into()), Some("customer-1".into())));
     assert!(is_redelivery && message.headers.is_empty(), "{:?}", message.headers);
 }
@@ -126,4 +129,17 @@ fn a_delay_is_never_short_and_never_above_the_limit() {
     let (least, most) = delay(Duration::from_secs(100));
     assert!(least <= 111_000 && most >= 101_000, "{least}..{most}");
     assert!(delay(Duration::MAX).0 <= millis(MAX_DELAY));
+}
+
+#[test]
+fn each_retry_has_its_own_rocketmq_id_and_is_received_with_the_original_ids() {
+    let original = receive(foreign(b"x", proto::SystemProperties::default())).message;
+    let [first, second] = [(); 2].map(|()| {
+        let wire = send(message_type::DELAY, &delayed(original.clone(), Duration::ZERO)).unwrap();
+        let Incoming { message, receipt, .. } = receive(wire);
+        assert_eq!(message.id.as_ref().unwrap(), original.id.as_ref().unwrap());
+        assert_eq!(message.native.get(native::MESSAGE_ID), original.native.get(native::MESSAGE_ID));
+        receipt.message_id
+    });
+    assert_ne!(first, second);
 }

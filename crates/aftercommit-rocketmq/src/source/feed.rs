@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use aftercommit_core::{Diagnostics, FailureClass, Message, Outgoing, identity, origin};
+use aftercommit_core::{Diagnostics, FailureClass, Outgoing};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use super::lease::{Lease, LeaseHandle};
 use crate::acker::Leased;
 use crate::client::{LONG_POLL, MAX_BATCH, Member, Session, proto};
 use crate::error::ClientError;
-use crate::message::{Incoming, delayed, incoming, redelivered};
+use crate::message::{Incoming, Positions, incoming};
 use crate::topology;
 
 /// The limit on a feed's concurrent polls.
@@ -49,6 +49,7 @@ impl Feed {
         let mut is_unblocked = false;
         // After a full poll. One poll at a time cannot keep batch handlers supplied.
         let mut has_backlog = false;
+        let mut positions = Positions::default();
         loop {
             let limit = if is_unblocked || has_backlog { MAX_POLLS } else { 1 };
             let may_poll = polls.len() < limit && !closing.is_cancelled();
@@ -65,7 +66,7 @@ impl Feed {
                     if received.is_empty() && took > LONG_POLL / 2 {
                         buffer.set_drained(&self.place, true);
                     }
-                    received.into_iter().for_each(|message| self.admit(session, message));
+                    received.into_iter().for_each(|message| self.admit(&mut positions, message));
                     buffer.admitted();
                 }
                 error = &mut ended => return Err(error),
@@ -79,9 +80,9 @@ impl Feed {
         }
     }
 
-    fn admit(self: &Arc<Self>, session: &Session, wire: proto::Message) {
+    fn admit(self: &Arc<Self>, positions: &mut Positions, wire: proto::Message) {
         let shared = &self.shared;
-        let received = incoming(&self.name, shared.client.config.id, wire);
+        let received = incoming(&self.name, shared.client.config.id, positions, wire);
         if received.is_corrupt {
             let position = received.message.origin.position;
             tracing::error!(
@@ -91,8 +92,8 @@ impl Feed {
             );
             return;
         }
-        let copy = self.replacement(session, &received);
-        let Incoming { message, receipt, is_redelivery, unreadable, .. } = received;
+        let copy = self.dead_letter_if_unreadable(&received);
+        let Incoming { message, receipt, is_redelivery, .. } = received;
         let (commands, inbox) = mpsc::unbounded_channel();
         let dead_letter = shared.reads_dead_letters.then(|| Box::new(message.clone()));
         let message = shared.buffer.budget.buffer(message);
@@ -101,47 +102,24 @@ impl Feed {
         let Some(copy) = copy else {
             return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));
         };
-        let (lease, buffer) = (lease(shared.buffer.admit(commands, None)), Arc::clone(&shared.buffer));
+        let lease = lease(shared.buffer.admit(commands, None));
         shared.spawn(&shared.leases, async move {
             if lease.copy(copy).await {
                 return lease.ack_original().await;
             }
-            // An unreadable message is abandoned instead, and copied at its next delivery.
-            match unreadable {
-                None => buffer.hold(leased, Instant::now()),
-                Some(_) => drop(leased),
-            }
+            // The message is abandoned, and copied at its next delivery.
+            drop(leased);
             lease.run().await;
         });
     }
 
-    /// The copy that replaces a message which should not be delivered as it is.
-    fn replacement(&self, session: &Session, received: &Incoming) -> Option<Outgoing> {
+    fn dead_letter_if_unreadable(&self, received: &Incoming) -> Option<Outgoing> {
         let Shared { subscription, reads_dead_letters, .. } = &*self.shared;
-        let (message, position) = (&received.message, received.message.origin.position.as_deref());
-        if *reads_dead_letters {
-            return None;
-        }
-        if let Some(reason) = &received.unreadable {
-            tracing::error!(place = self.place, position, reason, "dead-lettering an unreadable message");
-            let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);
-            return Some(diagnostics.park(message, topology::dead_letter(subscription)));
-        }
-        // A copy starts a new count. Half the limit leaves deliveries to spare for crashes before it is confirmed.
-        if session.is_orderly || received.deliveries <= (session.max_deliveries / 2).max(1) {
-            return None;
-        }
-        tracing::info!(
-            place = self.place,
-            position,
-            "moving a message to the retry topic before the group's delivery limit"
-        );
-        let mut copy = Message::clone(message);
-        if copy.headers.get(origin::header::DESTINATION).is_none() {
-            origin::carry(&message.origin, &mut copy.headers);
-        }
-        identity::position::carry(message, &mut copy.headers);
-        Some(Outgoing::new(topology::retry(subscription), redelivered(delayed(copy, Duration::ZERO))))
+        let reason = received.unreadable.as_ref().filter(|_| !reads_dead_letters)?;
+        let position = received.message.origin.position.as_deref();
+        tracing::error!(place = self.place, position, reason, "dead-lettering an unreadable message");
+        let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);
+        Some(diagnostics.park(&received.message, topology::dead_letter(subscription)))
     }
 }
 

@@ -43,6 +43,18 @@ impl Health {
         });
     }
 
+    /// Sets or clears a problem that does not stop the source from receiving.
+    pub(super) fn report(&self, key: &str, reason: Option<String>) {
+        self.update(|problems| {
+            let before = problems.remove(key);
+            let Some(reason) = reason else { return };
+            if before.as_ref() != Some(&reason) {
+                tracing::error!("{reason}");
+            }
+            problems.insert(key.to_owned(), reason);
+        });
+    }
+
     pub(super) fn close(&self) {
         self.update(|problems| drop(problems.insert(CLOSED.to_owned(), "the source is closed".to_owned())));
     }

@@ -14,9 +14,10 @@ use tokio_util::sync::DropGuard;
 use super::Shared;
 use super::acks::Acks;
 use super::feed::Feed;
+use crate::client::proto::message_type;
 use crate::client::{BrokerRoute, Route, Session};
 use crate::error::ClientError;
-use crate::topology::{Subscribed, topology_error};
+use crate::topology::{self, Subscribed, topology_error};
 
 /// How often added and removed brokers are noticed.
 const ROUTE_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,7 +26,9 @@ pub(super) struct Supervisor {
     shared: Arc<Shared>,
     subscribed: Subscribed,
     tags: String,
-    /// Whether the topic is FIFO and the group is orderly.
+    /// Whether the group was orderly on every broker at the start.
+    pub(super) is_orderly: bool,
+    /// Whether, in addition, the topic stores each key in one queue.
     pub(super) is_ordered: bool,
     /// By broker name.
     feeds: BTreeMap<String, Entry>,
@@ -60,7 +63,8 @@ impl Supervisor {
             route => route.map_err(failed)?,
         };
         let (tags, feeds, running) = (tags.to_owned(), BTreeMap::new(), JoinSet::new());
-        let mut supervisor = Self { shared, subscribed, tags, is_ordered: route.is_fifo(), feeds, running };
+        let mut supervisor =
+            Self { shared, subscribed, tags, is_orderly: true, is_ordered: false, feeds, running };
         supervisor.follow(&route);
         for Entry { feed, state, .. } in supervisor.feeds.values_mut() {
             let session = feed.member.register().await.map_err(failed)?;
@@ -72,9 +76,10 @@ impl Supervisor {
                     &[],
                 ));
             }
-            supervisor.is_ordered &= session.is_orderly;
+            supervisor.is_orderly &= session.is_orderly;
             *state = State::Registered(Box::new(session));
         }
+        supervisor.is_ordered = supervisor.is_orderly && route.accepts(message_type::FIFO);
         Ok(supervisor)
     }
 
@@ -118,7 +123,13 @@ impl Supervisor {
     /// If the route cannot be read, the known brokers stay in use.
     async fn refresh(&mut self) {
         match self.shared.client.route(&self.subscribed.topic).await {
-            Ok(route) => self.follow(&route),
+            Ok(route) => match self.prepare_added_brokers(&route).await {
+                Ok(()) => self.follow(&route),
+                Err(error) => {
+                    let reason = format!("failed to prepare the group on an added broker: {error}");
+                    self.shared.health.set_down(&format!("topic {}", self.subscribed.topic), &reason);
+                }
+            },
             Err(error) if error.is_missing_topic() => {
                 let Finding { place, what, mend, .. } = self.subscribed.missing(&self.shared.client.config);
                 // Leases end first, and the signal never passes through "up".
@@ -128,6 +139,15 @@ impl Supervisor {
             }
             Err(error) => tracing::debug!(%error, "failed to refresh a route"),
         }
+    }
+
+    /// The first poll would otherwise create the group there with the broker's default settings and position.
+    async fn prepare_added_brokers(&self, route: &Route) -> Result<(), ClientError> {
+        let is_added = |broker: &BrokerRoute| broker.is_readable && !self.feeds.contains_key(&broker.name);
+        if !self.shared.reads_dead_letters && route.brokers.iter().any(is_added) {
+            topology::prepare(&self.shared.client, &self.shared.names).await?;
+        }
+        Ok(())
     }
 
     fn follow(&mut self, route: &Route) {
@@ -155,6 +175,10 @@ impl Supervisor {
             shared
                 .health
                 .set_down(&place, "it has no readable queue; check its permission and its master brokers");
+        } else if route.brokers.iter().any(|broker| broker.has_write_only_queue) {
+            let reason =
+                "it has write-only queues; run `mqadmin updateTopic` with -p 6, and -r no lower than -w";
+            shared.health.set_down(&place, reason);
         } else {
             shared.health.set_up(&place);
         }
@@ -182,6 +206,17 @@ impl Supervisor {
                     let refusal = error.filter(|error| error.code().is_some());
                     refusal.iter().for_each(|error| health.set_down(&feed.place, &error.to_string()));
                     match feed.member.register().await {
+                        Ok(session) if self.is_ordered && !session.is_orderly => {
+                            let command = topology::group_command(
+                                &self.shared.client.config,
+                                &self.subscribed.group,
+                                true,
+                            );
+                            let reason = format!("the group is not orderly on this broker; run `{command}`");
+                            health.set_down(&feed.place, &reason);
+                            *state = State::Stopped(None);
+                            continue;
+                        }
                         // Only a successful poll shows that a refusal has ended.
                         Ok(session) if refusal.is_some() => session,
                         Ok(session) => {

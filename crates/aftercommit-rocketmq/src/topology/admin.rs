@@ -1,12 +1,12 @@
 //! The administrative requests that the gRPC API lacks.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::remoting::{Response, request};
-use super::{Names, Subscribed, UNLIMITED_RETRIES, mqadmin, quoted, type_name};
+use super::{Names, Subscribed, mqadmin, quoted, type_name};
 use crate::config::Config;
 use crate::error::ClientError;
 
@@ -41,12 +41,17 @@ const QUERY_NOT_FOUND: i32 = 22;
 pub struct Admin(Arc<Config>);
 
 /// A master broker of a topic.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Master {
     pub(super) name: String,
     address: String,
-    queues: u64,
+    cluster: String,
+    pub(super) queues: u64,
 }
+
+/// The masters of a subscription's topics, marked `true`, followed by all masters of their clusters.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Layout(pub(super) Vec<(Master, bool)>);
 
 /// A group's position in one queue.
 #[derive(Debug)]
@@ -112,10 +117,25 @@ impl Admin {
             Some(Master {
                 name: broker["brokerName"].as_str()?.to_owned(),
                 address: broker["brokerAddrs"]["0"].as_str()?.to_owned(),
+                cluster: broker["cluster"].as_str().unwrap_or(&self.0.cluster).to_owned(),
                 queues: queues["readQueueNums"].as_u64()?,
             })
         };
-        Ok(all("brokerDatas").filter_map(master).collect())
+        let mut masters: Vec<_> = all("brokerDatas").filter_map(master).collect();
+        masters.sort();
+        Ok(masters)
+    }
+
+    pub(crate) async fn layout(&self, names: &Names) -> Result<Layout, ClientError> {
+        let mut masters = Vec::new();
+        for subscribed in names.all() {
+            masters.extend(self.masters(&subscribed.topic).await?.into_iter().map(|master| (master, true)));
+        }
+        let clusters: BTreeSet<_> = masters.iter().map(|(master, _)| master.cluster.clone()).collect();
+        for cluster in clusters {
+            masters.extend(self.masters(&cluster).await?.into_iter().map(|master| (master, false)));
+        }
+        Ok(Layout(masters))
     }
 
     /// Overwrites the settings of an existing topic.
@@ -137,19 +157,14 @@ impl Admin {
     }
 
     /// Lists all groups, because asking for one creates it.
-    pub(super) async fn has_group(&self, on: &Master, group: &str) -> Result<bool, ClientError> {
-        Ok(self.json(&on.address, op::GET_ALL_GROUPS, &[]).await?["subscriptionGroupTable"][group]
-            .is_object())
+    pub(super) async fn groups(&self, on: &Master) -> Result<Value, ClientError> {
+        let mut response = self.json(&on.address, op::GET_ALL_GROUPS, &[]).await?;
+        Ok(response.get_mut("subscriptionGroupTable").map(Value::take).unwrap_or_default())
     }
 
-    pub(super) async fn create_group(
-        &self,
-        on: &Master,
-        group: &str,
-        is_orderly: bool,
-    ) -> Result<(), ClientError> {
-        let body = json!({"groupName": group, "consumeMessageOrderly": is_orderly, "retryMaxTimes": UNLIMITED_RETRIES});
-        request(&self.0, &on.address, op::CREATE_GROUP, &[], &body.to_string()).await.map(drop)
+    /// Creates a group, or replaces its settings.
+    pub(super) async fn set_group(&self, on: &Master, settings: &Value) -> Result<(), ClientError> {
+        request(&self.0, &on.address, op::CREATE_GROUP, &[], &settings.to_string()).await.map(drop)
     }
 
     pub(super) async fn settings(&self, of: &Master) -> Result<HashMap<String, String>, ClientError> {
@@ -163,21 +178,61 @@ impl Admin {
         let mut positions = Vec::new();
         for Master { address, queues, .. } in self.masters(&of.topic).await? {
             for queue in (0..queues).map(|queue| queue.to_string()) {
-                let fields = [
-                    ("topic", &*of.topic),
-                    ("queueId", &queue),
-                    ("consumerGroup", &of.group),
-                    ("setZeroIfNotFound", "false"),
-                ];
-                let first = self.offset(&address, op::GET_MIN_OFFSET, &fields[..2]).await?;
-                let committed = match self.offset(&address, op::QUERY_CONSUMER_OFFSET, &fields).await {
-                    Err(error) if error.code() == Some(QUERY_NOT_FOUND) => None,
-                    offset => Some(offset?),
-                };
+                let fields = [("topic", &*of.topic), ("queueId", &queue)];
+                let first = self.offset(&address, op::GET_MIN_OFFSET, &fields).await?;
+                let committed = self.committed(&address, &of.topic, &queue, &of.group).await?;
                 positions.push(Position { address: address.clone(), queue, first, committed });
             }
         }
         Ok(positions)
+    }
+
+    async fn committed(
+        &self,
+        address: &str,
+        topic: &str,
+        queue: &str,
+        group: &str,
+    ) -> Result<Option<u64>, ClientError> {
+        let fields =
+            [("topic", topic), ("queueId", queue), ("consumerGroup", group), ("setZeroIfNotFound", "false")];
+        match self.offset(address, op::QUERY_CONSUMER_OFFSET, &fields).await {
+            Err(error) if error.code() == Some(QUERY_NOT_FOUND) => Ok(None),
+            offset => offset.map(Some),
+        }
+    }
+
+    /// The number of messages that wait in a group's redelivery topic, which the name server may not know yet.
+    pub(super) async fn redeliveries(
+        &self,
+        on: &Master,
+        topic: &str,
+        group: &str,
+    ) -> Result<u64, ClientError> {
+        let mut count = 0;
+        // The broker stores a position in each queue when it creates the topic.
+        for queue in (0..on.queues).map(|queue| queue.to_string()) {
+            let Some(committed) = self.committed(&on.address, topic, &queue, group).await? else { break };
+            let fields = [("topic", topic), ("queueId", &queue)];
+            let first = self.offset(&on.address, op::GET_MIN_OFFSET, &fields).await?;
+            let end = self.offset(&on.address, op::GET_MAX_OFFSET, &fields).await?;
+            count += end.saturating_sub(committed.max(first));
+        }
+        Ok(count)
+    }
+
+    /// Starts the group at offset 0 of a queue that does not exist yet, unless it has a position there.
+    pub(super) async fn reserve_position(
+        &self,
+        on: &Master,
+        of: &Subscribed,
+        queue: u64,
+    ) -> Result<(), ClientError> {
+        let (address, queue) = (on.address.clone(), queue.to_string());
+        match self.committed(&address, &of.topic, &queue, &of.group).await? {
+            Some(_) => Ok(()),
+            None => self.start_at_first(of, &Position { address, queue, first: 0, committed: None }).await,
+        }
     }
 
     /// Moves the group to the oldest stored message of a queue.

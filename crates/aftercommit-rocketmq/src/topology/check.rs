@@ -1,21 +1,17 @@
 //! Finds missing topics, and settings that can lose messages.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
-use super::{Admin, Names, Subscribed, create_topic_command, group_command, name_server, quoted, type_name};
+use super::groups::{Group, Groups, check_group};
+use super::{Admin, Names, Subscribed, create_topic_command, group_command, type_name, unread};
 use crate::client::proto::message_type;
 use crate::client::{Client, Route};
 use crate::config::Config;
 use crate::error::ClientError;
 use crate::message::MAX_DELAY;
 
-/// The fewest deliveries that leave a consumer a spare one in which to copy a message to the retry topic.
-const MIN_DELIVERIES: i32 = 3;
-/// In an orderly group a copy would change the order, so the limit must outlast any number of restarts.
-const MIN_ORDERLY_DELIVERIES: i32 = 1000;
 /// A week, in hours.
 const MIN_RETENTION: u64 = 168;
 
@@ -24,7 +20,7 @@ const MIN_RETENTION: u64 = 168;
 pub(crate) enum Caller {
     /// Is about to join its groups anyway.
     Consumer,
-    /// Joins only groups that are known to exist.
+    /// Joins no group.
     Operator,
 }
 
@@ -44,7 +40,7 @@ pub(crate) async fn check(
     // Only a warning, because an unseen finding would stop a relay wherever the brokers are not exposed.
     let unchecked = |reason: &str, fix| {
         let what = format!(
-            "failed to check durability and retention: {reason}. By default a broker confirms a message before it is \
+            "failed to check durability, retention and %RETRY% topics: {reason}. By default a broker confirms a message before it is \
              on disk, deletes unread messages and dead letters after 72 h, and may start a new group at its newest message"
         );
         Finding::unchecked(format!("cluster {}", client.config.cluster), what, fix)
@@ -93,76 +89,44 @@ pub(super) async fn check_topics<'a>(
 async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<Vec<Finding>, ClientError> {
     let config = &client.config;
     let (routes, mut findings) = check_topics(client, names).await?;
-    let is_complete = routes.len() == names.all().len();
-    for (Subscribed { topic, group, .. }, route) in routes {
-        // The broker creates this topic when it first moves a message there. Access to it may be denied.
-        let moved = format!("%DLQ%{group}");
-        if client.route(&moved).await.is_ok() {
-            let what = "the broker moved messages here at the group's delivery limit; aftercommit does not read them";
-            let fix = format!(
-                "list them with `mqadmin printMsg -n {} -t {}`, publish them again and delete this topic",
-                name_server(config),
-                quoted(&moved)
-            );
-            findings.push(Finding::risk(format!("topic {moved}"), what, fix));
-        }
+    // A subscription with a missing topic is refused anyway.
+    if routes.len() < names.all().len() {
+        return Ok(findings);
+    }
+    // Opening the source refuses where necessary. A refusal here would also stop a relay.
+    let held = unread(client, names, false).await.unwrap_or_default();
+    findings.extend(held.into_iter().map(|found| Finding::risk(found.place, found.what, found.mend)));
+    // The caller reports a lack of access to the brokers.
+    let groups = match Admin::new(config) {
+        Some(admin) => Groups::read(&admin, names).await.ok(),
+        None => None,
+    };
+    for (subscribed @ Subscribed { topic, group, .. }, route) in routes {
         // Reading dead letters adds no deliveries.
-        let Some(broker) = route.brokers.first().filter(|_| *topic != names.dead.topic) else { continue };
-        // A subscription with a missing topic is refused anyway.
-        if !is_complete {
+        if *topic == names.dead.topic {
             continue;
         }
-        if !group_exists(config, topic, group).await.unwrap_or(caller == Caller::Consumer) {
-            if caller == Caller::Operator {
-                let what = "it is not known to exist, and reading its retryMaxTimes could create it; with a low \
-                    value, the broker moves unprocessed messages to a topic that aftercommit does not read";
-                let fix = "create the group or start the consumer, and add nameserver=HOST:9876 to the URL";
-                findings.push(Finding::unchecked(format!("consumer group {group}"), what, fix));
+        let mut settings = groups.as_ref().map(|groups| groups.of(group)).unwrap_or_default();
+        if groups.is_none() && caller == Caller::Consumer {
+            let tags = if *topic == names.source.topic { &config.tags } else { "*" };
+            for broker in &route.brokers {
+                let member = client.member(broker, topic, group, tags);
+                let session = member.register().await?;
+                member.unregister().await;
+                let retries = i64::from(session.max_deliveries.wrapping_sub(1));
+                settings.push(Group { is_orderly: session.is_orderly, retries });
             }
-            continue;
         }
-        let tags = if *topic == names.source.topic { &config.tags } else { "*" };
-        let member = client.member(broker, topic, group, tags);
-        let session = member.register().await?;
-        member.unregister().await;
-        findings.extend(check_group(
-            config,
-            group,
-            route.is_fifo(),
-            session.is_orderly,
-            session.max_deliveries,
-        ));
+        if !settings.is_empty() {
+            findings.extend(check_group(config, subscribed, &route, &settings));
+        } else if caller == Caller::Operator {
+            let what = "it is not known to exist, and reading its retryMaxTimes could create it; with a low \
+                value, the broker moves unprocessed messages to a topic that aftercommit does not read";
+            let fix = "create the group or start the consumer, and add nameserver=HOST:9876 to the URL";
+            findings.push(Finding::unchecked(format!("consumer group {group}"), what, fix));
+        }
     }
     Ok(findings)
-}
-
-/// `None` without access to the name server, which [`check`] reports.
-async fn group_exists(config: &Arc<Config>, topic: &str, group: &str) -> Option<bool> {
-    let admin = Admin::new(config)?;
-    let master = admin.masters(topic).await.ok()?.into_iter().next()?;
-    admin.has_group(&master, group).await.ok()
-}
-
-fn check_group(
-    config: &Config,
-    group: &str,
-    is_fifo: bool,
-    is_orderly: bool,
-    max_deliveries: i32,
-) -> Option<Finding> {
-    let place = format!("consumer group {group}");
-    let command = group_command(config, group, is_fifo || is_orderly);
-    let least = if is_orderly { MIN_ORDERLY_DELIVERIES } else { MIN_DELIVERIES };
-    if max_deliveries < least && !config.accept_delivery_limit {
-        let retries = max_deliveries - 1;
-        let what = format!(
-            "with retryMaxTimes={retries}, consumer restarts can move unprocessed messages to %DLQ%{group}"
-        );
-        let fix = format!("run `{command}`, or accept the risk with accept_delivery_limit=true in the URL");
-        return Some(Finding::refuse(place, what, fix));
-    }
-    let what = "it is not orderly, so it receives the messages of its FIFO topic out of order";
-    (is_fifo && !is_orderly).then(|| Finding::warn(place, what, format!("run `{command}`")))
 }
 
 async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {
@@ -176,7 +140,7 @@ async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<
             }
             let creates_groups =
                 checked[&master.name].get("autoCreateSubscriptionGroup").is_none_or(|it| it == "true");
-            if !creates_groups && !admin.has_group(&master, &subscribed.group).await? {
+            if !creates_groups && admin.groups(&master).await?[&subscribed.group].is_null() {
                 let command = group_command(config, &subscribed.group, subscribed.kind == message_type::FIFO);
                 let (place, what) = (
                     format!("consumer group {}", subscribed.group),
@@ -223,23 +187,7 @@ fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Findi
 
 #[cfg(test)]
 mod tests {
-    use aftercommit_core::Severity::{Refuse, Warn};
-
     use super::*;
-
-    #[test]
-    fn a_delivery_limit_is_refused_only_where_a_copy_cannot_protect() {
-        let severity = |url, is_fifo, is_orderly, max| {
-            check_group(&Config::new(url).unwrap(), "g", is_fifo, is_orderly, max).map(|found| found.severity)
-        };
-        assert_eq!(
-            [2, 3, 17].map(|max| severity("rocketmq://", false, false, max)),
-            [Some(Refuse), None, None]
-        );
-        assert_eq!([17, 1000].map(|max| severity("rocketmq://", true, true, max)), [Some(Refuse), None]);
-        assert_eq!(severity("rocketmq://?accept_delivery_limit=true", true, true, 1), None);
-        assert_eq!(severity("rocketmq://", true, false, 17), Some(Warn));
-    }
 
     #[test]
     fn either_a_flush_or_a_replica_makes_a_confirmation_durable() {

@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{BrokerError, Subscription};
+use aftercommit_core::{BrokerError, Finding, Subscription};
 use tokio::time::{Instant, sleep};
 
 use super::check::check_topics;
-use super::{Admin, Names, Subscribed, topology_error};
+use super::groups::configure_groups;
+use super::{Admin, Names, Subscribed, name_server, quoted, topology_error};
 use crate::client::{Client, Route};
+use crate::config::Config;
 use crate::error::{ClientError, PRODUCT};
 
 /// A proxy that was asked for a missing topic remembers that for 20 s.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of queues that can be added to a broker at once; see [`reserve_positions`].
+const RESERVED_QUEUES: u64 = 128;
 /// Messages that the broker deleted before the group read them.
 const DELETED_UNREAD: &str = "aftercommit_deleted_unread_total";
 
@@ -54,12 +58,10 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
             }
             registered(admin, subscribed, masters.len()).await.map_err(failed)?;
         }
-        let route = visible(client, subscribed).await.map_err(failed)?;
-        for master in &admin.masters(&subscribed.topic).await.map_err(failed)? {
-            if !admin.has_group(master, &subscribed.group).await.map_err(failed)? {
-                admin.create_group(master, &subscribed.group, route.is_fifo()).await.map_err(failed)?;
-            }
-        }
+        visible(client, subscribed).await.map_err(failed)?;
+    }
+    configure_groups(client, admin, names).await.map_err(failed)?;
+    for subscribed in names.all() {
         set_positions(admin, subscribed).await.map_err(failed)?;
     }
     Ok(())
@@ -93,10 +95,58 @@ async fn visible(client: &Client, subscribed: &Subscribed) -> Result<Route, Clie
     }
 }
 
+/// Refuses to consume if nothing shows that the group has a position. gRPC can neither read nor set one.
+pub(crate) fn require_start_position(config: &Config, source: &Subscribed) -> Result<(), BrokerError> {
+    if !config.name_servers.is_empty() || config.accept_start_position {
+        return Ok(());
+    }
+    let what = "its position cannot be checked without a name server, and the broker may start a new group at the \
+        newest message, skipping all others";
+    let fix = format!(
+        "add nameserver=HOST:9876 to the URL; or add accept_start_position=true, and for a new group first run \
+         `mqadmin resetOffsetByTime -n {} -g {} -t {} -s 0`",
+        name_server(config),
+        quoted(&source.group),
+        quoted(&source.topic)
+    );
+    Err(topology_error(&Finding::refuse(format!("consumer group {}", source.group), what, fix), &[]))
+}
+
+/// Gives the groups their settings and positions on the current brokers and queues, if the URL has a name server.
+pub(crate) async fn prepare(client: &Client, names: &Names) -> Result<(), ClientError> {
+    let Some(admin) = Admin::new(&client.config) else { return Ok(()) };
+    // A consumer may lack the permission to administer brokers. The startup check reports that.
+    let if_permitted = |result: Result<(), ClientError>| match result {
+        Err(error) if error.code().is_some() => {
+            tracing::debug!(%error, "failed to configure the consumer groups");
+            Ok(())
+        }
+        result => result,
+    };
+    if_permitted(configure_groups(client, &admin, names).await)?;
+    for subscribed in names.all() {
+        set_positions(&admin, subscribed).await?;
+    }
+    if_permitted(reserve_positions(&admin, &names.source).await)
+}
+
+/// A poll reads an added queue before any client can know of it. By default it starts at the first message, which is still
+/// in the page cache. A broker that would start at the newest needs the position in advance.
+async fn reserve_positions(admin: &Admin, source: &Subscribed) -> Result<(), ClientError> {
+    for master in admin.masters(&source.topic).await? {
+        if admin.settings(&master).await?.get("initPopOffsetByCheckMsgInMem").is_none_or(|it| it != "true") {
+            for queue in master.queues..master.queues + RESERVED_QUEUES {
+                admin.reserve_position(&master, source, queue).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Starts a new group at the oldest stored message, and reports messages that the broker deleted unread.
 ///
 /// By itself, the broker starts a group at the newest message unless the first one is still in its page cache.
-pub(crate) async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), ClientError> {
+async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), ClientError> {
     let Subscribed { topic, group, .. } = subscribed;
     // Registered at zero, so that an alert sees its first increase.
     let counter = metrics::counter!(DELETED_UNREAD, "product" => PRODUCT, "group" => group.clone(), "topic" => topic.clone());

@@ -1,10 +1,11 @@
 //! The ways in which the broker itself removes messages: its delivery limit and its retention.
 
-use aftercommit_core::identity::position;
 use aftercommit_core::{Message, Redelivered};
 use xtask::services::rocketmq::NodeOptions;
 
-use crate::support::{PATIENCE, consume, declared, findings, mqadmin, node, send, shared, take, until};
+use crate::support::{
+    PATIENCE, connect, consume, declared, findings, mqadmin, node, send, shared, take, until,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_it_was() {
@@ -18,11 +19,8 @@ async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_i
         let mut source = broker.source(&subscription).await.unwrap();
         let delivery = take(&mut source).await;
         assert_eq!(delivery.redelivered == Redelivered::Yes, !seen.is_empty());
-        let Message { id, key, mut headers, native, origin, .. } = Message::clone(&delivery.message);
-        // A copy carries its original's position id. Adding it here shows that the two are equal.
-        headers.remove(position::HEADER);
-        position::carry(&delivery.message, &mut headers);
-        seen.push((id, key, headers, native, origin.destination));
+        let Message { id, key, headers, native, origin, .. } = Message::clone(&delivery.message);
+        seen.push((id, key, headers, native, origin));
         source.close().await.unwrap();
     }
     assert!(seen.iter().all(|it| *it == seen[0]), "{seen:#?}");
@@ -39,13 +37,20 @@ async fn a_message_that_the_delivery_limit_took_is_reported() {
     source.close().await.unwrap();
 
     let mut source = broker.source(&subscription).await.unwrap();
-    let expected = format!("Warn topic %DLQ%{}--billing: the broker moved messages", subscription.source);
+    let expected = format!("Warn topic %DLQ%{}--billing: the broker moved 1 messages", subscription.source);
     let reported =
         until("the finding", PATIENCE, async || findings(&*broker, &subscription).await.contains(&expected));
     tokio::select! {
         () = reported => {}
         delivery = take(&mut source) => panic!("the limit was not applied: {delivery:?}"),
     }
+    let is_named = |reason: Option<String>| reason.is_some_and(|reason| reason.contains("%DLQ%"));
+    until("the health reason", PATIENCE, async || is_named(source.health().reason())).await;
+    let proxy_only = format!("{}?accept_start_position=true", shared("").split('?').next().unwrap());
+    let other = connect(&proxy_only).await.source(&subscription).await.unwrap();
+    assert!(is_named(other.health().reason()));
+    mqadmin(&format!("deleteTopic -c DefaultCluster -t %DLQ%{}--billing", subscription.source));
+    until("ready", PATIENCE, async || source.health().is_up()).await;
 }
 
 /// The broker first deletes files one minute after its start.

@@ -1,8 +1,11 @@
 //! Behaviour that only RocketMQ has, on servers with its default settings unless a test says otherwise.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
+mod classic;
 mod connection;
 mod foreign;
+mod groups;
+mod identity;
 mod limits;
 mod renewal;
 mod support;

@@ -6,6 +6,7 @@ use aftercommit_core::{Backlog, BrokerError, Destination, Message, Order, Publis
 use tokio::time::timeout;
 use xtask::services::rocketmq::NodeOptions;
 
+use crate::classic::send_batch;
 use crate::support::{
     PATIENCE, body, connect, consume, declared, findings, mqadmin, node, publish, send, shared, subscription,
     take, until,
@@ -28,7 +29,16 @@ async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_i
     let found = findings(&*broker, &subscription).await;
     assert!(found.starts_with("Warn cluster") && found.lines().count() == 1, "{found}");
 
-    broker.source(&subscription).await.unwrap().close().await.unwrap();
+    send_batch(&node.url(), &subscription.source, 0, true, &[("1", &[]), ("2", &[])]).await;
+    let refusal = broker.source(&subscription).await.err().expect("it started").to_string();
+    assert!(refusal.contains("nameserver=") && refusal.contains("accept_start_position=true"), "{refusal}");
+    let command = refusal.split('`').find_map(|part| part.strip_prefix("mqadmin ")).unwrap();
+    let name_server = format!("127.0.0.1:{}", node.name_server_port());
+    node.operator().mqadmin(&command.replace("$NAMESRV_ADDR", &name_server)).unwrap();
+    let broker = connect(&format!("rocketmq://127.0.0.1:{}?accept_start_position=true", node.port())).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    assert_eq!(body(&*consume(&mut source).await), "1");
+    source.close().await.unwrap();
     for text in ["1", "2", "3"] {
         publish(&*broker, broker.dead_letter(&subscription), Message::new(text)).await.unwrap();
     }
@@ -50,6 +60,15 @@ async fn a_new_group_starts_at_the_oldest_message() {
     let second = aftercommit_core::Subscription::new("shipping", &first.source).unwrap();
     broker.declare(&second).await.unwrap();
     assert_eq!(body(&*consume(&mut broker.source(&second).await.unwrap()).await), "1");
+
+    // The same holds in a queue that is added while the source is open.
+    let (broker, extended) = declared(&node.url()).await;
+    let mut source = broker.source(&extended).await.unwrap();
+    node.operator()
+        .mqadmin(&format!("updateTopic -c DefaultCluster -t {} -r 8 -w 8", extended.source))
+        .unwrap();
+    send_batch(&node.url(), &extended.source, 7, true, &[("1", &[]), ("2", &[])]).await;
+    assert_eq!(body(&*consume(&mut source).await), "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

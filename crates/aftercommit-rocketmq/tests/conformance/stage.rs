@@ -99,7 +99,7 @@ impl Stage for RocketMqStage {
         Destination::new(format!("{}.{topic}", self.name))
     }
 
-    /// Includes what is due in the retry topic, where the source moves a message before the delivery limit.
+    /// Includes what is due in the retry topic.
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError> {
         // The crash-point tests ask for the depth of a retry tier.
         if subscription.source.ends_with(".retry") {

@@ -1,0 +1,86 @@
+//! Finds messages that the broker holds for a subscription's groups in topics that no poll reads.
+
+use aftercommit_core::Finding;
+
+use super::groups::{Group, switch_to_orderly};
+use super::{Admin, Names, Subscribed, group_command, name_server, quoted};
+use crate::client::Client;
+use crate::config::Config;
+use crate::error::ClientError;
+
+const OVERRIDE: &str = "or accept their loss with accept_unread_messages=true in the URL";
+
+/// Returns a finding for each such topic. It is a refusal if consuming would overtake the messages.
+///
+/// `is_orderly` describes the source's group. It is used only if the brokers cannot be queried.
+pub(crate) async fn unread(
+    client: &Client,
+    names: &Names,
+    is_orderly: bool,
+) -> Result<Vec<Finding>, ClientError> {
+    if client.config.accept_unread_messages {
+        return Ok(Vec::new());
+    }
+    if let Some(admin) = Admin::new(&client.config) {
+        match counted(&client.config, &admin, names).await {
+            Err(error) if error.code().is_some() => {
+                tracing::debug!(%error, "failed to count unread messages")
+            }
+            result => return result,
+        }
+    }
+    // The proxy reveals only whether a topic exists. The broker creates these when it first stores a message there.
+    let dead = names.all().map(|it| format!("%DLQ%{}", it.group));
+    let mut findings = Vec::new();
+    for topic in dead.into_iter().chain(is_orderly.then(|| redelivery_topic(&names.source, '_'))) {
+        match client.route(&topic).await {
+            Ok(_) => findings.push(moved(&client.config, &topic, "messages")),
+            Err(error) if error.code().is_none() => return Err(error),
+            // The topic is missing, or access to it is denied.
+            Err(_) => {}
+        }
+    }
+    Ok(findings)
+}
+
+async fn counted(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {
+    let (source @ Subscribed { group, .. }, mut findings) = (&names.source, Vec::new());
+    // The classic clients, from which the group may be adopted, retry through `%RETRY%GROUP`.
+    for (prefix, of) in names.all().map(|it| ("%DLQ%", it)).into_iter().chain([("%RETRY%", source)]) {
+        let held = Subscribed { topic: format!("{prefix}{}", of.group), ..of.clone() };
+        if let count @ 1.. = admin.lag(&held).await? {
+            findings.push(moved(config, &held.topic, &format!("{count} messages")));
+        }
+    }
+    for master in admin.masters(&source.topic).await? {
+        for topic in ['_', '+'].map(|separator| redelivery_topic(source, separator)) {
+            let count = admin.redeliveries(&master, &topic, group).await?;
+            if count > 0 && Group::read(&admin.groups(&master).await?[group]).is_some_and(|it| it.is_orderly)
+            {
+                let what = format!(
+                    "it holds {count} redeliveries, which the group does not read since it became orderly"
+                );
+                let (revert, switch) =
+                    (group_command(config, group, false), switch_to_orderly(config, group));
+                let fix = format!("run `{revert}`, {switch}; {OVERRIDE}");
+                findings.push(Finding::refuse(format!("topic {topic} on {}", master.name), what, fix));
+            }
+        }
+    }
+    Ok(findings)
+}
+
+/// The separator is `+` on a broker with `enableRetryTopicV2`.
+fn redelivery_topic(of: &Subscribed, separator: char) -> String {
+    format!("%RETRY%{}{separator}{}", of.group, of.topic)
+}
+
+fn moved(config: &Config, topic: &str, messages: &str) -> Finding {
+    let what = format!("the broker moved {messages} of the group here, and aftercommit does not read them");
+    let fix = format!(
+        "list them with `mqadmin printMsg -n {} -t {}`, publish them again and delete this topic, {OVERRIDE}",
+        name_server(config),
+        quoted(topic)
+    );
+    Finding::risk(format!("topic {topic}"), what, fix)
+}

@@ -1,0 +1,100 @@
+//! Consumer groups on added brokers and MIXED topics, and the messages that a group does not read.
+
+use aftercommit_core::{Message, Order};
+use serde_json::json;
+use xtask::services::rocketmq::NodeOptions;
+
+use crate::support::{
+    PATIENCE, body, connect, consume, declared, findings, mqadmin, node, send, shared, subscription, take,
+    until,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mixed_topic_preserves_the_order_of_a_key() {
+    let node = node(NodeOptions { broker_config: "enableMixedMessageType=true", ..NodeOptions::default() });
+    let (broker, subscription) = (connect(&format!("{}&fifo=true", node.url())).await, subscription());
+    let create = format!("updateTopic -c DefaultCluster -t {} -a +message.type=MIXED", subscription.source);
+    node.operator().mqadmin(&create).unwrap();
+    broker.declare(&subscription).await.unwrap();
+    for number in 0..20 {
+        send(&*broker, &subscription, Message::new(number.to_string()).with_key("k")).await;
+    }
+    let mut source = broker.source(&subscription).await.unwrap();
+    assert_eq!(source.capabilities().order, Order::PerKey);
+    for number in 0..20 {
+        assert_eq!(body(&*consume(&mut source).await), number.to_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_source_reads_an_added_broker_in_order_from_its_first_message() {
+    let first = node(NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..NodeOptions::default() });
+    let (broker, subscription) = declared(&format!("{}&fifo=true", first.url())).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    let broker_config = "brokerName=broker-b\ninitPopOffsetByCheckMsgInMem=false";
+    let second =
+        node(NodeOptions { broker_config, joins: Some(first.name_server_port()), ..NodeOptions::default() });
+    let extend =
+        format!("updateTopic -c DefaultCluster -t {} -r 4 -w 4 -a +message.type=FIFO", subscription.source);
+    first.operator().mqadmin(&extend).unwrap();
+    // A proxy in local mode stores messages in its own broker.
+    let producer = connect(&format!("rocketmq://127.0.0.1:{}", second.port())).await;
+    for number in 0..5 {
+        send(&*producer, &subscription, Message::new(number.to_string()).with_key("k")).await;
+    }
+    for number in 0..5 {
+        assert_eq!(body(&*consume(&mut source).await), number.to_string());
+    }
+    let found = findings(&*broker, &subscription).await;
+    assert!(!found.contains("consumer group"), "{found}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redeliveries_that_an_orderly_group_cannot_read_are_refused_until_the_advice_is_followed() {
+    let (broker, subscription) = declared(&shared("")).await;
+    let (topic, group) = (&subscription.source, format!("{}--billing", subscription.source));
+    send(&*broker, &subscription, Message::new("released")).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    drop(take(&mut source).await);
+    source.close().await.unwrap();
+    let health_source = broker.source(&subscription).await.unwrap();
+    mqadmin(&format!("updateSubGroup -c DefaultCluster -g {group} -o true -r 1000"));
+
+    let expected = format!("%RETRY%{group}_{topic}");
+    let is_named = async || health_source.health().reason().is_some_and(|reason| reason.contains(&expected));
+    until("the health reason", PATIENCE, is_named).await;
+    let refusal = broker.source(&subscription).await.err().expect("it started").to_string();
+    assert!(refusal.contains(&expected), "{refusal}");
+    connect(&shared("accept_unread_messages=true")).await.source(&subscription).await.unwrap();
+
+    let commands: Vec<_> = refusal.split('`').filter_map(|part| part.strip_prefix("mqadmin ")).collect();
+    mqadmin(commands[0]);
+    let mut source = broker.source(&subscription).await.unwrap();
+    assert_eq!(body(&*consume(&mut source).await), "released");
+    source.close().await.unwrap();
+    mqadmin(commands[1]);
+    until("a start", PATIENCE, async || broker.source(&subscription).await.is_ok()).await;
+    until("ready", PATIENCE, async || health_source.health().is_up()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_of_a_classic_consumer_are_named_and_do_not_stop_consumption() {
+    let (broker, subscription) = declared(&shared("")).await;
+    let held = format!("%RETRY%{}--billing", subscription.source);
+    mqadmin(&format!("updateTopic -c DefaultCluster -t {held} -r 1 -w 1"));
+    mqadmin(&format!("sendMessage -t {held} -p old"));
+    until("the finding", PATIENCE, async || findings(&*broker, &subscription).await.contains(&held)).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    send(&*broker, &subscription, Message::new("new")).await;
+    assert_eq!(body(&*consume(&mut source).await), "new");
+    assert!(source.health().reason().unwrap().contains(&held));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_only_queues_are_named_in_health() {
+    let (broker, subscription) = (connect(&shared("")).await, subscription());
+    mqadmin(&format!("updateTopic -c DefaultCluster -t {} -r 2 -w 4", subscription.source));
+    broker.declare(&subscription).await.unwrap();
+    let source = broker.source(&subscription).await.unwrap();
+    assert!(source.health().reason().unwrap().contains("write-only queues"));
+}
