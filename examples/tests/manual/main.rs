@@ -84,3 +84,16 @@ fn the_examples_build_no_server_client_by_default() {
         assert!(!packages.contains(&client), "{client} would be built");
     }
 }
+
+/// Anyone could register the project's name with a registry or a code host.
+#[test]
+fn installation_uses_only_the_clone() {
+    let is_installation = |line: &&str| {
+        line.starts_with("aftercommit = ") || line.contains("cargo install") || line.contains("cargo add")
+    };
+    for page in ["README.md", "docs/cli.md", "docs/getting-started.md"].map(Page::read) {
+        let lines: Vec<_> = page.text.lines().filter(is_installation).collect();
+        let is_local = |line: &&str| line.contains("{ path = ") || line.contains(" --path ");
+        assert!(!lines.is_empty() && lines.iter().all(is_local), "{}: {lines:?}", page.path);
+    }
+}

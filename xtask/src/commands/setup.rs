@@ -1,7 +1,4 @@
 use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use xtask::programs::on_path;
@@ -11,6 +8,9 @@ use xtask::{Error, Result, conda, python, services};
 use super::cargo::{cargo, could_not_start, succeeds};
 
 const CARGO_DENY: &str = "0.20.2";
+
+/// Wraps apt-get, which alone would start and enable the servers on their usual ports.
+const INSTALLER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/install-packages");
 
 const NO_SETUP: &str = "`cargo test` runs the tests that need no server, without any setup.";
 
@@ -112,7 +112,7 @@ fn instructions(needs: &[Need], has_apt: bool) -> String {
     if has_apt {
         return format!(
             "cannot install system packages without root. Run this, then repeat the command:\n  \
-             sudo apt-get update && sudo apt-get install -y --no-install-recommends {}\n{NO_SETUP}",
+             sudo '{INSTALLER}' {}\n{NO_SETUP}",
             packages(needs).join(" ")
         );
     }
@@ -121,6 +121,7 @@ fn instructions(needs: &[Need], has_apt: bool) -> String {
     format!(
         "cannot install system packages without apt-get. Install the equivalents of these Debian packages, then \
          repeat the command:\n{list}\
+         The tests start their own servers, so leave the services of these packages stopped and disabled.\n\
          With micromamba on PATH, setup installs RabbitMQ and PostgreSQL itself.\n\
          For Python, run `pip install pika confluent-kafka` in a virtual environment and set AFTERCOMMIT_PYTHON to \
          its interpreter.\n{NO_SETUP}"
@@ -134,53 +135,11 @@ fn install_packages(needs: &[Need]) -> Result<()> {
     }
     let packages = packages(needs);
     println!("setup: installing {} with apt-get", packages.join(" "));
-    let _policy = NoAutostart::impose()?;
-    apt_get(&["update", "-q"])?;
-    let mut args = vec!["install", "-q", "-y", "--no-install-recommends", "-o", "Dpkg::Use-Pty=0"];
-    args.extend(&packages);
-    apt_get(&args)
-}
-
-fn apt_get(args: &[&str]) -> Result<()> {
-    let mut command = Command::new("apt-get");
-    command.args(args).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
-    if succeeds(&mut command)? {
+    let is_installed = succeeds(Command::new(INSTALLER).args(&packages).stdin(Stdio::null()))?;
+    if is_installed {
         Ok(())
     } else {
-        Err(Error::new(format!("apt-get {} failed", args.join(" "))))
-    }
-}
-
-/// While it lives, Debian's packages start no service: the servers' packages would start one on its usual port.
-/// A policy that the machine has already stays in force, and services that run are left alone.
-struct NoAutostart(Option<PathBuf>);
-
-const POLICY: &str = "#!/bin/sh\n# Written by cargo xtask setup for the time of an installation.\nexit 101\n";
-
-impl NoAutostart {
-    fn impose() -> Result<Self> {
-        let file = PathBuf::from("/usr/sbin/policy-rc.d");
-        let left_by_us = fs::read_to_string(&file).is_ok_and(|text| text == POLICY);
-        if file.exists() && !left_by_us {
-            return Ok(Self(None));
-        }
-        fs::write(&file, POLICY)
-            .and_then(|()| fs::set_permissions(&file, fs::Permissions::from_mode(0o755)))
-            .map_err(|e| Error::new(format!("writing {}: {e}", file.display())))?;
-        Ok(Self(Some(file)))
-    }
-}
-
-impl Drop for NoAutostart {
-    fn drop(&mut self) {
-        if let Some(file) = &self.0
-            && let Err(e) = fs::remove_file(file)
-        {
-            eprintln!(
-                "warning: failed to remove {}, which keeps packages from starting services: {e}",
-                file.display()
-            );
-        }
+        Err(Error::new(format!("failed to install {}; see the output above", packages.join(" "))))
     }
 }
 
@@ -209,6 +168,8 @@ fn is_root() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const NEEDS: [Need; 2] = [
@@ -219,8 +180,40 @@ mod tests {
     #[test]
     fn without_root_the_instructions_are_one_command() {
         let text = instructions(&NEEDS, true);
-        let command = "sudo apt-get install -y --no-install-recommends maven openjdk-17-jdk-headless protobuf-compiler\n";
-        assert!(text.contains(command), "{text}");
+        let command = "/xtask/install-packages' maven openjdk-17-jdk-headless protobuf-compiler\n";
+        assert!(text.contains(command) && !text.contains("apt-get"), "{text}");
+    }
+
+    /// A system with one enabled service and a policy that allows all, and an apt-get that acts as Debian's packages do.
+    const SYSTEM: &str = r#"
+        mkdir -p usr/sbin etc/rc2.d etc/systemd/system/multi-user.target.wants
+        echo 'exit 0' >usr/sbin/policy-rc.d
+        enable_service() { ln -s unit etc/systemd/system/multi-user.target.wants/$1; ln -s script etc/rc2.d/S01$1; }
+        apt-get() {
+            [ $1 = install ] || return 0
+            enable_service ${!#}
+            if sh usr/sbin/policy-rc.d; then echo started; fi
+            return $STATUS
+        }
+        export -f enable_service apt-get
+        enable_service old
+        DPKG_ROOT=$PWD "$0" new
+        echo $? $(find . ! -type d -printf '%f\n' | LC_ALL=C sort) $(cat usr/sbin/policy-rc.d)
+    "#;
+
+    #[test]
+    fn an_installation_starts_and_enables_no_service_even_if_it_fails() {
+        for status in ["0", "100"] {
+            let root =
+                std::env::temp_dir().join(format!("aftercommit-setup-{}-{status}", std::process::id()));
+            fs::create_dir(&root).unwrap();
+            let mut shell = Command::new("bash");
+            shell.args(["-c", SYSTEM, INSTALLER]).env("STATUS", status).current_dir(&root);
+            let output = shell.output().unwrap();
+            fs::remove_dir_all(&root).unwrap();
+            let expected = format!("{status} K01new S01old old policy-rc.d exit 0\n");
+            assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
+        }
     }
 
     #[test]
