@@ -20,7 +20,9 @@ pub(crate) fn shared(query: &str) -> String {
 }
 
 pub(crate) fn node(options: NodeOptions<'_>) -> Node {
-    block_in_place(|| Node::start(options)).unwrap()
+    // A broker that has just started can take over 200 ms for a publish, and would then refuse those behind it.
+    let broker_config = &format!("brokerFastFailureEnable=false\n{}", options.broker_config);
+    block_in_place(|| Node::start(NodeOptions { broker_config, ..options })).unwrap()
 }
 
 /// Runs a command on the shared server.
