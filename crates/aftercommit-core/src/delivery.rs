@@ -43,7 +43,7 @@ pub struct Delivery {
     /// Whether the message was delivered before.
     pub redelivered: Redelivered,
     id: DeliveryId,
-    partition: u64,
+    partition: Option<u64>,
     acker: Box<dyn Acker>,
 }
 
@@ -51,18 +51,18 @@ impl Delivery {
     /// Creates a delivery, restoring the origin that a republished copy [carries](origin::carry).
     pub fn new(mut message: Arc<Message>, redelivered: Redelivered, acker: Box<dyn Acker>) -> Self {
         origin::restore(&mut message);
-        Self { message, redelivered, id: DeliveryId::next(), partition: 0, acker }
+        Self { message, redelivered, id: DeliveryId::next(), partition: None, acker }
     }
 
     /// For sources: names the partition that the delivery came from. A consumer serves the partitions in turn.
     pub fn with_partition(mut self, partition: impl Hash) -> Self {
-        self.partition = BuildHasherDefault::<DefaultHasher>::new().hash_one(partition);
+        self.partition = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(partition));
         self
     }
 
     /// Returns a value that the deliveries of one [partition](Self::with_partition) share.
     #[must_use]
-    pub const fn partition_hash(&self) -> u64 {
+    pub const fn partition_hash(&self) -> Option<u64> {
         self.partition
     }
 

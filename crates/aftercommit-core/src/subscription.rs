@@ -89,6 +89,9 @@ pub struct Subscription {
     pub inbox_retention: Option<Duration>,
     /// How many bytes of messages the source may hold in memory; see [`budget`](crate::budget). The consumer sets it.
     pub memory_budget: Option<usize>,
+    /// Whether the inbox shows that this consumer has never handled a message. The consumer sets it, for brokers that cannot tell
+    /// whether it has a position.
+    pub is_new_consumer: bool,
 }
 
 impl Subscription {
@@ -110,6 +113,7 @@ impl Subscription {
             retry: RetryPolicy::default(),
             inbox_retention: None,
             memory_budget: None,
+            is_new_consumer: false,
         })
     }
 

@@ -38,6 +38,7 @@ struct State {
     /// Idle lanes, the longest idle first. A woken lane stays here until it takes a batch.
     idle: VecDeque<Idle>,
     in_flight: InFlight,
+    is_partitioned: bool,
     closed: bool,
 }
 
@@ -54,6 +55,7 @@ impl Dispatch {
             blocked: Blocked::default(),
             idle: VecDeque::new(),
             in_flight: InFlight::default(),
+            is_partitioned: false,
             closed: false,
         };
         Self { state: Mutex::new(state), wake: (0..lanes).map(|_| Arc::default()).collect() }
@@ -61,6 +63,11 @@ impl Dispatch {
 
     pub(crate) const fn lanes(&self) -> usize {
         self.wake.len()
+    }
+
+    /// Whether the source names the partitions of its deliveries.
+    pub(crate) fn is_partitioned(&self) -> bool {
+        self.lock().is_partitioned
     }
 
     /// Adds deliveries, and returns how many lost ones it dropped.
@@ -186,6 +193,7 @@ impl Dispatch {
 impl State {
     /// Returns the number of lost deliveries dropped.
     fn push(&mut self, now: Instant, delivery: Delivery) -> usize {
+        self.is_partitioned |= delivery.partition_hash().is_some();
         let Some(delivery) = self.blocked.unblock_if_lost(delivery, &mut self.queues) else { return 1 };
         let dropped = if self.queues.has_lost_before(&delivery) { self.queues.drop_lost() } else { 0 };
         if let Some(delivery) = self.blocked.hold(delivery) {

@@ -63,6 +63,8 @@ pub(crate) struct Dependencies {
     pub(crate) metrics: Metrics,
     pub(crate) stop: CancellationToken,
     pub(crate) reset_attempts: ResetAttempts,
+    /// The longest redelivery delay that the source supports.
+    pub(crate) max_delay: Duration,
     pub(crate) waiting: Waiting,
     pub(crate) on_parked: Option<OnParked>,
 }
@@ -213,7 +215,7 @@ impl Shared {
             Some(diagnostics.park(&delivery.message, self.dead_letter.clone()))
         };
         let Some((delivery, receipt)) =
-            self.publish(delivery, &mut diagnostics, &self.dead_letter_gate, letter).await
+            self.publish(delivery, &mut diagnostics, &self.dead_letter_gate, None, letter).await
         else {
             return;
         };
@@ -236,7 +238,7 @@ impl Shared {
             broker.again(subscription, diagnostics.mark(&delivery.message), delay)
         };
         if let Some((delivery, receipt)) =
-            self.publish(delivery, &mut diagnostics, &self.tier_gate, copy).await
+            self.publish(delivery, &mut diagnostics, &self.tier_gate, Some(delay), copy).await
         {
             self.deps.metrics.outcome(Outcome::Retried);
             self.ack_original(delivery, receipt).await;
@@ -250,6 +252,7 @@ impl Shared {
         delivery: Delivery,
         diagnostics: &mut Diagnostics,
         gate: &Gate,
+        retry_delay: Option<Duration>,
         copy: impl Fn(&Diagnostics, &Delivery) -> Option<Outgoing> + Send,
     ) -> Option<(Delivery, Receipt)> {
         let mut step = 0;
@@ -273,6 +276,13 @@ impl Shared {
                     continue;
                 }
                 Err(error) => {
+                    // A message that arrived in chunks may never fit into a retry tier, but it can wait in the client.
+                    if let (PublishError::TooLarge { .. }, Some(delay)) = (&error, retry_delay) {
+                        self.deps.metrics.outcome(Outcome::Retried);
+                        let when = Redelivery::After(delay.min(self.deps.max_delay));
+                        self.settle(delivery, Action::Release(when)).await;
+                        return None;
+                    }
                     let reason = self.publish_failed(&to, &error);
                     stuck.get_or_insert_with(|| gate.pause(&reason));
                 }

@@ -61,6 +61,15 @@ pub trait InboxStore: Send + Sync + 'static {
     /// failure.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault>;
 
+    /// Whether the inbox is known to have no record of this consumer. Default: `false`.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        let _ = consumer;
+        Ok(false)
+    }
+
     /// When the newest record that [retention](crate::retention) has deleted was written. Default: none was deleted.
     ///
     /// # Errors

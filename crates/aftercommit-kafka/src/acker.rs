@@ -33,7 +33,9 @@ impl DeliveryBuffer {
         let deliver = |mut item: Item| {
             let (redelivered, message) = (item.deliver(), Arc::clone(item.message()));
             let in_flight = InFlight { assignment: Arc::clone(item.assignment()), buffer: Arc::clone(self) };
+            let partition = item.assignment().partition();
             Delivery::new(message, redelivered, Box::new(KafkaAcker { item, in_flight }))
+                .with_partition(partition)
         };
         self.take_with(max, deliver).await
     }

@@ -26,7 +26,7 @@ pub(crate) use lease::LeaseHandle;
 use crate::client::Client;
 use crate::error::PRODUCT;
 use crate::publisher::RocketMqPublisher;
-use crate::topology::Names;
+use crate::topology::{Names, require_start_position};
 use health::Health;
 use monitor::Monitor;
 use supervisor::Supervisor;
@@ -81,6 +81,9 @@ impl RocketMqSource {
     ) -> Result<Self, BrokerError> {
         let mut source = Self::new(Arc::clone(&client), subscription, false)?;
         let (shared, names) = (&source.shared, &source.shared.names);
+        if subscription.is_new_consumer {
+            require_start_position(&client.config, &names.source)?;
+        }
         let monitor = Monitor::open(Arc::clone(shared)).await?;
         let main = Supervisor::open(Arc::clone(shared), names.source.clone(), &client.config.tags).await?;
         let retry = Supervisor::open(Arc::clone(shared), names.retry.clone(), "*").await?;

@@ -100,7 +100,10 @@ impl Subject for RocketMq {
     }
 
     fn members(&self) -> Vec<Member> {
-        let url = format!("rocketmq://{}?invisible_time=10000", self.server.proxy.addr());
+        let url = format!(
+            "rocketmq://{}?invisible_time=10000&accept_start_position=true",
+            self.server.proxy.addr()
+        );
         vec![Member { url, source: TOPIC.to_owned() }; 3]
     }
 

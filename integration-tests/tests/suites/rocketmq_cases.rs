@@ -25,6 +25,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("h29_a_slow_handler_runs_once_while_its_message_is_renewed", || Box::pin(renewed())),
         trial("h29_a_handler_that_loses_its_message_has_one_effect", || Box::pin(expired())),
         trial("h29_the_id_is_the_same_in_every_retry_and_the_dead_letter", || Box::pin(retried())),
+        trial("only_a_new_consumer_is_refused_without_a_name_server", || Box::pin(without_name_server())),
     ]
 }
 
@@ -117,6 +118,19 @@ async fn expired() -> Done {
     setup.until_settled("confirmed").await;
     member::end(running).await?;
     assert_eq!((handler.count(), outcomes(setup.subscription.consumer.as_str(), "duplicate")), (1, 1));
+    setup.has_one_effect().await;
+    Ok(())
+}
+
+async fn without_name_server() -> Done {
+    let (setup, handler) = (Setup::new(RetryPolicy::default()).await?, TestHandler::new(|_| Step::Apply));
+    let broker = products::connect(&format!("rocketmq://{}", setup.proxy.addr())).await?;
+    let start = || handler.consumer(&setup.database).start(Arc::clone(&broker), setup.subscription.clone());
+    let refusal = aftercommit_core::chain(&start().await.expect_err("a new consumer is refused"));
+    assert!(refusal.contains("accept_start_position"), "{refusal}");
+    let first = setup.start(&handler).await?;
+    setup.until_settled("confirmed").await;
+    tokio::try_join!(member::end(first), member::end(start().await?))?;
     setup.has_one_effect().await;
     Ok(())
 }

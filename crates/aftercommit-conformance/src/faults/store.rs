@@ -116,6 +116,11 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
         self.inner.classify(error)
     }
 
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        self.outage.check()?;
+        self.inner.is_empty_for(consumer).await
+    }
+
     async fn pruned_through(
         &self,
         consumer: &ConsumerName,

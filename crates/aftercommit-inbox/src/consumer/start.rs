@@ -104,11 +104,13 @@ fn share_limits<S: InboxStore>(
 async fn open<S: InboxStore>(
     consumer: &Consumer<S>,
     broker: &dyn Broker,
-    subscription: Subscription,
+    mut subscription: Subscription,
     sizes: Sizes,
     shares_sessions: bool,
 ) -> Result<Opened<S>, ConsumerError> {
-    let Consumer { store, settings, .. } = consumer;
+    let Consumer { store, settings, retention, .. } = consumer;
+    subscription.is_new_consumer = store.is_empty_for(&subscription.consumer).await?
+        && (retention.is_none() || store.pruned_through(&subscription.consumer).await?.is_none());
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(broker, &subscription, &topology).await?;
     if !refused.is_empty() {
@@ -158,6 +160,7 @@ fn spawn<S: InboxStore>(
         metrics: metrics.clone(),
         stop: stop.clone(),
         reset_attempts,
+        max_delay,
         waiting: waiting.clone(),
         on_parked: on_parked.clone(),
     });

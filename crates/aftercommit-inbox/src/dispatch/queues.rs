@@ -41,7 +41,7 @@ pub(super) struct Queues {
     /// The latest round from which a delivery was taken. A partition that was idle continues there.
     round: u64,
     /// The round of each partition's newest delivery.
-    last_rounds: HashMap<u64, u64>,
+    last_rounds: HashMap<Option<u64>, u64>,
     /// The arrival numbers used so far.
     arrivals: std::ops::Range<i64>,
     len: usize,

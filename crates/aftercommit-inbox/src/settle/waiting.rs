@@ -67,21 +67,25 @@ impl Waiting {
         let mut due = self.due();
         due.retain(|(due, _)| *due > now);
         let bytes = blocked_bytes + due.iter().map(|(_, bytes)| bytes).sum::<usize>();
-        let full = if due.len() + blocked_deliveries >= prefetch {
-            format!("all {prefetch} prefetch slots hold")
-        } else {
-            format!(
+        // A source may keep the last fifth for its other partitions.
+        let is_partitioned = self.0.dispatch.is_partitioned();
+        let usable = |limit: usize| if is_partitioned { limit - limit / 5 } else { limit };
+        let full = match due.len() + blocked_deliveries {
+            slots if slots >= prefetch => format!("all {prefetch} prefetch slots hold"),
+            slots if slots >= usable(prefetch) => format!("{slots} of {prefetch} prefetch slots hold"),
+            _ => format!(
                 "the memory budget of {} bytes is used by",
-                self.0.memory_budget.filter(|budget| bytes >= budget / 2)?
-            )
+                self.0.memory_budget.filter(|budget| bytes >= usable(budget / 2))?
+            ),
         };
+        let effect = if is_partitioned { "a partition is blocked" } else { "no message can be received" };
         let behind = if blocked_deliveries > 0 { " or behind a blocked key" } else { "" };
         let next = due.iter().map(|(due, _)| *due).chain(next_key).min().map(|next| {
             let seconds = next.saturating_duration_since(now).as_secs() + 1;
             format!("; the next retry is due in {seconds} s")
         });
         let next = next.unwrap_or_default();
-        Some(format!("no message can be received: {full} messages waiting for a retry{behind}{next}"))
+        Some(format!("{effect}: {full} messages waiting for a retry{behind}{next}"))
     }
 
     fn due(&self) -> MutexGuard<'_, Vec<(Instant, usize)>> {
@@ -114,6 +118,16 @@ mod tests {
         waiting.released(MINUTE / 2, 1);
         tokio::time::advance(MINUTE / 2).await;
         assert_eq!(waiting.full_reason(), None, "one of them is due");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_partition_is_reported_although_slots_remain_for_others() {
+        let dispatch = Arc::new(Dispatch::new(1));
+        let waiting = Waiting::new(&Capabilities::new("any", 10), Arc::clone(&dispatch));
+        (0..8).for_each(|_| waiting.released(MINUTE, 1));
+        assert_eq!(waiting.full_reason(), None);
+        dispatch.push([crate::testing::delivery("1", None).with_partition(3)]);
+        assert!(waiting.full_reason().unwrap().contains("a partition is blocked: 8 of 10"));
     }
 
     #[tokio::test(start_paused = true)]

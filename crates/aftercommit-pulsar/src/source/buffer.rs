@@ -38,7 +38,10 @@ impl Item {
 
     fn into_delivery(mut self, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
         let (message, redelivered) = (self.message.load()?, self.redelivered);
-        Ok(Delivery::new(message, redelivered, Box::new(PulsarAcker::new(self, Arc::clone(buffer)))))
+        // Each partition has its own generation.
+        let partition = self.generation.number();
+        let acker = Box::new(PulsarAcker::new(self, Arc::clone(buffer)));
+        Ok(Delivery::new(message, redelivered, acker).with_partition(partition))
     }
 }
 

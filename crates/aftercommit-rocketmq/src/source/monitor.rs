@@ -24,7 +24,6 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Prepares the groups. Call it before registering, which can create a group with the broker's defaults.
     pub(super) async fn open(shared: Arc<Shared>) -> Result<Self, BrokerError> {
-        topology::require_start_position(&shared.client.config, &shared.names.source)?;
         let mut monitor = Self { shared, layout: Layout::default() };
         monitor
             .follow()

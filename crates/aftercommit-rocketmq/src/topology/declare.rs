@@ -95,7 +95,7 @@ async fn visible(client: &Client, subscribed: &Subscribed) -> Result<Route, Clie
     }
 }
 
-/// Refuses to consume if nothing shows that the group has a position. gRPC can neither read nor set one.
+/// Refuses a new consumer if nothing shows that its group has a position. gRPC can neither read nor set one.
 pub(crate) fn require_start_position(config: &Config, source: &Subscribed) -> Result<(), BrokerError> {
     if !config.name_servers.is_empty() || config.accept_start_position {
         return Ok(());

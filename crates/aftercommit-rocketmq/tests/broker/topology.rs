@@ -30,6 +30,8 @@ async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_i
     assert!(found.starts_with("Warn cluster") && found.lines().count() == 1, "{found}");
 
     send_batch(&node.url(), &subscription.source, 0, true, &[("1", &[]), ("2", &[])]).await;
+    let mut subscription = subscription;
+    subscription.is_new_consumer = true;
     let refusal = broker.source(&subscription).await.err().expect("it started").to_string();
     assert!(refusal.contains("nameserver=") && refusal.contains("accept_start_position=true"), "{refusal}");
     let command = refusal.split('`').find_map(|part| part.strip_prefix("mqadmin ")).unwrap();

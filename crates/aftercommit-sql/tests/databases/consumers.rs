@@ -9,9 +9,10 @@ use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription}
 use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
 use tokio_util::sync::CancellationToken;
 
-use crate::database::{Database, Store};
+use crate::database::{Database, Store, billing};
 
 on_both!(
+    the_inbox_is_empty_for_a_consumer_until_its_first_record,
     a_message_released_without_a_failure_keeps_its_place_in_its_key,
     more_subscriptions_than_connections_leave_two_free,
     a_record_under_a_former_position_id_is_a_duplicate
@@ -107,6 +108,16 @@ async fn a_message_released_without_a_failure_keeps_its_place_in_its_key<S: Stor
     assert_eq!(outcomes(&running, 2).await, [2, 0]);
     assert_eq!(*calls.lock().unwrap(), ["1", "1", "2"]);
     running.until(async {}).await.unwrap();
+}
+
+async fn the_inbox_is_empty_for_a_consumer_until_its_first_record<S: Store>(database: &Database<S>) {
+    for (consumer, is_empty) in [("other", true), ("billing", false)] {
+        let sql = format!(
+            "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('{consumer}', '1')"
+        );
+        database.store.execute(&sql).await;
+        assert_eq!(database.store.is_empty_for(&billing()).await.unwrap(), is_empty);
+    }
 }
 
 #[tokio::test]

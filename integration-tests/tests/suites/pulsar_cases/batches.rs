@@ -1,6 +1,7 @@
 //! Batched entries from other clients. The broker only receives acknowledgements of whole entries.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, drop_schema, end, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until};
@@ -14,7 +15,7 @@ trials! { "batches":
     a_crash_after_the_first_commit_of_10_loses_none_of_the_others,
     a_crash_after_the_first_commit_of_100_loses_none_of_the_others,
     a_crash_after_the_first_commit_of_1000_loses_none_of_the_others,
-    a_chunked_message_is_applied_once,
+    a_chunked_message_is_retried_and_applied_once,
 }
 
 const ONE_BY_ONE: Tune = |consumer| consumer.lanes(1).max_batch(1);
@@ -61,8 +62,8 @@ async fn crash(size: usize, compression: &str) -> Done {
     Ok(())
 }
 
-async fn a_chunked_message_is_applied_once() -> Done {
-    let (setup, database) = (Setup::new(None).await?, database().await?);
+async fn a_chunked_message_is_retried_and_applied_once() -> Done {
+    let (setup, database) = (Setup::new(None).await?.with_tier().await?, database().await?);
     let before = ids(0..5).iter().map(|id| named(id)).collect::<Vec<_>>();
     let after = ids(5..10).iter().map(|id| named(id)).collect::<Vec<_>>();
     let large: Vec<u8> = (0..6_000_000_u32).map(|at| at.to_le_bytes()[at as usize % 4]).collect();
@@ -71,12 +72,16 @@ async fn a_chunked_message_is_applied_once() -> Done {
     let steps = vec![send(topic, &before), send_chunks(topic, &large), send(topic, &after)];
     foreign::run(&setup, steps).await?;
     setup.until_entries(12).await;
-    let handler = TestHandler::new(|_| Step::Apply);
-    let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
+    // Its copy is too large for the retry topic.
+    let has_failed = AtomicBool::new(false);
+    let handler = TestHandler::new(move |id| {
+        if id == "m0010" && !has_failed.swap(true, Ordering::SeqCst) { Step::Fail } else { Step::Apply }
+    });
+    let member = start(&setup, setup.config(), &database, &handler, ONE_BY_ONE).await?;
     database.has_one_effect_each(&ids(0..11), PATIENCE).await;
     setup.until_no_backlog().await;
     end(member).await?;
-    assert_eq!(handler.count(), 11);
+    assert_eq!(handler.count(), 12);
     assert_eq!(outcomes(setup.consumer(), "parked"), 0);
     drop_schema(database).await;
     Ok(())

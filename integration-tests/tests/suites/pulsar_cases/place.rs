@@ -48,6 +48,13 @@ impl Setup {
         self
     }
 
+    /// Sends every retry through the retry topic.
+    pub(crate) async fn with_tier(mut self) -> Result<Self, BoxError> {
+        self.retry = self.retry.with_held(Duration::ZERO);
+        broker(self.config()).await?.declare(&self.subscription()).await?;
+        Ok(self)
+    }
+
     /// Named after its topic, so that its metrics are unique to this test.
     pub(crate) fn consumer(&self) -> &str {
         &self.topic

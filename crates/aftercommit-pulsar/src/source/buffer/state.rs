@@ -14,6 +14,9 @@ use crate::source::generation::Generation;
 /// key would otherwise end up with all of them.
 const BORROWED_PER_RESERVED: usize = 4;
 
+/// A partition may always take this many free slots. A reserve within so small a prefetch would only leave lanes idle.
+const MIN_SLOTS: usize = 16;
+
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// Released and delayed deliveries, which keep their prefetch slots.
@@ -98,8 +101,8 @@ impl State {
 
     /// Gives a slot to the partition that has the fewest.
     fn admit(&mut self, prefetch: usize, max_bytes: usize) -> Option<Item> {
-        let slots = self.allowance(prefetch, |tracked| tracked.outstanding);
-        let bytes = self.allowance(max_bytes, |tracked| tracked.outstanding_bytes);
+        let slots = self.allowance(prefetch, MIN_SLOTS, |tracked| tracked.outstanding);
+        let bytes = self.allowance(max_bytes, 0, |tracked| tracked.outstanding_bytes);
         let tracked = self
             .generations
             .values_mut()
@@ -114,10 +117,10 @@ impl State {
     }
 
     /// A partition may take another delivery while it uses less than this of `limit`.
-    fn allowance(&self, limit: usize, used: impl Fn(&GenerationState) -> usize) -> usize {
+    fn allowance(&self, limit: usize, min: usize, used: impl Fn(&GenerationState) -> usize) -> usize {
         match limit.saturating_sub(self.sum(used)) {
             0 => 0,
-            free => self.share(limit).saturating_add(free.saturating_mul(BORROWED_PER_RESERVED)),
+            free => self.share(limit).saturating_add(free.saturating_mul(BORROWED_PER_RESERVED)).max(min),
         }
     }
 

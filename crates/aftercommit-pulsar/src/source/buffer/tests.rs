@@ -211,3 +211,11 @@ async fn a_single_slot_serves_the_partitions_in_order_of_arrival() {
         drop(taken.remove(0).into_acker().ack().now_or_never());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_partition_can_use_all_of_a_small_prefetch() {
+    let (buffer, generation) = buffer(16);
+    buffer.set_partitions(4);
+    fill(&buffer, &generation, 0..30);
+    assert_eq!(now(&buffer, 99).unwrap().len(), 16);
+}

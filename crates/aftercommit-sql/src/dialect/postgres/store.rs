@@ -4,9 +4,9 @@ use std::sync::{Arc, OnceLock};
 use aftercommit_core::{ConfigError, ConsumerName, Finding};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
-use sqlx::Connection;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, Postgres};
+use sqlx::{AssertSqlSafe, Connection};
 use time::OffsetDateTime;
 
 use super::check::Feature;
@@ -14,6 +14,7 @@ use super::driver::with_timeout;
 use super::installation::{Installation, Location, locate};
 use super::options::PgInboxOptions;
 use super::outbox::PgOutbox;
+use super::prepared::{Literal, inline};
 use super::protocol::Protocol;
 use super::servers::{Servers, address};
 use super::session::PgSession;
@@ -326,6 +327,21 @@ impl InboxStore for PgInbox {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         classify_chain(error, fault::of_handler)
+    }
+
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        // The order makes the planner use the primary key instead of scanning other consumers' records.
+        const SQL: &str = "SELECT FROM {messages} WHERE consumer_name = $1 ORDER BY message_id LIMIT 1";
+        let sql = inline(SQL, &self.installation().await?.tables, &[Literal::text(consumer.as_str())]);
+        let mut conn = self.acquire().await?;
+        let found = with_timeout(
+            self.0.options.response_timeout(),
+            sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *conn),
+        )
+        .await;
+        found
+            .map(|rows| rows.is_empty())
+            .map_err(|source| fault::error(fault::of_statement(&source), "reading the inbox", source))
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {

@@ -275,6 +275,19 @@ impl InboxStore for SqliteInbox {
         classify_chain(error, fault::of_handler)
     }
 
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        let sql = self
+            .0
+            .options
+            .tables()
+            .sql("SELECT NOT EXISTS (SELECT 1 FROM {messages} WHERE consumer_name = ?1)");
+        let found =
+            sqlx::query_scalar(sql).bind(consumer.as_str()).fetch_one(&mut *self.acquire().await?).await;
+        found.map_err(|source| {
+            fault::error(&self.0.file(), fault::of_own(&source), "reading the inbox", source)
+        })
+    }
+
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         self.newest_pruned(consumer).await
     }
