@@ -13,7 +13,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 135
+    timeout-minutes: 165
     container:
       image: rust:1.95-bookworm
       # --init reaps the servers that tests kill, the disk tests need --privileged to mount a file system, and .ci/run
@@ -38,6 +38,11 @@ jobs:
       - name: Full tier
         if: env.FULL_TIER == 'true'
         run: .ci/run --full
+      - name: RocketMQ 5.5
+        if: env.FULL_TIER == 'true'
+        run: cargo xtask test --full rocketmq/
+        env:
+          AFTERCOMMIT_ROCKETMQ_VERSION: 5.5.1
       - uses: actions/upload-artifact@v5
         if: failure()
         with:

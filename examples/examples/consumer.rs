@@ -5,7 +5,6 @@ use aftercommit::{Consumer, Failure, Handled, Retention, Subscription, sql::PgIn
 struct Order {
     order_id: String,
 }
-
 async fn ship(db: &mut sqlx::PgConnection, order: &Order) -> Result<Handled, Failure> {
     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(&order.order_id).execute(db).await?;
     Ok(Handled::Applied)
@@ -17,7 +16,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let broker = aftercommit::connect(&url("BROKER_URL", "amqp://guest:guest@127.0.0.1:25472")).await?;
     let store = PgInbox::connect(&url("DATABASE_URL", "postgres://aftercommit@127.0.0.1:25432")).await?;
     store.migrate().await?;
-    sqlx::raw_sql("CREATE TABLE IF NOT EXISTS parcels (order_id text)").execute(store.pool()).await?;
+    let create = "SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS parcels (order_id text)";
+    sqlx::raw_sql(create).execute(store.pool()).await?;
     let orders = Subscription::new("shipping", "shipping")?.with_binding("orders.events", "order.created");
     broker.declare(&orders).await?;
     let consumer = Consumer::new(store, typed(|db, order, _| Box::pin(ship(db, order))));

@@ -63,6 +63,7 @@ const ENVIRONMENT: &str = "\
 Environment:
   AFTERCOMMIT_SERVERS       conda-forge: RabbitMQ 4 and PostgreSQL 18 (the default with micromamba on PATH)
                             debian: the system packages, RabbitMQ 3.10 and PostgreSQL 15 on Debian 12
+  AFTERCOMMIT_ROCKETMQ_VERSION  5.3.3 by default; 5.5.1 is tested too
   AFTERCOMMIT_PORT_BASE     ports are counted from here (25400): postgres +32, rabbitmq +72 (AMQP),
                             +73 (management), +74 (distribution), +75 (epmd), kafka +92, +93 (controller),
                             pulsar +94, +95 (REST), +96 (bookie), rocketmq +81 (gRPC), +76 (name server),
