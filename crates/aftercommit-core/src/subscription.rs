@@ -89,7 +89,7 @@ pub struct Subscription {
     pub inbox_retention: Option<Duration>,
     /// How many bytes of messages the source may hold in memory; see [`budget`](crate::budget). The consumer sets it.
     pub memory_budget: Option<usize>,
-    /// Whether the inbox shows that this consumer has never handled a message. The consumer sets it, for brokers that cannot tell
+    /// Whether the inbox shows no message that this consumer has handled. The consumer sets it, for brokers that cannot tell
     /// whether it has a position.
     pub is_new_consumer: bool,
 }

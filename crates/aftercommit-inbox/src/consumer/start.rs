@@ -108,9 +108,8 @@ async fn open<S: InboxStore>(
     sizes: Sizes,
     shares_sessions: bool,
 ) -> Result<Opened<S>, ConsumerError> {
-    let Consumer { store, settings, retention, .. } = consumer;
-    subscription.is_new_consumer = store.is_empty_for(&subscription.consumer).await?
-        && (retention.is_none() || store.pruned_through(&subscription.consumer).await?.is_none());
+    let Consumer { store, settings, .. } = consumer;
+    subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(broker, &subscription, &topology).await?;
     if !refused.is_empty() {
@@ -129,6 +128,14 @@ async fn open<S: InboxStore>(
         sessions.push(store.open().await?);
     }
     Ok(Opened { subscription, sizes, topology, publisher, source, sessions })
+}
+
+/// Whether the inbox shows that the consumer has handled a message. An unreadable inbox does not prevent the start: the lanes report
+/// it and wait.
+async fn has_history<S: InboxStore>(consumer: &Consumer<S>, name: &ConsumerName) -> bool {
+    let Consumer { store, retention, .. } = consumer;
+    matches!(store.is_empty_for(name).await, Ok(false))
+        || retention.is_some() && matches!(store.pruned_through(name).await, Ok(Some(_)))
 }
 
 fn spawn<S: InboxStore>(

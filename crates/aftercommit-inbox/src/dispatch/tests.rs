@@ -151,6 +151,20 @@ async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
     assert_eq!(ids(&dispatch.close()), ["1", "2"]);
 }
 
+#[tokio::test]
+async fn a_reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
+    let (dispatch, revoked) = (Dispatch::new(2), Connection::default());
+    dispatch.push(["1", "2"].map(|id| revoked.delivery(id, "k").with_partition(0)));
+    assert_eq!(take(&dispatch, 0).unwrap(), "1");
+    revoked.end();
+    dispatch.push(
+        [("1", 0), ("2", 0), ("3", 1)]
+            .map(|(id, partition)| delivery(id, Some("k")).with_partition(partition)),
+    );
+    assert_eq!(take(&dispatch, 1), None);
+    assert_eq!(Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0))), ["1", "2", "3"]);
+}
+
 /// The model is the list of queued deliveries and the keys of each lane's batch.
 #[tokio::test]
 async fn a_lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
