@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Product;
 use super::history::listed;
@@ -28,9 +28,9 @@ use schedule::Step;
 /// How long a partition may take to show progress, including a rebalance.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Progress is this many messages. A partition that moves only as fast as the slow key does not reach it in time.
-const PROGRESS: usize = 30;
+const PROGRESS: usize = 15;
 /// After this many messages of the slow key, its backlog has had time to fill the prefetch.
-const SLOW_MESSAGES: usize = 8;
+const SLOW_MESSAGES: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The handlers mostly wait, so several seeds share the servers.
 const CONCURRENT_SEEDS: usize = 5;
@@ -53,7 +53,7 @@ async fn run_seed(broker: Arc<OrderedBroker>, database: String, seed: u64, progr
     let db = Database::create(&database, "operations").await;
     db.run(instance::TABLES).await;
     let mut backlog = Backlog::new(&broker, &source, db.clone()).await;
-    backlog.refill().await;
+    while backlog.refill().await {}
     let published = broker.detect_publish(&backlog.body);
     let arguments = [instance::MODE, &db.url(), db.schema(), &broker.instance_url, &source];
     let instances = Instances::start(program, &arguments).await;
@@ -139,7 +139,10 @@ impl Run {
                 self.instances.health(),
             );
             self.instances.fleet.check_running().await;
-            tokio::join!(self.backlog.refill(), sleep(POLL_INTERVAL));
+            // Bounded, so that a slow publisher does not extend the deadline.
+            let next_poll = Instant::now() + POLL_INTERVAL;
+            while Instant::now() < next_poll && self.backlog.refill().await {}
+            sleep_until(next_poll).await;
             self.backlog.read_effects().await;
         }
     }

@@ -2,8 +2,10 @@
 //!
 //! A message's number determines its partition and its key, as remainders.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+
 use aftercommit_core::{Destination, Message, Outgoing, Publisher};
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use sqlx::postgres::PgConnection;
 
 use super::broker::OrderedBroker;
@@ -53,29 +55,23 @@ impl Backlog {
         }
     }
 
-    /// Replaces the applied messages with new ones.
-    pub(super) async fn refill(&mut self) {
-        let count = self.partitions.len();
-        loop {
-            // At most one message of each key is in flight, so the order does not depend on the publisher.
-            let mut numbers = Vec::new();
-            for (partition, published) in self.published.iter_mut().enumerate() {
-                let end = (self.applied[partition] + SIZE / count).min(*published + self.keys / count);
-                numbers.extend((*published..end).map(|index| index * count + partition));
-                *published = end;
-            }
-            if numbers.is_empty() {
-                return;
-            }
-            let publishes = numbers.into_iter().map(|number| {
-                let message =
-                    Message::new(self.body.clone()).with_id(load::id(number)).with_key(self.key(number));
-                self.publisher.publish(Outgoing::new(self.partitions[number % count].clone(), message))
-            });
-            for result in join_all(publishes).await {
-                result.expect("a confirmed publish");
+    /// Publishes at most one message of each key, so that their order does not depend on the publisher. Returns `false` if the
+    /// backlog was full.
+    pub(super) async fn refill(&mut self) -> bool {
+        let (count, mut by_key) = (self.partitions.len(), BTreeMap::new());
+        for partition in 0..count {
+            for index in self.published[partition]..self.applied[partition] + SIZE / count {
+                let number = index * count + partition;
+                let Entry::Vacant(entry) = by_key.entry(self.key(number)) else { break };
+                entry.insert(number);
+                self.published[partition] += 1;
             }
         }
+        let publishes = by_key.into_iter().map(|(key, number)| {
+            let message = Message::new(self.body.clone()).with_id(load::id(number)).with_key(key);
+            self.publisher.publish(Outgoing::new(self.partitions[number % count].clone(), message))
+        });
+        !try_join_all(publishes).await.expect("confirmed publishes").is_empty()
     }
 
     /// Returns the number of new effects.
@@ -109,7 +105,13 @@ impl Backlog {
         history::once(&self.published.iter().enumerate().flat_map(numbers).collect(), &self.effects)
     }
 
+    /// Where there are several partitions, the first has only the slow key, whose backlog then fills the prefetch at once.
     fn key(&self, number: usize) -> String {
-        format!("key-{}", number % self.keys)
+        let count = self.partitions.len();
+        if count > 1 && number.is_multiple_of(count) {
+            SLOW_KEY.to_owned()
+        } else {
+            format!("key-{}", number % self.keys)
+        }
     }
 }

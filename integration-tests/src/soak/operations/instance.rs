@@ -19,9 +19,9 @@ pub const MODE: &str = "operations-instance";
 pub(super) const HEALTH: &str = "health: ";
 pub(super) const READY: &str = "[]";
 
-/// `delays` has the handler's duration in seconds. It makes the backlog last on any machine.
+/// `delays` has the handler's duration in seconds. It makes the backlog last, and leaves CPU time for the servers.
 pub(super) const TABLES: &str = "ALTER TABLE effects ADD COLUMN number bigserial; \
-    CREATE TABLE delays (slow_key float8, other_keys float8); INSERT INTO delays VALUES (0.06, 0.06)";
+    CREATE TABLE delays (slow_key float8, other_keys float8); INSERT INTO delays VALUES (0.25, 0.25)";
 
 const EFFECT: &str = "INSERT INTO effects (message_id, note) SELECT $1, $2 \
     FROM delays, pg_sleep(CASE WHEN $3 THEN slow_key ELSE other_keys END)";
@@ -29,7 +29,7 @@ const EFFECT: &str = "INSERT INTO effects (message_id, note) SELECT $1, $2 \
 pub(super) const SLOW_KEY: &str = "key-0";
 
 pub(super) async fn set_slow_key(db: &Database, is_slow: bool) {
-    db.run(&format!("UPDATE delays SET slow_key = {}", if is_slow { "1" } else { "other_keys" })).await;
+    db.run(&format!("UPDATE delays SET slow_key = {}", if is_slow { "2" } else { "other_keys" })).await;
 }
 
 pub(super) async fn remove_delays(db: &Database) {
