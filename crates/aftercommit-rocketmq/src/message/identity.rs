@@ -10,7 +10,7 @@ use sha1::{Digest as _, Sha1};
 
 use crate::client::{handle, proto};
 
-/// Tracing agents can write these anew when a producer resends a message.
+/// Tracing agents can rewrite these when a producer resends a message.
 const TRACING: [&str; 7] = ["b3", "baggage", "sw8", "sw8-correlation", "sw8-x", "traceparent", "tracestate"];
 /// The minimum number of recent messages among which identical members of a batch are found.
 const REMEMBERED: usize = 1024;
