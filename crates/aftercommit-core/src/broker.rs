@@ -22,6 +22,7 @@ pub trait Broker: Send + Sync {
     fn product(&self) -> &'static str;
 
     /// Creates the source, bindings, retry tiers and dead-letter destination of a subscription. Existing ones are kept.
+    /// With [failures in the database](Subscription::failures), it creates only the source and its bindings.
     ///
     /// # Errors
     /// [`BrokerError`] if the broker is unavailable, denies access, or has one of them with different settings.

@@ -1,5 +1,6 @@
 //! Messages received from a source.
 
+use std::any::Any;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,6 +45,7 @@ pub struct Delivery {
     pub redelivered: Redelivered,
     id: DeliveryId,
     partition: Option<u64>,
+    context: Option<Box<dyn Any + Send + Sync>>,
     acker: Box<dyn Acker>,
 }
 
@@ -51,7 +53,7 @@ impl Delivery {
     /// Creates a delivery, restoring the origin that a republished copy [carries](origin::carry).
     pub fn new(mut message: Arc<Message>, redelivered: Redelivered, acker: Box<dyn Acker>) -> Self {
         origin::restore(&mut message);
-        Self { message, redelivered, id: DeliveryId::next(), partition: None, acker }
+        Self { message, redelivered, id: DeliveryId::next(), partition: None, context: None, acker }
     }
 
     /// For sources: names the partition that the delivery came from. A consumer serves the partitions in turn.
@@ -64,6 +66,18 @@ impl Delivery {
     #[must_use]
     pub const fn partition_hash(&self) -> Option<u64> {
         self.partition
+    }
+
+    /// Attaches a value that lasts until the delivery is settled or dropped.
+    pub fn with_context(mut self, context: impl Any + Send + Sync) -> Self {
+        self.context = Some(Box::new(context));
+        self
+    }
+
+    /// Returns the [attached](Self::with_context) value, if it has this type.
+    #[must_use]
+    pub fn context<T: Any>(&self) -> Option<&T> {
+        self.context.as_deref()?.downcast_ref()
     }
 
     /// Returns the id of this delivery.

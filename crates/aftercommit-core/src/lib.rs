@@ -63,7 +63,7 @@ pub use publisher::{Destination, Outgoing, PublishError, Publisher, Receipt};
 pub use retry::{Next, RetryPolicy};
 pub use secret::Secret;
 pub use source::{Backlog, Source, SourceError};
-pub use subscription::{Binding, ConfigError, Subscription};
+pub use subscription::{Binding, ConfigError, FailureStorage, Subscription};
 pub use text::{inert, is_terminal_control};
 pub use waiting::Waiting;
 

@@ -1,5 +1,7 @@
 //! The broker-independent message type.
 
+pub mod json;
+
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
 

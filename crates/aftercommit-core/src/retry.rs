@@ -21,7 +21,7 @@ pub enum Next {
 ///
 /// For a short delay the message is held in the client and occupies a prefetch slot. For a longer one it waits in a
 /// **retry tier**: a queue or topic that belongs to this consumer and leads back to it. Tiers are declared and checked
-/// with the subscription.
+/// with the subscription. With [failures in the database](crate::Subscription::failures_in_database), every retry waits there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
     delays: Vec<Duration>,
@@ -29,6 +29,7 @@ pub struct RetryPolicy {
     max_held: Duration,
     starts: u32,
     blocks_keys: bool,
+    dead_letters_block: bool,
 }
 
 /// The default for [`RetryPolicy::with_held`].
@@ -87,14 +88,29 @@ impl RetryPolicy {
         Ok(self)
     }
 
-    /// Preserves key order across retries, at the cost of throughput.
+    /// Preserves key order across retries.
     ///
-    /// While a message waits for a retry, it and all later messages with its key are held in the client until it is
-    /// applied or dead-lettered. The delays and the prefetch bound what is held.
+    /// While a message waits for a retry, all later messages with its key wait until it is applied or dead-lettered. With
+    /// [failures in the database](crate::Subscription::failures_in_database), any number can wait there. Otherwise they are held in
+    /// the client, and stop other keys once they fill the prefetch.
     #[must_use]
     pub const fn blocking_keys(mut self) -> Self {
         self.blocks_keys = true;
         self
+    }
+
+    /// Like [`blocking_keys`](Self::blocking_keys), and a key also stays blocked behind its dead letter until an operator replays or
+    /// discards that. It needs [failures in the database](crate::Subscription::failures_in_database).
+    #[must_use]
+    pub const fn blocking_dead_letters(mut self) -> Self {
+        self.dead_letters_block = true;
+        self.blocking_keys()
+    }
+
+    /// Returns `true` if [`blocking_dead_letters`](Self::blocking_dead_letters) is set.
+    #[must_use]
+    pub const fn dead_letters_block(&self) -> bool {
+        self.dead_letters_block
     }
 
     /// Returns what follows failure number `failures` (from 1), which has the given class.
@@ -178,6 +194,7 @@ impl Default for RetryPolicy {
             max_held: DEFAULT_MAX_HELD,
             starts: DEFAULT_MAX_STARTS,
             blocks_keys: false,
+            dead_letters_block: false,
         }
     }
 }

@@ -70,6 +70,17 @@ impl Binding {
     }
 }
 
+/// Where a consumer keeps its retries and dead letters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureStorage {
+    /// In retry tiers and a dead-letter queue at the broker.
+    #[default]
+    Broker,
+    /// In the inbox's database; see [`Subscription::failures_in_database`].
+    Database,
+}
+
 /// One consumer's subscription to one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -84,6 +95,9 @@ pub struct Subscription {
     pub bindings: Vec<Binding>,
     /// The retry policy. Its tiers are declared and checked with the source.
     pub retry: RetryPolicy,
+    /// Where retries and dead letters are kept. With [`FailureStorage::Database`], a broker declares and requires only the source
+    /// and its bindings, publishes nothing, and still delivers what existing retry tiers hold.
+    pub failures: FailureStorage,
     /// After how long the consumer deletes its inbox records. The consumer sets it, and [`Broker::check`](crate::Broker::check)
     /// compares it with how long the broker keeps acknowledged messages.
     pub inbox_retention: Option<Duration>,
@@ -111,6 +125,7 @@ impl Subscription {
             prefetch: None,
             bindings: Vec::new(),
             retry: RetryPolicy::default(),
+            failures: FailureStorage::Broker,
             inbox_retention: None,
             memory_budget: None,
             is_new_consumer: false,
@@ -134,6 +149,30 @@ impl Subscription {
     pub fn with_retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = policy;
         self
+    }
+
+    /// Keeps retries and dead letters in the inbox's database instead of at the broker.
+    ///
+    /// A failed message is acknowledged once its row has committed, so it occupies no prefetch slot, and the consumer needs only
+    /// read access to its source.
+    ///
+    /// ```
+    /// use aftercommit_core::{RetryPolicy, Subscription};
+    ///
+    /// let in_order = RetryPolicy::default().blocking_keys();
+    /// let orders = Subscription::new("billing", "orders")?.failures_in_database().with_retry(in_order);
+    /// # Ok::<(), aftercommit_core::ConfigError>(())
+    /// ```
+    #[must_use]
+    pub const fn failures_in_database(mut self) -> Self {
+        self.failures = FailureStorage::Database;
+        self
+    }
+
+    /// Returns `true` if the consumer needs retry tiers and a dead-letter queue at the broker.
+    #[must_use]
+    pub const fn has_failures_at_broker(&self) -> bool {
+        matches!(self.failures, FailureStorage::Broker)
     }
 
     /// Adds a binding that must lead to the source.

@@ -60,7 +60,7 @@ fn plain(value: Value) -> HeaderValue {
     }
 }
 
-fn table(headers: &Headers, depth: usize) -> Result<Value, TooDeep> {
+pub(crate) fn table(headers: &Headers, depth: usize) -> Result<Value, TooDeep> {
     if depth > MAX_DEPTH {
         return Err(TooDeep);
     }
@@ -108,7 +108,7 @@ fn list(values: &[HeaderValue], depth: usize) -> Result<Value, TooDeep> {
     values.iter().map(entry).collect::<Result<Vec<_>, _>>().map(Value::Array)
 }
 
-fn read_table(value: &Value) -> Option<Headers> {
+pub(crate) fn read_table(value: &Value) -> Option<Headers> {
     let entry = |entry: &Value| match entry.as_array()?.as_slice() {
         [name, kind, value] => Some((name.as_str()?.to_owned(), read(kind.as_str()?, value)?)),
         _ => None,
