@@ -53,6 +53,10 @@ impl ClientError {
         matches!(self.code(), Some(code::TOPIC_NOT_FOUND))
     }
 
+    pub(crate) const fn is_forbidden(&self) -> bool {
+        matches!(self.code(), Some(code::FORBIDDEN))
+    }
+
     /// Classifies the failure of `action`.
     #[must_use]
     pub fn into_broker_error(self, action: &'static str) -> BrokerError {

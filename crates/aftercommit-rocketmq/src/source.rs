@@ -79,21 +79,25 @@ impl RocketMqSource {
         client: Arc<Client>,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        let mut source = Self::new(Arc::clone(&client), subscription, false)?;
+        let names = Names::find(&client, subscription).await?;
+        let mut source = Self::new(Arc::clone(&client), subscription, names, false);
         let (shared, names) = (&source.shared, &source.shared.names);
         if subscription.is_new_consumer {
             require_start_position(&client.config, &names.source)?;
         }
         let monitor = Monitor::open(Arc::clone(shared)).await?;
         let main = Supervisor::open(Arc::clone(shared), names.source.clone(), &client.config.tags).await?;
-        let retry = Supervisor::open(Arc::clone(shared), names.retry.clone(), "*").await?;
+        let retry = match names.reads_retries {
+            true => Some(Supervisor::open(Arc::clone(shared), names.retry.clone(), "*").await?),
+            false => None,
+        };
         monitor.start(main.is_orderly).await?;
-        if client.config.name_servers.is_empty() {
+        if client.config.name_servers.is_empty() && subscription.has_failures_at_broker() {
             shared.spawn(&shared.receiving, start_dead_letter_group(client, subscription.clone()));
         }
         source.order = if main.is_ordered { Order::PerKey } else { Order::None };
         main.start();
-        retry.start();
+        retry.into_iter().for_each(Supervisor::start);
         Ok(source)
     }
 
@@ -101,20 +105,17 @@ impl RocketMqSource {
         client: Arc<Client>,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        let source = Self::new(client, subscription, true)?;
+        let names = Names::new(&client.config, subscription)?;
+        let source = Self::new(client, subscription, names, true);
         Supervisor::open(Arc::clone(&source.shared), source.shared.names.dead.clone(), "*").await?.start();
         Ok(source)
     }
 
-    fn new(
-        client: Arc<Client>,
-        subscription: &Subscription,
-        reads_dead_letters: bool,
-    ) -> Result<Self, BrokerError> {
+    fn new(client: Arc<Client>, subscription: &Subscription, names: Names, reads_dead_letters: bool) -> Self {
         let dropped = CancellationToken::new();
         let memory_budget = subscription.memory_budget.filter(|_| !reads_dead_letters);
         let shared = Shared {
-            names: Names::new(&client.config, subscription)?,
+            names,
             publisher: RocketMqPublisher::new(Arc::clone(&client)),
             client,
             subscription: subscription.clone(),
@@ -128,7 +129,7 @@ impl RocketMqSource {
             released: CancellationToken::new(),
             supervisors: TaskTracker::new(),
         };
-        Ok(Self { shared: Arc::new(shared), order: Order::None, _dropped: dropped.drop_guard() })
+        Self { shared: Arc::new(shared), order: Order::None, _dropped: dropped.drop_guard() }
     }
 }
 

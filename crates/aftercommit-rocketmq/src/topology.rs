@@ -15,6 +15,7 @@ pub(crate) use check::{Caller, check};
 pub(crate) use declare::{declare, prepare, require_start_position};
 pub(crate) use unread::unread;
 
+use crate::client::Client;
 use crate::client::proto::message_type;
 use crate::config::Config;
 
@@ -52,6 +53,9 @@ pub struct Names {
     pub retry: Subscribed,
     /// The dead letters.
     pub dead: Subscribed,
+    has_failures_at_broker: bool,
+    /// With failures in the database, only if [found](Self::find) to exist.
+    pub(crate) reads_retries: bool,
 }
 
 impl Names {
@@ -83,7 +87,33 @@ impl Names {
             source: Subscribed { name: source.clone(), topic, group, kind, queues: config.queues },
             retry,
             dead,
+            has_failures_at_broker: subscription.has_failures_at_broker(),
+            reads_retries: subscription.has_failures_at_broker(),
         })
+    }
+
+    /// Derives the names, and finds out whether a consumer with failures in the database has a retry topic to drain.
+    pub(crate) async fn find(client: &Client, subscription: &Subscription) -> Result<Self, BrokerError> {
+        let mut names = Self::new(&client.config, subscription)?;
+        if !names.reads_retries {
+            match client.route(&names.retry.topic).await {
+                Ok(_) => names.reads_retries = true,
+                Err(error) if error.is_missing_topic() || error.is_forbidden() => {}
+                Err(error) => return Err(error.into_broker_error("find the retry topic")),
+            }
+        }
+        Ok(names)
+    }
+
+    /// The topics that the consumer reads or publishes to.
+    pub(crate) fn used(&self) -> Vec<&Subscribed> {
+        let used = [true, self.reads_retries, self.has_failures_at_broker];
+        self.all().into_iter().zip(used).filter_map(|(topic, is_used)| is_used.then_some(topic)).collect()
+    }
+
+    /// Whether the topic may be deleted while the consumer runs.
+    pub(crate) fn is_optional(&self, subscribed: &Subscribed) -> bool {
+        !self.has_failures_at_broker && subscribed.topic == self.retry.topic
     }
 
     /// The source, the retry topic and the dead letters.

@@ -115,7 +115,9 @@ impl Feed {
 
     fn dead_letter_if_unreadable(&self, received: &Incoming) -> Option<Outgoing> {
         let Shared { subscription, reads_dead_letters, .. } = &*self.shared;
-        let reason = received.unreadable.as_ref().filter(|_| !reads_dead_letters)?;
+        // With failures in the database, the consumer stores it.
+        let is_copied = !reads_dead_letters && subscription.has_failures_at_broker();
+        let reason = received.unreadable.as_ref().filter(|_| is_copied)?;
         let position = received.message.origin.position.as_deref();
         tracing::error!(place = self.place, position, reason, "dead-lettering an unreadable message");
         let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);

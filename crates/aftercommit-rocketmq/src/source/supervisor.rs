@@ -130,6 +130,10 @@ impl Supervisor {
                     self.shared.health.set_down(&format!("topic {}", self.subscribed.topic), &reason);
                 }
             },
+            Err(error) if error.is_missing_topic() && self.shared.names.is_optional(&self.subscribed) => {
+                self.remove_feeds(&[]);
+                self.shared.health.set_up(&format!("topic {}", self.subscribed.topic));
+            }
             Err(error) if error.is_missing_topic() => {
                 let Finding { place, what, mend, .. } = self.subscribed.missing(&self.shared.client.config);
                 // Leases end first, and the signal never passes through "up".
@@ -195,7 +199,7 @@ impl Supervisor {
         });
     }
 
-    /// Returns whether there are feeds and all of them are running.
+    /// Returns whether all feeds are running, and a required topic has any.
     async fn start_feeds(&mut self) -> bool {
         let health = &self.shared.health;
         for Entry { feed, state, .. } in self.feeds.values_mut() {
@@ -237,6 +241,7 @@ impl Supervisor {
                 (feed, ended)
             });
         }
-        !self.feeds.is_empty() && self.feeds.values().all(|entry| matches!(entry.state, State::Running))
+        (!self.feeds.is_empty() || self.shared.names.is_optional(&self.subscribed))
+            && self.feeds.values().all(|entry| matches!(entry.state, State::Running))
     }
 }

@@ -128,7 +128,7 @@ impl Admin {
 
     pub(crate) async fn layout(&self, names: &Names) -> Result<Layout, ClientError> {
         let mut masters = Vec::new();
-        for subscribed in names.all() {
+        for subscribed in names.used() {
             masters.extend(self.masters(&subscribed.topic).await?.into_iter().map(|master| (master, true)));
         }
         let clusters: BTreeSet<_> = masters.iter().map(|(master, _)| master.cluster.clone()).collect();

@@ -29,11 +29,11 @@ pub(crate) async fn check(
     subscription: &Subscription,
     caller: Caller,
 ) -> Result<Vec<Finding>, BrokerError> {
-    let names = Names::new(&client.config, subscription)?;
+    let names = Names::find(client, subscription).await?;
     let mut findings = check_proxy(client, &names, caller)
         .await
         .map_err(|error| error.into_broker_error("check the topology"))?;
-    if subscription.retry.tiers().iter().any(|delay| *delay > MAX_DELAY) {
+    if names.has_failures_at_broker && subscription.retry.tiers().iter().any(|delay| *delay > MAX_DELAY) {
         let what = "RocketMQ delays a message for less than 24 h, so a longer retry delay is shortened";
         findings.push(Finding::warn(names.retry.place(), what, "use more retries with shorter delays"));
     }
@@ -47,12 +47,19 @@ pub(crate) async fn check(
     };
     match Admin::new(&client.config) {
         None => findings.push(unchecked("the URL has no name server", "add nameserver=HOST:9876 to the URL")),
-        Some(admin) => match check_brokers(&client.config, &admin, &names).await {
-            Ok(found) => findings.extend(found),
-            Err(error) => {
-                findings.push(unchecked(&error.to_string(), "allow access to the name server and brokers"))
+        Some(admin) => {
+            if !names.reads_retries && admin.masters(&names.retry.topic).await.is_ok_and(|on| !on.is_empty())
+            {
+                let what = "it exists but cannot be read, so retries that wait there are not delivered";
+                let fix = "allow Sub on this topic and its group until it is drained, then delete both";
+                findings.push(Finding::risk(names.retry.place(), what, fix));
             }
-        },
+            match check_brokers(&client.config, &admin, &names).await {
+                Ok(found) => findings.extend(found),
+                Err(error) => findings
+                    .push(unchecked(&error.to_string(), "allow access to the name server and brokers")),
+            }
+        }
     }
     Ok(findings)
 }
@@ -63,7 +70,7 @@ pub(super) async fn check_topics<'a>(
     names: &'a Names,
 ) -> Result<(Vec<(&'a Subscribed, Route)>, Vec<Finding>), ClientError> {
     let (mut routes, mut findings) = (Vec::new(), Vec::new());
-    for subscribed in names.all() {
+    for subscribed in names.used() {
         let route = match client.route(&subscribed.topic).await {
             Err(error) if error.is_missing_topic() => {
                 findings.push(subscribed.missing(&client.config));
@@ -73,7 +80,7 @@ pub(super) async fn check_topics<'a>(
         };
         // A source of any type can be read.
         let is_any = subscribed.topic == names.source.topic && subscribed.kind == message_type::NORMAL;
-        if !is_any && !route.accepts(subscribed.kind) {
+        if !is_any && !names.is_optional(subscribed) && !route.accepts(subscribed.kind) {
             let (found, wanted) =
                 (route.types.first().copied().unwrap_or_default(), type_name(subscribed.kind));
             let command = create_topic_command(&client.config, &subscribed.topic, wanted, subscribed.queues);
@@ -90,7 +97,7 @@ async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<V
     let config = &client.config;
     let (routes, mut findings) = check_topics(client, names).await?;
     // A subscription with a missing topic is refused anyway.
-    if routes.len() < names.all().len() {
+    if routes.len() < names.used().len() {
         return Ok(findings);
     }
     // Opening the source refuses where necessary. A refusal here would also stop a relay.
@@ -118,7 +125,7 @@ async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<V
             }
         }
         if !settings.is_empty() {
-            findings.extend(check_group(config, subscribed, &route, &settings));
+            findings.extend(check_group(config, names, subscribed, &route, &settings));
         } else if caller == Caller::Operator {
             let what = "it is not known to exist, and reading its retryMaxTimes could create it; with a low \
                 value, the broker moves unprocessed messages to a topic that aftercommit does not read";
@@ -131,7 +138,7 @@ async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<V
 
 async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {
     let (mut findings, mut checked) = (Vec::new(), HashMap::new());
-    for subscribed in names.all() {
+    for subscribed in names.used() {
         for master in admin.masters(&subscribed.topic).await? {
             if !checked.contains_key(&master.name) {
                 let settings = admin.settings(&master).await?;

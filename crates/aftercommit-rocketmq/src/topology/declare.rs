@@ -51,7 +51,7 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
             source: None,
         });
     }
-    for subscribed in names.all() {
+    for subscribed in names.used() {
         if admin.masters(&subscribed.topic).await.map_err(failed)?.is_empty() {
             for master in &masters {
                 admin.create_topic(master, subscribed).await.map_err(failed)?;
@@ -60,8 +60,12 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
         }
         visible(client, subscribed).await.map_err(failed)?;
     }
-    configure_groups(client, admin, names).await.map_err(failed)?;
-    for subscribed in names.all() {
+    match configure_groups(client, admin, names).await {
+        // Such a consumer needs only read access. The startup check verifies its group.
+        Err(error) if error.is_forbidden() && !names.has_failures_at_broker => {}
+        configured => configured.map_err(failed)?,
+    }
+    for subscribed in names.used() {
         set_positions(admin, subscribed).await.map_err(failed)?;
     }
     Ok(())
@@ -124,7 +128,7 @@ pub(crate) async fn prepare(client: &Client, names: &Names) -> Result<(), Client
         result => result,
     };
     if_permitted(configure_groups(client, &admin, names).await)?;
-    for subscribed in names.all() {
+    for subscribed in names.used() {
         set_positions(&admin, subscribed).await?;
     }
     if_permitted(reserve_positions(&admin, &names.source).await)

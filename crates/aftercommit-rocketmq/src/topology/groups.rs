@@ -76,7 +76,7 @@ pub(crate) async fn configure_groups(
     names: &Names,
 ) -> Result<(), ClientError> {
     let groups = Groups::read(admin, names).await?;
-    for subscribed @ Subscribed { topic, group, .. } in names.all() {
+    for subscribed @ Subscribed { topic, group, .. } in names.used() {
         let existing = groups.of(group);
         let is_orderly = if existing.is_empty() {
             subscribed.kind == message_type::FIFO || client.route(topic).await?.is_fifo()
@@ -120,6 +120,7 @@ pub(crate) async fn configure_groups(
 /// Checks a group's settings, which are given for each broker.
 pub(super) fn check_group(
     config: &Config,
+    names: &Names,
     of: &Subscribed,
     route: &Route,
     settings: &[Group],
@@ -134,8 +135,12 @@ pub(super) fn check_group(
             "with retryMaxTimes={retries}, consumer restarts can move unprocessed messages to %DLQ%{group}"
         );
         let fix = format!("run `{command}`, or accept the risk with accept_delivery_limit=true in the URL");
-        // In an orderly group, later messages would overtake the moved one.
-        let finding = if is_orderly || !(DEFAULT_RETRIES..SAFE_RETRIES).contains(&retries) {
+        // In an orderly group, later messages would overtake the moved one. A consumer that may read only its source
+        // cannot detect the move.
+        let finding = if is_orderly
+            || !names.has_failures_at_broker
+            || !(DEFAULT_RETRIES..SAFE_RETRIES).contains(&retries)
+        {
             Finding::refuse
         } else {
             Finding::risk
@@ -176,7 +181,10 @@ mod tests {
         let settings: Vec<_> =
             settings.iter().map(|&(is_orderly, retries)| Group { is_orderly, retries }).collect();
         let route = Route { types: vec![kind], brokers: Vec::new() };
-        check_group(&config, &names.source, &route, &settings).iter().map(|found| found.severity).max()
+        check_group(&config, &names, &names.source, &route, &settings)
+            .iter()
+            .map(|found| found.severity)
+            .max()
     }
 
     #[test]
@@ -186,6 +194,16 @@ mod tests {
         assert_eq!(of(false, i32::MAX.into()), Some(Refuse));
         assert_eq!([998, 999].map(|retries| of(true, retries)), [Some(Refuse), None]);
         assert_eq!(severity("accept_delivery_limit=true", FIFO, &[(true, 0)]), None);
+    }
+
+    #[test]
+    fn the_default_delivery_limit_is_refused_with_failures_in_the_database() {
+        let config = Config::new("rocketmq://").unwrap();
+        let names =
+            Names::new(&config, &Subscription::new("c", "t").unwrap().failures_in_database()).unwrap();
+        let route = Route { types: vec![NORMAL], brokers: Vec::new() };
+        let group = Group { is_orderly: false, retries: DEFAULT_RETRIES };
+        assert_eq!(check_group(&config, &names, &names.source, &route, &[group])[0].severity, Refuse);
     }
 
     #[test]

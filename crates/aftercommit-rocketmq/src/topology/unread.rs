@@ -30,7 +30,7 @@ pub(crate) async fn unread(
         }
     }
     // The proxy reveals only whether a topic exists. The broker creates these when it first stores a message there.
-    let dead = names.all().map(|it| format!("%DLQ%{}", it.group));
+    let dead: Vec<_> = names.used().iter().map(|it| format!("%DLQ%{}", it.group)).collect();
     let mut findings = Vec::new();
     for topic in dead.into_iter().chain(is_orderly.then(|| redelivery_topic(&names.source, '_'))) {
         match client.route(&topic).await {
@@ -46,7 +46,7 @@ pub(crate) async fn unread(
 async fn counted(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {
     let (source @ Subscribed { group, .. }, mut findings) = (&names.source, Vec::new());
     // The classic clients, from which the group may be adopted, retry through `%RETRY%GROUP`.
-    for (prefix, of) in names.all().map(|it| ("%DLQ%", it)).into_iter().chain([("%RETRY%", source)]) {
+    for (prefix, of) in std::iter::repeat("%DLQ%").zip(names.used()).chain([("%RETRY%", source)]) {
         let held = Subscribed { topic: format!("{prefix}{}", of.group), ..of.clone() };
         if let count @ 1.. = admin.lag(&held).await? {
             findings.push(moved(config, &held.topic, &format!("{count} messages")));

@@ -7,6 +7,7 @@ mod foreign;
 mod groups;
 mod identity;
 mod limits;
+mod read_only;
 mod renewal;
 mod support;
 mod topology;
