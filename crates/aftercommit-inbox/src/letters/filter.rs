@@ -8,13 +8,15 @@ use super::letter::Letter;
 /// Selects dead letters. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    class: Option<FailureClass>,
-    event_type: Option<String>,
-    message_id: Option<String>,
-    position: Option<String>,
-    older_than: Option<Duration>,
-    newer_than: Option<Duration>,
-    limit: Option<usize>,
+    pub(crate) class: Option<FailureClass>,
+    pub(crate) event_type: Option<String>,
+    pub(crate) message_id: Option<String>,
+    pub(crate) position: Option<String>,
+    pub(crate) older_than: Option<Duration>,
+    pub(crate) newer_than: Option<Duration>,
+    pub(crate) error: Option<String>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) limit: Option<usize>,
 }
 
 impl Filter {
@@ -67,6 +69,20 @@ impl Filter {
         self
     }
 
+    /// Selects dead letters whose last error contains `text`, ignoring ASCII case.
+    #[must_use]
+    pub fn error(mut self, text: impl Into<String>) -> Self {
+        self.error = Some(text.into());
+        self
+    }
+
+    /// Selects this [`Letter::key`].
+    #[must_use]
+    pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
+        self.key = Some(key.as_ref().to_vec());
+        self
+    }
+
     /// Stops after this many matches.
     #[must_use]
     pub const fn limit(mut self, letters: usize) -> Self {
@@ -99,6 +115,13 @@ impl Filter {
             && is(&self.event_type, letter.event_type.as_deref())
             && is(&self.message_id, letter.message_id.as_ref().map(|id| id.as_str()))
             && is(&self.position, letter.position.as_deref())
+            && self.key.as_ref().is_none_or(|key| letter.key.as_ref() == Some(key))
+            && self.error.as_ref().is_none_or(|text| {
+                letter
+                    .error
+                    .as_ref()
+                    .is_some_and(|error| error.to_ascii_lowercase().contains(&text.to_ascii_lowercase()))
+            })
             && self.older_than.is_none_or(|min| age.is_some_and(|age| age > min))
             && self.newer_than.is_none_or(|max| age.is_some_and(|age| age <= max))
     }
@@ -113,7 +136,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn letter(now: OffsetDateTime) -> Letter {
-        let message = Message::new("x").with_id("evt-1").with_type("order.created");
+        let message = Message::new("x").with_id("evt-1").with_type("order.created").with_key("k-1");
         let consumer = ConsumerName::new("billing").unwrap();
         let mut diagnostics = Diagnostics::new(consumer, FailureClass::Poison, "broken");
         diagnostics.message_id = Some("evt-1".to_owned());
@@ -132,6 +155,9 @@ mod tests {
             (all().class(FailureClass::Crash), false),
             (all().event_type("order"), false),
             (all().message_id("EVT-1"), false),
+            (all().error("ROK").key("k-1"), true),
+            (all().error("b%n"), false),
+            (all().key("k"), false),
             (all().position("7"), false),
             (all().older_than(HOUR).newer_than(3 * HOUR), true),
             (all().older_than(3 * HOUR), false),

@@ -4,7 +4,7 @@ use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin, or
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The diagnostics of a dead letter. Their size is bounded, however large the message is.
+/// The diagnostics of a dead letter. Except for the key, their size is bounded, however large the message is.
 ///
 /// A field is `None` if its header is missing: a very large message leaves room for few headers, and another client may
 /// have published the dead letter.
@@ -17,6 +17,8 @@ pub struct Letter {
     pub event_type: Option<String>,
     /// The id of the aggregate that the event belongs to.
     pub aggregate_id: Option<String>,
+    /// The message's [ordering key](Message::key).
+    pub key: Option<Vec<u8>>,
     /// The class of the last failure.
     pub class: Option<FailureClass>,
     /// The last error.
@@ -62,6 +64,7 @@ impl Letter {
             message_id: message_id(message),
             event_type: of_message(&message.event_type).or_else(|| field(header::EVENT_TYPE)),
             aggregate_id: of_message(&message.aggregate_id).or_else(|| field(header::AGGREGATE_ID)),
+            key: message.key.as_deref().map(<[u8]>::to_vec),
             class: text(header::CLASS)
                 .and_then(|text| CLASSES.into_iter().find(|class| class.as_str() == text)),
             error: text(header::ERROR).map(|text| readable(text, MAX_ERROR)),
