@@ -226,6 +226,7 @@ impl<S: InboxStore> Consumer<S> {
     ///
     /// Half is for messages that are being handled or wait for a retry, and half for those received ahead. Decoded values
     /// are not counted. With very large messages, raise it to twice their size times the lanes, to keep all lanes busy.
+    /// With [failures in the database](Subscription::failures_in_database), a quarter is first set aside for rows that are due.
     #[must_use]
     pub const fn memory_budget(mut self, bytes: usize) -> Self {
         self.settings.memory_budget = bytes;
@@ -239,8 +240,8 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the broker has
-    /// confirmed the dead letter, and must not block. A panic in it is caught and logged.
+    /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the dead letter
+    /// is stored, and must not block. A panic in it is caught and logged.
     #[must_use]
     pub fn on_parked(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
         self.on_parked = Some(Arc::new(callback));

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, MessageId};
+use aftercommit_core::{Delivery, DeliveryId, MessageId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -39,6 +39,7 @@ struct State {
     idle: VecDeque<Idle>,
     in_flight: InFlight,
     is_partitioned: bool,
+    newest: Option<DeliveryId>,
     closed: bool,
 }
 
@@ -56,6 +57,7 @@ impl Dispatch {
             idle: VecDeque::new(),
             in_flight: InFlight::default(),
             is_partitioned: false,
+            newest: None,
             closed: false,
         };
         Self { state: Mutex::new(state), wake: (0..lanes).map(|_| Arc::default()).collect() }
@@ -112,6 +114,27 @@ impl Dispatch {
                 None => woken.await,
             }
         }
+    }
+
+    /// Returns the newest delivery so far, and the keys that are queued or in a lane.
+    pub(crate) fn keys(&self) -> (Option<DeliveryId>, Vec<Arc<[u8]>>) {
+        let state = self.lock();
+        (state.newest, state.queues.keys())
+    }
+
+    /// Takes the selected deliveries of a key that the calling lane has.
+    pub(crate) fn take_queued(&self, key: &[u8], select: impl Fn(&Delivery) -> bool) -> Vec<Delivery> {
+        self.lock().queues.take_queued(key, select)
+    }
+
+    /// Queues deliveries again, in this order and ahead of the other queued deliveries of their keys.
+    pub(crate) fn put_back(&self, deliveries: Vec<Delivery>) {
+        let mut state = self.lock();
+        let free = Vec::from_iter(deliveries.into_iter().filter_map(|delivery| state.blocked.hold(delivery)));
+        state.queues.push_front(free.into());
+        let woken = state.wake();
+        drop(state);
+        self.wake_up(woken);
     }
 
     /// Drops the lost deliveries, for which a rebalance may be waiting, and returns their number.
@@ -193,6 +216,7 @@ impl Dispatch {
 impl State {
     /// Returns the number of lost deliveries dropped.
     fn push(&mut self, now: Instant, delivery: Delivery) -> usize {
+        self.newest = self.newest.max(Some(delivery.id()));
         self.is_partitioned |= delivery.partition_hash().is_some();
         let Some(delivery) = self.blocked.unblock_if_lost(delivery, &mut self.queues) else { return 1 };
         let dropped = if self.queues.has_lost_before(&delivery) { self.queues.drop_lost() } else { 0 };

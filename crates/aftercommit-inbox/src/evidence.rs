@@ -23,6 +23,8 @@ pub enum EvidenceKind {
     Parked(Receipt),
     /// An operator discarded the dead letter.
     Discarded,
+    /// The message is committed in the [failure table](crate::failures), or has an inbox record.
+    Stored,
 }
 
 impl Evidence {
@@ -36,6 +38,10 @@ impl Evidence {
 
     pub(crate) const fn parked(delivery: &Delivery, receipt: Receipt) -> Self {
         Self { delivery: delivery.id(), kind: EvidenceKind::Parked(receipt) }
+    }
+
+    pub(crate) const fn stored(delivery: &Delivery) -> Self {
+        Self { delivery: delivery.id(), kind: EvidenceKind::Stored }
     }
 
     pub(crate) const fn discarded(delivery: &Delivery) -> Self {

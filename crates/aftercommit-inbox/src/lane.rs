@@ -1,15 +1,16 @@
 //! A lane: a task that processes one batch at a time on one connection.
 //!
 //! [`job`] groups the deliveries by id and [`crash_loop`] guards the redelivered ones. [`execute`] runs each
-//! [`transaction`] that the [`plan`] yields, and [`disposition`] decides whether to acknowledge, retry or dead-letter.
+//! [`transaction`] that the [`plan`] yields, [`disposition`] settles the jobs, and [`failure`] retries or dead-letters the failed ones.
 
 pub(crate) mod batch_size;
 mod crash_loop;
 mod disposition;
 mod execute;
+mod failure;
 mod former_ids;
 mod generated_id;
-mod identify;
+pub(crate) mod identify;
 pub(crate) mod job;
 mod plan;
 pub(crate) mod sessions;
@@ -29,6 +30,8 @@ use self::transaction::BATCH_BUDGET;
 use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
+use crate::early::EarlyEvents;
+use crate::failures::Storage;
 use crate::handler::call::{Mode, Spans};
 use crate::health::Busy;
 use crate::health::gate::{Gate, Paused};
@@ -49,6 +52,10 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Arc<Settings>,
     pub(crate) retry: RetryPolicy,
+    /// Set if failures are stored in the database.
+    pub(crate) storage: Option<Arc<Storage>>,
+    /// Where early events wait otherwise.
+    pub(crate) early: EarlyEvents,
     /// Whether messages with long delays wait in retry tiers at the broker.
     pub(crate) has_tiers: bool,
     /// Whether the source distinguishes redeliveries from first deliveries.
@@ -113,19 +120,13 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn process(&mut self, deliveries: Vec<Delivery>) {
+        let deliveries = self.store_blocked(deliveries).await;
         let mut batch = job::prepare(deliveries, &self.settings, &self.consumer);
         let begun = self.dispatch.begin(&mut batch);
         if batch.lost > 0 {
             batch.lost += self.dispatch.drop_lost();
         }
         self.metrics.prepared(&batch);
-        let unidentified = std::mem::take(&mut batch.unidentified);
-        self.settler.submit(
-            unidentified
-                .into_iter()
-                .map(|unidentified| self.dead_letter_unidentified(unidentified))
-                .collect(),
-        );
         if !batch.jobs.is_empty() {
             let started = Instant::now();
             let jobs = self.skip_former_ids(batch.jobs).await;

@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) use completion::Leasing;
 pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
 pub(crate) use heartbeat::Held;
+pub(crate) use store::new_token;
 pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.

@@ -7,7 +7,8 @@
 //! - A [`Consumer`] runs on a [`Broker`](aftercommit_core::Broker), with an [`InboxStore`] and a [`Handler`] or
 //!   [`BatchHandler`].
 //! - The claim of a message id and the handler's writes commit in one transaction, or not at all.
-//! - A message is acknowledged only with [`evidence`]: a commit, an existing inbox record, or a confirmed copy.
+//! - A message is acknowledged only with [`evidence`]: a commit, an existing inbox record, or a confirmed or stored copy.
+//! - Retries and dead letters are kept at the broker, or [in the database](failures).
 //! - [`DeadLetters`] inspects, replays and discards the messages that failed permanently.
 //! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 //! - [`Consumer::leased`] is for effects outside the database, and [`Consumer::retention`] deletes old inbox records.
@@ -15,8 +16,10 @@
 pub mod admin;
 mod consumer;
 mod dispatch;
+mod early;
 mod error;
 pub mod evidence;
+pub mod failures;
 mod handler;
 pub mod health;
 mod lane;

@@ -49,6 +49,12 @@ pub mod name {
     pub const TAKEOVERS: &str = "aftercommit_lease_takeovers_total";
     /// Attempts that were discarded because they had lost their lease.
     pub const LEASES_LOST: &str = "aftercommit_leases_lost_total";
+    /// Messages that were made to wait without spending an attempt: early events, and those stored behind a blocked key.
+    pub const DEFERRED: &str = "aftercommit_deferred_total";
+    /// Rows in the failure table by [`state`](crate::failures::State). Every instance reports the consumer's total.
+    pub const STORED: &str = "aftercommit_stored_messages";
+    /// Seconds for which the longest-waiting due row of the failure table has been without an instance.
+    pub const STORED_OVERDUE: &str = "aftercommit_stored_overdue_seconds";
     /// Inbox records that retention deleted.
     pub const PRUNED: &str = "aftercommit_inbox_pruned_total";
 }
@@ -80,6 +86,7 @@ struct Instruments {
     takeovers: Counter,
     leases_lost: Counter,
     pruned: Counter,
+    deferred: Counter,
 }
 
 /// Counts one blocked key until it is dropped.
@@ -140,6 +147,7 @@ impl Metrics {
             blocked_keys: gauge!(name::BLOCKED_KEYS, &labels),
             takeovers: counter!(name::TAKEOVERS, &labels),
             leases_lost: counter!(name::LEASES_LOST, &labels),
+            deferred: counter!(name::DEFERRED, &labels),
             pruned: counter!(name::PRUNED, &labels),
         }))
     }
@@ -177,6 +185,10 @@ impl Metrics {
 
     pub(crate) fn pruned(&self, records: u64) {
         self.0.pruned.increment(records);
+    }
+
+    pub(crate) fn deferred(&self, messages: usize) {
+        self.0.deferred.increment(messages as u64);
     }
 
     pub(crate) fn lost(&self, deliveries: usize) {

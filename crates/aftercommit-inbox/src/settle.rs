@@ -35,6 +35,8 @@ pub(crate) enum Action {
     Committed,
     /// Acknowledge it: the inbox has its record.
     Duplicate,
+    /// Acknowledge it: its row in the failure table has committed.
+    Stored,
     /// Release it for redelivery.
     Release(Redelivery),
     /// Publish a copy to the retry tier for this delay, then acknowledge it.
@@ -58,7 +60,8 @@ pub(crate) struct Settler {
 
 pub(crate) struct Dependencies {
     pub(crate) broker: Arc<dyn Broker>,
-    pub(crate) publisher: Box<dyn Publisher>,
+    /// `None` if failures are stored in the database.
+    pub(crate) publisher: Option<Box<dyn Publisher>>,
     pub(crate) subscription: Subscription,
     pub(crate) metrics: Metrics,
     pub(crate) stop: CancellationToken,
@@ -123,11 +126,15 @@ impl Settler {
                         .tasks
                         .spawn(async move { shared.move_to_tier(delivery, *diagnostics, delay).await });
                 }
-                Action::Committed | Action::Duplicate | Action::Release(_) => direct.push((delivery, action)),
+                Action::Committed | Action::Duplicate | Action::Stored | Action::Release(_) => {
+                    direct.push((delivery, action))
+                }
             }
         }
         if !direct.is_empty() {
             let shared = Arc::clone(&self.shared);
+            let has_stored = direct.iter().any(|(_, action)| matches!(action, Action::Stored));
+            let in_flight = has_stored.then(|| shared.dead_lettering.token());
             self.shared.tasks.spawn(async move {
                 // Most settlements finish at once on some brokers, and joining costs more than they do.
                 let mut pending = Vec::new();
@@ -138,6 +145,7 @@ impl Settler {
                     }
                 }
                 join_all(pending).await;
+                drop(in_flight);
             });
         }
     }
@@ -157,7 +165,12 @@ impl Settler {
         lingering.append(&mut actions);
     }
 
-    /// Waits until no dead letter is between its publish and the acknowledgement of its original.
+    /// Counts a dead letter in the database, and calls the application's callback.
+    pub(crate) fn report_stored_dead_letter(&self, diagnostics: &Diagnostics) {
+        self.shared.report_dead_letter(diagnostics, &Destination::new("inbox_failures"));
+    }
+
+    /// Waits until no dead letter is between its publish or commit and the acknowledgement of its original.
     ///
     /// Cancel safe.
     pub(crate) async fn dead_letters_finished(&self) {
@@ -186,6 +199,10 @@ impl Shared {
             }
             Action::Duplicate => {
                 let evidence = Evidence::duplicate(&delivery);
+                settle(delivery, evidence).await
+            }
+            Action::Stored => {
+                let evidence = Evidence::stored(&delivery);
                 settle(delivery, evidence).await
             }
             Action::Release(when) => {
@@ -219,16 +236,20 @@ impl Shared {
         else {
             return;
         };
-        self.deps.metrics.parked(diagnostics.class);
-        if let Some(on_parked) = &self.deps.on_parked {
-            parked::notify(on_parked, &diagnostics, &receipt.destination);
-        }
+        self.report_dead_letter(&diagnostics, &receipt.destination);
         // Reset after the acknowledgement. A crash in between leaves the counters for the replay to reset. In the other
         // order, many originals would wait for the database, and could be redelivered and dead-lettered twice.
         if self.ack_original(delivery, receipt).await
             && let Some(id) = id
         {
             (self.deps.reset_attempts)(id).await;
+        }
+    }
+
+    fn report_dead_letter(&self, diagnostics: &Diagnostics, destination: &Destination) {
+        self.deps.metrics.parked(diagnostics.class);
+        if let Some(on_parked) = &self.deps.on_parked {
+            parked::notify(on_parked, diagnostics, destination);
         }
     }
 
@@ -266,9 +287,12 @@ impl Shared {
                 return None;
             }
             // `None` is not expected: startup found that the broker has this retry tier.
-            let Some(outgoing) = copy(diagnostics, &delivery) else { break };
+            let (Some(publisher), Some(outgoing)) = (&self.deps.publisher, copy(diagnostics, &delivery))
+            else {
+                break;
+            };
             let to = outgoing.destination.clone();
-            match trace::publish_copy(self.deps.broker.product(), &*self.deps.publisher, outgoing).await {
+            match trace::publish_copy(self.deps.broker.product(), &**publisher, outgoing).await {
                 Ok(receipt) => return Some((delivery, receipt)),
                 // Drop diagnostics so that the message itself fits.
                 Err(PublishError::TooLarge { .. }) if diagnostics.detail != Detail::Bare => {

@@ -1,12 +1,15 @@
 //! The database interface of the inbox.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 pub use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
+
+use crate::failures::{FailureSession, FailureStore};
 
 /// How long a handler may wait for a lock in a transaction of several messages. Batches can deadlock where single
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
@@ -60,6 +63,11 @@ pub trait InboxStore: Send + Sync + 'static {
     /// Returns [`Fault::Conflict`], [`Fault::Unavailable`] or [`Fault::Full`], or `None` for an ordinary handler
     /// failure.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault>;
+
+    /// Returns the store of [failures in the database](crate::failures). Default: `None`, and such a consumer refuses to start.
+    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
+        None
+    }
 
     /// Whether the inbox is known to have no record of this consumer. Default: `false`.
     ///
@@ -283,6 +291,11 @@ pub trait Session: Send {
     /// [`StoreError`]: the counters may or may not have been reset.
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
 
+    /// Returns the session's calls for stored failures, if its store has a [`failure_store`](InboxStore::failure_store).
+    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
+        None
+    }
+
     /// When the consumer should replace this session, so that the pool's maximum lifetime applies to it. Default: never.
     fn expires_at(&self) -> Option<Instant> {
         None
@@ -290,6 +303,11 @@ pub trait Session: Send {
 
     /// Closes the connection instead of returning it to the pool. The server rolls back any open transaction.
     fn discard(self);
+}
+
+pub(crate) fn failures_of(session: &mut impl Session) -> Result<&mut dyn FailureSession, StoreError> {
+    let what = "the session cannot store failures; implement or forward Session::failures";
+    session.failures().ok_or_else(|| StoreError::new(Fault::Schema, what))
 }
 
 /// The failures of one message so far.

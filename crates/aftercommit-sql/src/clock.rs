@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_inbox::retention::MAX_AGE;
+use time::OffsetDateTime;
 
 pub(crate) struct Clock {
     /// The current time. It does not change within a statement.
@@ -11,6 +12,10 @@ pub(crate) struct Clock {
     pub(crate) plus_seconds: fn(&str) -> String,
     /// The seconds from the current time to a timestamp.
     pub(crate) seconds_until: fn(&str) -> String,
+    /// A timestamp as microseconds since 1970.
+    pub(crate) micros_of: fn(&str) -> String,
+    /// The reverse, for a constant.
+    from_micros: fn(i128) -> String,
 }
 
 impl Clock {
@@ -19,6 +24,8 @@ impl Clock {
         now: "statement_timestamp()",
         plus_seconds: |seconds| format!("(statement_timestamp() + make_interval(secs => {seconds}))"),
         seconds_until: |time| format!("date_part('epoch', {time} - statement_timestamp())"),
+        micros_of: |time| format!("(date_part('epoch', {time}) * 1000000)::bigint"),
+        from_micros: |micros| format!("to_timestamp({micros} / 1000000.0)"),
     };
 
     #[cfg(feature = "sqlite")]
@@ -28,7 +35,23 @@ impl Clock {
             format!("strftime('%Y-%m-%dT%H:%M:%fZ', 'now', format('%.3f seconds', {seconds}))")
         },
         seconds_until: |time| format!("(julianday({time}) - julianday('now')) * 86400"),
+        micros_of: |time| {
+            format!("(CAST(round((julianday({time}) - 2440587.5) * 86400000) AS INTEGER) * 1000)")
+        },
+        from_micros: |micros| format!("strftime('%Y-%m-%dT%H:%M:%fZ', {micros} / 1000000.0, 'unixepoch')"),
     };
+
+    pub(crate) fn at(&self, time: OffsetDateTime) -> String {
+        (self.from_micros)(time.unix_timestamp_nanos() / 1000)
+    }
+
+    pub(crate) fn micros_between(&self, from: &str, to: &str) -> String {
+        format!("{} - {}", (self.micros_of)(to), (self.micros_of)(from))
+    }
+
+    pub(crate) fn after(&self, delay: Duration) -> String {
+        (self.plus_seconds)(&format!("{:.3}", delay.min(MAX_AGE).as_secs_f64()))
+    }
 
     pub(crate) fn ago(&self, age: Duration) -> String {
         (self.plus_seconds)(&format!("-{:.3}", age.min(MAX_AGE).as_secs_f64()))

@@ -3,7 +3,8 @@
 //! Enable the `postgres` or `sqlite` feature; neither is on by default. `tls` adds TLS for PostgreSQL. A store uses
 //! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
-//! (the position of each aggregate), `inbox_leases`, `inbox_retention`, `inbox_archive` and `outbox_events`.
+//! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
+//! `inbox_leases`, `inbox_retention`, `inbox_archive` and `outbox_events`.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -42,6 +43,10 @@ mod counters;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod dialect;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod executor;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod failures;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod fault;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod inbox_admin;
@@ -57,6 +62,8 @@ mod outbox_admin;
 mod retention;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod row;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod sequences;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod session;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

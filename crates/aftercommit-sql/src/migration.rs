@@ -26,7 +26,7 @@ pub(crate) struct Addition {
 /// The [`Addition`]s of a dialect.
 macro_rules! additions {
     ($dialect:literal) => {
-        $crate::migration::additions!($dialect: "leases", "retention", "archive")
+        $crate::migration::additions!($dialect: "leases", "retention", "archive", "failures", "failure_keys", "aggregates")
     };
     ($dialect:literal: $($name:literal),+) => {
         &[$($crate::migration::Addition {

@@ -18,6 +18,9 @@ pub(crate) struct Tables {
     pub(crate) leases: String,
     pub(crate) retention: String,
     pub(crate) archive: String,
+    pub(crate) failures: String,
+    pub(crate) failure_keys: String,
+    pub(crate) aggregates: String,
 }
 
 impl Tables {
@@ -39,6 +42,9 @@ impl Tables {
             leases: table("inbox_leases"),
             retention: table("inbox_retention"),
             archive: table("inbox_archive"),
+            failures: table("inbox_failures"),
+            failure_keys: table("inbox_failure_keys"),
+            aggregates: table("inbox_aggregates"),
         }
     }
 
@@ -54,6 +60,9 @@ impl Tables {
             .replace("{leases}", &self.leases)
             .replace("{retention}", &self.retention)
             .replace("{archive}", &self.archive)
+            .replace("{failures}", &self.failures)
+            .replace("{failure_keys}", &self.failure_keys)
+            .replace("{aggregates}", &self.aggregates)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.

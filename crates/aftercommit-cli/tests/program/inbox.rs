@@ -112,7 +112,9 @@ fn an_old_schema_is_named_and_migrated() {
     prints(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
     prints(
         &run(&["migrate"]).expect(0),
-        &["added inbox_leases, inbox_retention, inbox_archive in old.db, version 3"],
+        &[
+            "added inbox_leases, inbox_retention, inbox_archive, inbox_failures, inbox_failure_keys, inbox_aggregates in old.db, version 3",
+        ],
     );
     prints(&run(&["migrate"]).expect(0), &["nothing to do"]);
     prints(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);

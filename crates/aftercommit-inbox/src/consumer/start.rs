@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::{
     Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, Publisher, RetryPolicy, Signal,
     Source, Subscription, inert,
@@ -19,8 +20,11 @@ use crate::consumer::supervisor::{LaneFailure, Supervisor};
 use crate::consumer::topology::{check_topology, monitor_topology};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
+use crate::early::EarlyEvents;
 use crate::error::ConsumerError;
+use crate::failures::{Poller, Scope, Storage, monitor_totals};
 use crate::handler::call::{Mode, Spans};
+use crate::handler::sequence::CurrentSource;
 use crate::health::gate::Gate;
 use crate::health::{Busy, SubscriptionHealth};
 use crate::lane::Lane;
@@ -37,7 +41,11 @@ struct Opened<S: InboxStore> {
     subscription: Subscription,
     sizes: Sizes,
     topology: Signal,
-    publisher: Box<dyn Publisher>,
+    publisher: Option<Box<dyn Publisher>>,
+    /// With the part of the memory budget that is for its rows.
+    storage: Option<(Arc<Storage>, usize)>,
+    /// Whether another subscription has the same consumer name.
+    shares_inbox: bool,
     source: Box<dyn Source>,
     /// One for each lane, unless the lanes share theirs.
     sessions: Vec<S::Session>,
@@ -63,8 +71,13 @@ pub(crate) async fn start<S: InboxStore>(
     let shared = (consumer.mode.is_leased() || subscriptions.len() > max_sessions)
         .then(|| Sessions::new(max_sessions));
     let mut opened = Vec::new();
-    for (subscription, sizes) in subscriptions.into_iter().zip(sizes) {
-        opened.push(open(&consumer, &*broker, subscription, sizes, shared.is_some()).await?);
+    for (subscription, sizes) in subscriptions.iter().zip(sizes) {
+        let shares_inbox =
+            subscriptions.iter().filter(|other| other.consumer == subscription.consumer).count() > 1;
+        opened.push(Opened {
+            shares_inbox,
+            ..open(&consumer, &*broker, subscription.clone(), sizes, shared.is_some()).await?
+        });
     }
     let running =
         opened.into_iter().map(|opened| spawn(&consumer, Arc::clone(&broker), opened, shared.as_ref()));
@@ -109,13 +122,14 @@ async fn open<S: InboxStore>(
     shares_sessions: bool,
 ) -> Result<Opened<S>, ConsumerError> {
     let Consumer { store, settings, .. } = consumer;
+    let storage = open_storage(&**store, &mut subscription).await?;
     subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(broker, &subscription, &topology).await?;
     if !refused.is_empty() {
         return Err(ConsumerError::Topology(refused));
     }
-    let publisher = broker.publisher().await?;
+    let publisher = if storage.is_none() { Some(broker.publisher().await?) } else { None };
     let source = broker.source(&subscription).await?;
     if settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
         let reason =
@@ -127,7 +141,35 @@ async fn open<S: InboxStore>(
     while !shares_sessions && sessions.len() < sizes.lanes {
         sessions.push(store.open().await?);
     }
-    Ok(Opened { subscription, sizes, topology, publisher, source, sessions })
+    Ok(Opened { subscription, sizes, topology, publisher, storage, shares_inbox: false, source, sessions })
+}
+
+/// Checks the failure tables if the subscription uses them, and takes their part of its memory budget.
+async fn open_storage(
+    store: &impl InboxStore,
+    subscription: &mut Subscription,
+) -> Result<Option<(Arc<Storage>, usize)>, ConsumerError> {
+    if subscription.has_failures_at_broker() {
+        if subscription.retry.dead_letters_block() {
+            let reason =
+                "a dead letter at the broker cannot block its key; add Subscription::failures_in_database"
+                    .to_owned();
+            return Err(ConfigError::Invalid { what: "blocking_dead_letters", reason }.into());
+        }
+        return Ok(None);
+    }
+    let Some(failures) = store.failure_store() else {
+        let reason = format!(
+            "the {} store has no failure table; implement InboxStore::failure_store, or remove the call",
+            store.product()
+        );
+        return Err(ConfigError::Invalid { what: "failures_in_database", reason }.into());
+    };
+    failures.check().await?;
+    let budget = subscription.memory_budget.get_or_insert(DEFAULT_MEMORY_BUDGET);
+    let for_rows = *budget / 4;
+    *budget -= for_rows;
+    Ok(Some((Storage::new(failures, Scope::of(subscription)), for_rows)))
 }
 
 /// Whether the inbox shows that the consumer has handled a message. An unreadable inbox does not prevent the start: the lanes report
@@ -145,13 +187,16 @@ fn spawn<S: InboxStore>(
     shared_sessions: Option<&Sessions<S::Session>>,
 ) -> Running {
     let Consumer { store, mode, retention, settings, on_parked } = consumer;
-    let Opened { subscription, sizes, topology, publisher, source, mut sessions } = opened;
+    let Opened { subscription, sizes, topology, publisher, storage, shares_inbox, source, mut sessions } =
+        opened;
     let capabilities = source.capabilities();
     let max_delay = capabilities.delay.longest();
     let dispatch = Arc::new(Dispatch::new(sizes.lanes));
     let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
-    let has_tiers = has_tiers(&*broker, &subscription);
-    warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
+    let has_tiers = storage.is_none() && has_tiers(&*broker, &subscription);
+    if storage.is_none() {
+        warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
+    }
 
     let stop = CancellationToken::new();
     let ended = CancellationToken::new();
@@ -171,12 +216,18 @@ fn spawn<S: InboxStore>(
         waiting: waiting.clone(),
         on_parked: on_parked.clone(),
     });
+    let poller = storage.clone().map(|(storage, bytes)| {
+        Poller::new(storage, Arc::clone(&dispatch), metrics.clone(), settings, sizes, bytes)
+    });
+    let storage = storage.map(|(storage, _)| storage);
+    let early = EarlyEvents::new(&capabilities, &retry);
     let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
     let health = SubscriptionHealth {
         name: format!("{name} on {}", subscription.source),
         signals: [source.health(), gate.signal(), topology.clone()]
             .into_iter()
             .chain(settler.signals())
+            .chain(poller.as_ref().map(Poller::health))
             .collect(),
         lanes: busy.clone(),
         waiting: waiting.clone(),
@@ -199,6 +250,8 @@ fn spawn<S: InboxStore>(
             consumer: name.clone(),
             settings: Arc::clone(&settings),
             retry: retry.clone(),
+            storage: storage.clone(),
+            early: early.clone(),
             has_tiers,
             has_redelivery_hint: capabilities.hint != Hint::Never,
             max_delay,
@@ -219,13 +272,23 @@ fn spawn<S: InboxStore>(
             lookahead: 0,
             take_limit: usize::MAX,
         };
-        let guard = lane_failure.guard();
-        lanes.spawn(async move {
-            lane.run().await;
-            guard.disarm();
-        });
+        let source = CurrentSource { name: subscription.source.as_str().into(), shares_inbox };
+        lanes.spawn(lane_failure.watch(source.scope(Box::pin(lane.run()))));
     }
     lanes.close();
+    let background = TaskTracker::new();
+    if let (Some(storage), Some(poller)) = (storage, poller) {
+        tokio::spawn(monitor_totals(storage, broker.product(), stop.clone()));
+        background.spawn(lane_failure.watch(poller.run(stop.clone(), lanes.clone())));
+    } else {
+        background.spawn(lane_failure.watch(early.run(
+            Arc::clone(&dispatch),
+            settler.clone(),
+            metrics.clone(),
+            lanes.clone(),
+        )));
+    }
+    background.close();
     if let Some((retention, store)) = retention.clone() {
         let (health, metrics) = (health.clone(), metrics.clone());
         Pruner { store, consumer: name.clone(), retention, metrics }.spawn(health, capabilities);
@@ -241,6 +304,7 @@ fn spawn<S: InboxStore>(
         source,
         dispatch,
         lanes,
+        background,
         settler,
         gate,
         metrics,

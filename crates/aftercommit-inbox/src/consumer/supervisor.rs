@@ -22,6 +22,8 @@ pub(crate) struct Supervisor {
     pub(crate) source: Box<dyn Source>,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) lanes: TaskTracker,
+    /// The tasks that hold deliveries outside the lanes. They end after the lanes.
+    pub(crate) background: TaskTracker,
     pub(crate) settler: Settler,
     pub(crate) gate: Gate,
     pub(crate) metrics: Metrics,
@@ -51,6 +53,7 @@ impl Supervisor {
         self.settler.submit(released(left));
         let open = async {
             self.lanes.wait().await;
+            self.background.wait().await;
             self.settler.submit(released(self.dispatch.close()));
             self.settler.finished().await;
         };
@@ -108,7 +111,7 @@ impl Drop for IntakeGuard {
     }
 }
 
-/// Stops the consumer when a lane panics, so that it does not silently continue with fewer lanes.
+/// Stops the consumer when a lane or a background task panics, so that it does not silently continue without it.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneFailure {
     failed: Arc<AtomicBool>,
@@ -120,8 +123,12 @@ impl LaneFailure {
         Self { failed: Arc::new(AtomicBool::new(false)), stop }
     }
 
-    pub(crate) fn guard(&self) -> LaneGuard {
-        LaneGuard(Some(self.clone()))
+    pub(crate) fn watch<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let guard = LaneGuard(Some(self.clone()));
+        async move {
+            task.await;
+            guard.disarm();
+        }
     }
 
     fn has_failed(&self) -> bool {
@@ -129,10 +136,10 @@ impl LaneFailure {
     }
 }
 
-pub(crate) struct LaneGuard(Option<LaneFailure>);
+struct LaneGuard(Option<LaneFailure>);
 
 impl LaneGuard {
-    pub(crate) fn disarm(mut self) {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }

@@ -132,8 +132,8 @@ impl Blocked {
             return None;
         }
         let now = Instant::now();
-        for (key, held) in self.0.extract_if(|_, held| held.can_unblock(now)) {
-            queues.push_front(&key, held.deliveries);
+        for (_, held) in self.0.extract_if(|_, held| held.can_unblock(now)) {
+            queues.push_front(held.deliveries);
         }
         let next =
             self.0.values().map(|held| held.due().unwrap_or(now + CHECK_INTERVAL).min(now + CHECK_INTERVAL));
@@ -151,11 +151,11 @@ impl Blocked {
         }
         let key =
             delivery.message.key.as_deref().filter(|key| self.0.get(*key).is_some_and(KeyQueue::is_lost));
-        let Some((key, mut held)) = key.and_then(|key| self.0.remove_entry(key)) else {
+        let Some(mut held) = key.and_then(|key| self.0.remove(key)) else {
             return Some(delivery);
         };
         let rest = held.replace_lost(delivery);
-        queues.push_front(&key, held.deliveries);
+        queues.push_front(held.deliveries);
         rest
     }
 

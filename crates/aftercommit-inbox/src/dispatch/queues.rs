@@ -84,19 +84,45 @@ impl Queues {
         }
     }
 
-    /// Queues a [removed](Self::remove) key again, ahead of all others.
-    pub(super) fn push_front(&mut self, key: &[u8], deliveries: VecDeque<Delivery>) {
-        let (since, mut queue) = (self.oldest().unwrap_or_else(Instant::now), VecDeque::new());
+    /// Queues deliveries again, ahead of all others.
+    pub(super) fn push_front(&mut self, deliveries: VecDeque<Delivery>) {
+        let since = self.oldest().unwrap_or_else(Instant::now);
         self.len += deliveries.len();
         for delivery in deliveries.into_iter().rev() {
             self.arrivals.start -= 1;
-            queue.push_front(Queued {
-                rank: Rank { round: 0, arrival: self.arrivals.start },
-                since,
-                delivery,
-            });
+            let queued = Queued { rank: Rank { round: 0, arrival: self.arrivals.start }, since, delivery };
+            let Some(key) = queued.delivery.message.key.as_deref() else {
+                self.keyless += 1;
+                self.ready.insert(queued.rank, Ready::Keyless(queued));
+                continue;
+            };
+            let Some(queue) = self.by_key.get_mut(key) else {
+                self.insert(key.into(), [queued].into());
+                continue;
+            };
+            if let Some(ready) = queue.front().and_then(|first| self.ready.remove(&first.rank)) {
+                self.ready.insert(queued.rank, ready);
+            }
+            queue.push_front(queued);
         }
-        self.insert(key.into(), queue);
+    }
+
+    pub(super) fn keys(&self) -> Vec<Key> {
+        self.by_key.keys().cloned().collect()
+    }
+
+    /// Removes the selected deliveries of a key that a lane has.
+    pub(super) fn take_queued(&mut self, key: &[u8], select: impl Fn(&Delivery) -> bool) -> Vec<Delivery> {
+        // After `take_all`, the lane no longer has the key.
+        let is_taken = |queue: &&mut VecDeque<Queued>| {
+            queue.front().is_some_and(|first| !self.ready.contains_key(&first.rank))
+        };
+        let Some(queue) = self.by_key.get_mut(key).filter(is_taken) else { return Vec::new() };
+        let (selected, others): (VecDeque<_>, _) =
+            queue.drain(..).partition(|queued| select(&queued.delivery));
+        *queue = others;
+        self.len -= selected.len();
+        selected.into_iter().map(|queued| queued.delivery).collect()
     }
 
     fn insert(&mut self, key: Key, queue: VecDeque<Queued>) {

@@ -1,71 +1,54 @@
 //! Applies each aggregate's events once, in sequence order.
 
+mod store;
+
+use std::sync::Arc;
+use std::time::Duration;
+
 use aftercommit_core::envelope::{self, header};
 use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
 use async_trait::async_trait;
+use sha2::{Digest as _, Sha256};
 
+pub use self::store::{Advance, SequenceStore};
+use crate::early::Early;
+use crate::failures::Gap;
 use crate::handler::call::store_failure;
 use crate::handler::{Handled, Handler};
-use crate::store::{InboxStore, StoreError};
+use crate::store::InboxStore;
 
 /// The maximum length of an aggregate id, in bytes.
 const MAX_AGGREGATE_ID: usize = 255;
 
-/// A database that stores, per consumer and aggregate, the sequence number of the last applied event.
-///
-/// # What every implementation guarantees
-/// - **Atomicity.** The number advances in the same transaction as the handler's writes.
-/// - **Serialisation.** Of two transactions on one aggregate, the second waits for the first or is retried.
-/// - **Bytewise ids.** `A` and `a` are different aggregates.
-#[async_trait]
-pub trait SequenceStore: InboxStore {
-    /// Advances the aggregate to `sequence` in the open transaction, if that is its next number. With `anywhere`, an
-    /// unknown aggregate may start at any number.
-    ///
-    /// # Errors
-    /// [`StoreError`]: the transaction must not be committed.
-    ///
-    /// # Cancel safety
-    /// As any statement of the driver: roll the transaction back.
-    async fn advance(
-        &self,
-        db: &mut Self::Connection,
-        consumer: &ConsumerName,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError>;
-
-    /// Marks an aggregate's events up to `sequence` as applied, so that the consumer continues after a permanent gap.
-    /// Never moves backwards; returns `false` if the consumer has already reached that number.
-    ///
-    /// # Errors
-    /// [`StoreError`]: the update may or may not have happened. It is safe to retry.
-    ///
-    /// # Cancel safety
-    /// The update is atomic.
-    async fn skip(&self, consumer: &ConsumerName, aggregate: &str, sequence: i64)
-    -> Result<bool, StoreError>;
+tokio::task_local! {
+    static SOURCE: CurrentSource;
 }
 
-/// The result of [`SequenceStore::advance`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Advance {
-    /// The event is the next one, and counts as applied when the transaction commits.
-    Next,
-    /// The event is not the next one. Holds the number of the last applied event, or 0 if there is none.
-    After(i64),
+/// The source of the lane that calls a handler. A message's origin does not tell: it may be an exchange or a retry tier.
+#[derive(Clone, Default)]
+pub(crate) struct CurrentSource {
+    pub(crate) name: Arc<str>,
+    /// Whether the consumer reads another source in this process.
+    pub(crate) shares_inbox: bool,
+}
+
+impl CurrentSource {
+    pub(crate) fn scope<F: Future>(self, lane: F) -> impl Future<Output = F::Output> {
+        SOURCE.scope(self, lane)
+    }
 }
 
 /// A handler that sees the events of an aggregate in sequence; see [`sequenced`].
 #[derive(Clone)]
 pub struct Sequenced<Q, H> {
-    store: Q,
+    store: Arc<Q>,
     consumer: ConsumerName,
     handler: H,
     rejects_ahead: bool,
     rejects_unnumbered: bool,
     begins_anywhere: bool,
+    namespace: fn(&str, &Message) -> Option<String>,
+    gap_timeout: Option<Duration>,
 }
 
 /// Wraps a handler so that it is called once for each event of an aggregate, in sequence order.
@@ -73,8 +56,10 @@ pub struct Sequenced<Q, H> {
 /// Sequence numbers start at 1 and have no gaps. The outbox assigns them, or any producer sets the
 /// [`SEQUENCE`](header::SEQUENCE) header. `store` and `consumer` must be the consumer's own store and name.
 ///
-/// - An event that is **ahead** fails transiently, and is retried under the subscription's retry policy.
-/// - An event that is **behind** is committed and acknowledged as [`Handled::Duplicate`] without a handler call.
+/// - An event that is **ahead** waits without blocking its key, and runs when its predecessor has. It spends attempts only
+///   after the [`gap_timeout`](Sequenced::gap_timeout).
+/// - An event that is **behind** is committed and acknowledged as [`Handled::Duplicate`] without a handler call. If another
+///   source has advanced its aggregate id, it is dead-lettered instead; see [`per_source`](Sequenced::per_source).
 /// - An event **without** an aggregate id or a sequence number is passed to the handler.
 ///
 /// ```
@@ -85,12 +70,14 @@ pub struct Sequenced<Q, H> {
 /// ```
 pub fn sequenced<Q: SequenceStore, H>(store: Q, consumer: &ConsumerName, handler: H) -> Sequenced<Q, H> {
     Sequenced {
-        store,
+        store: Arc::new(store),
         consumer: consumer.clone(),
         handler,
         rejects_ahead: false,
         rejects_unnumbered: false,
         begins_anywhere: false,
+        namespace: |_, _| None,
+        gap_timeout: None,
     }
 }
 
@@ -118,6 +105,31 @@ impl<Q, H> Sequenced<Q, H> {
         self
     }
 
+    /// How long an aggregate may make no progress before its early events spend attempts. Default: the sum of the retry delays,
+    /// so that they outlast a failing predecessor, and at least 10 s.
+    #[must_use]
+    pub const fn gap_timeout(mut self, timeout: Duration) -> Self {
+        self.gap_timeout = Some(timeout);
+        self
+    }
+
+    /// Keeps the aggregates of different sources apart, such as order 7 and customer 7, by using the source as their
+    /// [`namespace`](Self::namespace).
+    #[must_use]
+    pub fn per_source(self) -> Self {
+        self.namespace(|source, _| Some(source.to_owned()))
+    }
+
+    /// Numbers aggregates separately in each namespace, which a function derives from the source's name and the message.
+    ///
+    /// An aggregate is stored as `namespace/id`, or as its plain id for `None`. So return `None` for the aggregates that a consumer
+    /// already has: under a new name they would start again at 1.
+    #[must_use]
+    pub fn namespace(mut self, namespace: fn(&str, &Message) -> Option<String>) -> Self {
+        self.namespace = namespace;
+        self
+    }
+
     /// Returns the event's aggregate id and sequence number, if it has both.
     fn position<'a>(&self, message: &'a Message) -> Result<Option<(&'a str, i64)>, Failure> {
         let number = message.headers.get(header::SEQUENCE).filter(|value| **value != HeaderValue::Null);
@@ -138,14 +150,32 @@ impl<Q, H> Sequenced<Q, H> {
             _ => Err(Failure::poison(format!("the header {} is not a positive integer", header::SEQUENCE))),
         }
     }
+}
 
-    fn ahead(&self, aggregate: &str, sequence: i64, last: i64) -> Failure {
-        let reason = format!(
-            "event {sequence} of {aggregate:?} is ahead: event {} is missing",
-            last.saturating_add(1)
-        );
-        if self.rejects_ahead { Failure::invariant(reason) } else { Failure::transient(reason) }
+impl<Q: SequenceStore, H> Sequenced<Q, H> {
+    fn ahead(&self, gap: Gap) -> Failure {
+        if self.rejects_ahead {
+            return Failure::invariant(gap.to_string());
+        }
+        let (store, consumer) = (Arc::clone(&self.store), self.consumer.clone());
+        Failure::transient(gap.to_string()).with_source(Early {
+            gap,
+            timeout: self.gap_timeout,
+            last_applied: Arc::new(move |aggregates| {
+                let (store, consumer) = (Arc::clone(&store), consumer.clone());
+                Box::pin(async move { store.last_applied(&consumer, &aggregates).await })
+            }),
+        })
     }
+}
+
+/// Databases store the result, so it must not change.
+fn namespaced(namespace: &str, aggregate: &str) -> String {
+    let name = format!("{namespace}/{aggregate}");
+    if name.len() <= MAX_AGGREGATE_ID && !name.contains('\0') {
+        return name;
+    }
+    Sha256::digest(name).iter().fold("sha256:".to_owned(), |hex, byte| format!("{hex}{byte:02x}"))
 }
 
 #[async_trait]
@@ -164,18 +194,42 @@ where
         let Some((aggregate, sequence)) = self.position(message)? else {
             return self.handler.handle(db, message).await;
         };
-        let advance = self.store.advance(db, &self.consumer, aggregate, sequence, self.begins_anywhere);
-        match advance.await.map_err(store_failure)? {
-            Advance::Next => self.handler.handle(db, message).await,
-            Advance::After(last) if sequence <= last => {
-                tracing::info!(
-                    consumer = %self.consumer, aggregate, sequence, last,
-                    "skipped an event that is behind its aggregate's sequence"
-                );
-                Ok(Handled::Duplicate)
-            }
-            Advance::After(last) => Err(self.ahead(aggregate, sequence, last)),
+        let source = SOURCE.try_with(CurrentSource::clone).unwrap_or_default();
+        let namespaced =
+            (self.namespace)(&source.name, message).map(|namespace| namespaced(&namespace, aggregate));
+        let aggregate = namespaced.as_deref().unwrap_or(aggregate);
+        let advance = self.store.advance_from(
+            db,
+            &self.consumer,
+            &source.name,
+            aggregate,
+            sequence,
+            self.begins_anywhere,
+        );
+        let Advance::After(last) = advance.await.map_err(store_failure)? else {
+            return self.handler.handle(db, message).await;
+        };
+        if sequence > last {
+            return Err(self.ahead(Gap { aggregate: aggregate.to_owned(), sequence, last_applied: last }));
         }
+        let sources = self.store.sources_of(db, &self.consumer, aggregate).await.map_err(store_failure)?;
+        let advanced_by = match sources.iter().find(|other| ***other != *source.name) {
+            Some(other) => format!("the source {other:?} has"),
+            None if sources.is_empty() && source.shares_inbox && namespaced.is_none() => {
+                "another source may have".to_owned()
+            }
+            None => {
+                tracing::warn!(
+                    consumer = %self.consumer, aggregate, sequence, last,
+                    "skipped an event that is behind its aggregate's sequence; if different aggregates share this id, use Sequenced::namespace"
+                );
+                return Ok(Handled::Duplicate);
+            }
+        };
+        Err(Failure::invariant(format!(
+            "event {sequence} of {aggregate:?} is behind event {last}, but {advanced_by} advanced that aggregate id; \
+             if these are different aggregates, use Sequenced::namespace and replay the event, otherwise discard it"
+        )))
     }
 }
 
@@ -187,6 +241,7 @@ impl<Q, H: std::fmt::Debug> std::fmt::Debug for Sequenced<Q, H> {
             .field("rejects_ahead", &self.rejects_ahead)
             .field("rejects_unnumbered", &self.rejects_unnumbered)
             .field("begins_anywhere", &self.begins_anywhere)
+            .field("gap_timeout", &self.gap_timeout)
             .finish_non_exhaustive()
     }
 }

@@ -50,8 +50,8 @@ async fn lock_isolation() -> DropGuard {
 }
 
 impl<S: InboxStore> Lane<S> {
-    /// Isolates the suspects that are not in `started`. Messages that fail to decode go last unless their key blocks, so
-    /// that they do not split a batch.
+    /// Isolates the suspects that are not in `started`. Messages that fail to decode go last so that they do not split
+    /// a batch, unless their key blocks or their rows record the order.
     pub(super) async fn run_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
         let mut batch = Vec::with_capacity(jobs.len());
         let mut undecodable = Vec::new();
@@ -66,7 +66,7 @@ impl<S: InboxStore> Lane<S> {
             }
             match self.decode(&job) {
                 Ok(()) => batch.push(job),
-                Err(failed) if self.keeps_order(&job) => {
+                Err(failed) if self.keeps_order(&job) || self.storage.is_some() => {
                     self.run_jobs(std::mem::take(&mut batch)).await;
                     self.settle_undecodable(job, failed).await;
                 }
@@ -80,17 +80,20 @@ impl<S: InboxStore> Lane<S> {
     }
 
     fn is_suspect(&self, job: &Job) -> bool {
-        job.deliveries.first().is_some_and(|delivery| match delivery.redelivered {
-            Redelivered::No => false,
-            Redelivered::Yes => true,
-            // Some sources report every delivery as unknown.
-            Redelivered::Unknown => self.has_redelivery_hint,
+        job.deliveries.first().filter(|_| job.id_error.is_none()).is_some_and(|delivery| {
+            match delivery.redelivered {
+                Redelivered::No => false,
+                Redelivered::Yes => true,
+                // Some sources report every delivery as unknown.
+                Redelivered::Unknown => self.has_redelivery_hint,
+            }
         })
     }
 
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
-        self.settings.check_size(&job.message).map_err(|reason| Failed::new(FailureClass::Poison, reason))?;
+        let checked = job.id_error.clone().map_or_else(|| self.settings.check_size(&job.message), Err);
+        checked.map_err(|reason| Failed::new(FailureClass::Poison, reason))?;
         decode_caught(&job.message, |message| self.mode.decode(message))
     }
 

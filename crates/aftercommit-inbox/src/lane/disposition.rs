@@ -1,27 +1,23 @@
-//! Turns each verdict into an acknowledgement, a retry or a dead letter.
+//! Turns each verdict into an acknowledgement or a release, and passes failures on.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use aftercommit_core::{
-    ConsumerName, Delivery, Diagnostics, FailureClass, IdSource, Next, Redelivery, inert,
-};
+use aftercommit_core::{ConsumerName, Delivery, Redelivery, inert};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::dispatch::blocked::Until;
+use crate::failures::{StoredRow, stored_rows};
 use crate::lane::Lane;
 use crate::lane::execute::conflict_backoff;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::lane::transaction::has_record;
 use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
-use crate::store::{Failures, Fault, InboxStore, Session as _, StoreError};
+use crate::store::{Fault, InboxStore, Session as _, StoreError};
 
 /// The redelivery delay of a message that conflicted too often.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
-
-const PARTLY_APPLIED: &str =
-    "its inbox record is committed, so the message may be partly applied and a replay will skip it";
 
 impl<S: InboxStore> Lane<S> {
     /// Settles the jobs. Acknowledgements go first, because recording a failure may have to wait for the database.
@@ -32,19 +28,18 @@ impl<S: InboxStore> Lane<S> {
         for (job, verdict) in decided {
             failures.extend(self.act_on(job, verdict, &mut actions));
         }
-        if matches!(actions[..], [(_, Action::Committed | Action::Duplicate)]) && self.dispatch.has_backlog()
+        if matches!(&actions[..], [(delivery, Action::Committed | Action::Duplicate)] if StoredRow::of(delivery).is_none())
+            && self.dispatch.has_backlog()
         {
             self.settler.submit_soon(actions);
         } else {
             self.settler.submit(actions);
         }
         for (job, failed) in failures {
-            let mut actions = Vec::new();
             match self.release_after_failure(&failed).await {
-                Some(verdict) => drop(self.act_on(job, verdict, &mut actions)),
-                None => self.fail(job, failed, &mut actions).await,
+                Some(verdict) => self.settle_with(|lane, actions| drop(lane.act_on(job, verdict, actions))),
+                None => self.fail(job, failed).await,
             }
-            self.settler.submit(actions);
         }
     }
 
@@ -78,6 +73,9 @@ impl<S: InboxStore> Lane<S> {
     /// was already applied is never dead-lettered.
     pub(crate) async fn settle_undecodable(&mut self, job: Job, failed: Failed) {
         let Some(job) = self.hold_blocked(vec![job]).pop() else { return };
+        if job.id_error.is_some() {
+            return self.dead_letter_unidentified(job, failed).await;
+        }
         let known = if self.stop.is_cancelled() { None } else { self.is_recorded(&job).await };
         let verdict = match known {
             Some(true) => Verdict::Duplicate,
@@ -87,10 +85,11 @@ impl<S: InboxStore> Lane<S> {
         self.settle_jobs(vec![(job, verdict)]).await;
     }
 
-    fn acknowledge(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
+    pub(super) fn acknowledge(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
         // The inbox record supersedes the lease, so there is nothing to release.
         self.held = None;
         tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), outcome = outcome.as_str(), "handled");
+        stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);
         let mut outcome = outcome;
         for delivery in job.deliveries {
             self.metrics.outcome(outcome);
@@ -105,7 +104,7 @@ impl<S: InboxStore> Lane<S> {
         self.requeue(job, when, Outcome::Retried, self.retry.blocks_keys(), actions);
     }
 
-    fn requeue(
+    pub(super) fn requeue(
         &mut self,
         mut job: Job,
         when: Redelivery,
@@ -132,113 +131,20 @@ impl<S: InboxStore> Lane<S> {
         actions.extend(released.into_iter().map(|delivery| (delivery, Action::Release(when))));
     }
 
-    async fn fail(&mut self, job: Job, failed: Failed, actions: &mut Vec<(Delivery, Action)>) {
-        let Some(failures) = self.record_failure(&job, &failed.error).await else {
-            return self.release(job, Redelivery::Now, actions);
-        };
-        let next = self.retry.next(failed.class, failures.count);
-        if failed.broke_transaction || matches!(next, Next::Exhausted) {
-            match self.is_recorded(&job).await {
-                // A retry would skip the message as a duplicate and hide what its handler left undone.
-                Some(true) if failed.broke_transaction => {
-                    let error = format!("{}; {PARTLY_APPLIED}", failed.error);
-                    return self.dead_letter(job, Failed::new(failed.class, error), failures, actions);
-                }
-                // Another instance applied it while our transaction failed, so it is not dead-lettered.
-                Some(true) => return self.acknowledge(job, Outcome::Duplicate, actions),
-                Some(false) => {}
-                None => return self.release(job, Redelivery::Now, actions),
-            }
-        }
-        match next {
-            Next::After(delay) => {
-                tracing::warn!(
-                    consumer = %self.consumer, message_id = %inert(job.counter_key()), attempt = failures.count,
-                    class = failed.class.as_str(), error = %inert(&failed.error), delay = ?delay,
-                    blocks_key = self.keeps_order(&job), "failed to handle the message; retrying"
-                );
-                if self.has_tiers && self.retry.is_tier(delay) {
-                    self.move_to_tier(job, failed, failures, delay, actions);
-                } else {
-                    self.release(job, Redelivery::After(delay), actions);
-                }
-            }
-            Next::Exhausted => self.dead_letter(job, failed, failures, actions),
-        }
+    pub(crate) fn release_at_shutdown(&mut self, job: Job) {
+        self.settle_with(|lane, actions| lane.release(job, Redelivery::Now, actions));
     }
 
-    fn dead_letter(
-        &mut self,
-        job: Job,
-        failed: Failed,
-        failures: Failures,
-        actions: &mut Vec<(Delivery, Action)>,
-    ) {
-        tracing::error!(
-            consumer = %self.consumer, message_id = %inert(job.counter_key()), attempts = failures.count,
-            class = failed.class.as_str(), error = %inert(&failed.error), "failed to handle the message; dead-lettering it"
-        );
-        let diagnostics = self.diagnostics(&job, failed, failures);
-        let key_guard = self.block_until_dead_lettered(&job);
-        let key = job.counter_key().clone();
-        for delivery in job.deliveries {
-            let (diagnostics, id, key_guard) = (diagnostics.clone(), Some(key.clone()), key_guard.clone());
-            actions.push((delivery, Action::DeadLetter { diagnostics, id, key_guard }));
-        }
-    }
-
-    /// Moves every delivery of the job to the retry tier. The inbox deduplicates the copies when they return.
-    fn move_to_tier(
-        &self,
-        job: Job,
-        failed: Failed,
-        failures: Failures,
-        delay: Duration,
-        actions: &mut Vec<(Delivery, Action)>,
-    ) {
-        let diagnostics = self.diagnostics(&job, failed, failures);
-        for delivery in job.deliveries {
-            actions.push((delivery, Action::MoveToTier { diagnostics: diagnostics.clone(), delay }));
-        }
-    }
-
-    fn diagnostics(&self, job: &Job, failed: Failed, failures: Failures) -> Box<Diagnostics> {
-        let mut diagnostics = Diagnostics::new(self.consumer.clone(), failed.class, failed.error);
-        diagnostics.message_id = Some(job.counter_key().as_str().to_owned());
-        diagnostics.position_id = (self.settings.ids.source == IdSource::Position).then(|| job.id.clone());
-        diagnostics.event_type.clone_from(&job.message.event_type);
-        diagnostics.attempts = failures.count;
-        diagnostics.first_failed_at = Some(failures.first_at);
-        diagnostics.last_failed_at = Some(failures.last_at);
-        Box::new(diagnostics)
-    }
-
-    /// Dead-letters a message without a usable id, which can be neither claimed nor counted.
-    pub(crate) fn dead_letter_unidentified(
-        &self,
-        (delivery, failed): (Delivery, Failed),
-    ) -> (Delivery, Action) {
-        tracing::error!(consumer = %self.consumer, error = %inert(&failed.error), "the message has no usable id; dead-lettering it");
-        let mut diagnostics = Diagnostics::new(self.consumer.clone(), FailureClass::Poison, failed.error);
-        // The database has no row for this message, so the local clock is used.
-        let now = Some(SystemTime::now().into());
-        diagnostics.first_failed_at = now;
-        diagnostics.last_failed_at = now;
-        (delivery, Action::DeadLetter { diagnostics: Box::new(diagnostics), id: None, key_guard: None })
+    pub(super) fn settle_with(&mut self, decide: impl FnOnce(&mut Self, &mut Vec<(Delivery, Action)>)) {
+        let mut actions = Vec::new();
+        decide(self, &mut actions);
+        self.settler.submit(actions);
     }
 
     /// Whether the inbox has a record of the message. Returns `None` on shutdown.
-    async fn is_recorded(&mut self, job: &Job) -> Option<bool> {
+    pub(super) async fn is_recorded(&mut self, job: &Job) -> Option<bool> {
         self.call_with_retry(&job.id, |session, consumer, id| Box::pin(has_record(session, consumer, id)))
             .await
-    }
-
-    /// Records a failure. Returns `None` on shutdown, and the message is then released without spending an attempt.
-    async fn record_failure(&mut self, job: &Job, error: &str) -> Option<Failures> {
-        self.call_with_retry(&(job.counter_key(), error), |session, consumer, (id, error)| {
-            session.record_failure(consumer, id, error)
-        })
-        .await
     }
 
     /// Retries a session call until it succeeds. Returns `None` on shutdown.

@@ -11,17 +11,21 @@ use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdSource, Message, M
 use super::generated_id;
 use super::job::panic_text;
 use crate::consumer::settings::Settings;
+use crate::failures::StoredRow;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
     IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions; \
     for `aftercommit consume`, set `id` in the config file";
 
 /// Returns the id to claim and, if that is generated, the key of the message's counters. The error is a dead letter's reason.
-pub(super) fn identify(
+pub(crate) fn identify(
     delivery: &Delivery,
     settings: &Settings,
 ) -> Result<(MessageId, Option<MessageId>), String> {
     let message = &*delivery.message;
+    if StoredRow::of(delivery).is_some_and(|row| row.is_corrupt) {
+        return Err("the row's envelope column is not valid; correct it and replay the message".to_owned());
+    }
     // The other sources may parse the body.
     if !matches!(settings.ids.source, IdSource::Native | IdSource::Position) {
         settings.check_size(message)?;

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
 
+use super::generated_id::random_id;
 use super::identify::{for_handler, identify};
 use crate::consumer::settings::Settings;
+use crate::early::Early;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
 #[derive(Debug)]
@@ -20,6 +22,8 @@ pub(crate) struct Job {
     pub(crate) generated_key: Option<MessageId>,
     /// Whether its lease handler has succeeded, so that it must be committed even if its deliveries are lost.
     pub(crate) has_effect: bool,
+    /// Why the message has no usable id. `id` is then random, and the job only keeps the dead letter's place in its key's order.
+    pub(crate) id_error: Option<String>,
 }
 
 /// The result of a job's transaction.
@@ -58,11 +62,13 @@ pub(crate) struct Failed {
     pub(crate) error: String,
     /// The handler ended or aborted its transaction, and may have committed its own claim.
     pub(crate) broke_transaction: bool,
+    /// Set if the event is only ahead of its sequence. It spends an attempt only if the gap does not close.
+    pub(crate) early: Option<Box<Early>>,
 }
 
 impl Failed {
     pub(crate) fn new(class: FailureClass, error: impl Into<String>) -> Self {
-        Self { class, error: error.into(), broke_transaction: false }
+        Self { class, error: error.into(), broke_transaction: false, early: None }
     }
 
     pub(crate) fn transient(error: impl Into<String>) -> Self {
@@ -72,7 +78,8 @@ impl Failed {
 
 impl From<Failure> for Failed {
     fn from(failure: Failure) -> Self {
-        Self::new(failure.class(), failure.chain())
+        let early = failure.source().and_then(|source| source.downcast_ref()).cloned().map(Box::new);
+        Self { early, ..Self::new(failure.class(), failure.chain()) }
     }
 }
 
@@ -81,8 +88,6 @@ impl From<Failure> for Failed {
 pub(crate) struct PreparedBatch {
     /// One job per distinct id.
     pub(crate) jobs: Vec<Job>,
-    /// Deliveries without a usable id.
-    pub(crate) unidentified: Vec<(Delivery, Failed)>,
     /// The number of lost deliveries that were dropped.
     pub(crate) lost: usize,
     /// The number of jobs with a generated id.
@@ -105,8 +110,16 @@ pub(crate) fn prepare(
         let (id, generated_key) = match identify(&delivery, settings) {
             Ok(ids) => ids,
             Err(error) => {
-                let failed = Failed::new(FailureClass::Poison, error);
-                batch.unidentified.push((delivery, failed));
+                let (message, deliveries) = (Arc::clone(&delivery.message), vec![delivery]);
+                let id_error = Some(error);
+                batch.jobs.extend(random_id().map(|id| Job {
+                    id,
+                    message,
+                    deliveries,
+                    generated_key: None,
+                    has_effect: false,
+                    id_error,
+                }));
                 continue;
             }
         };
@@ -117,7 +130,14 @@ pub(crate) fn prepare(
         }
         let message = for_handler(&delivery.message, (&id, generated_key.is_some()), settings, consumer);
         batch.generated_ids += usize::from(generated_key.is_some());
-        batch.jobs.push(Job { id, message, deliveries: vec![delivery], generated_key, has_effect: false });
+        batch.jobs.push(Job {
+            id,
+            message,
+            deliveries: vec![delivery],
+            generated_key,
+            has_effect: false,
+            id_error: None,
+        });
     }
     batch
 }

@@ -7,11 +7,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
+use crate::failures::{StoredRow, stored_rows};
 use crate::handler::Handled;
 use crate::handler::call::{AnyHandler, CallError, Spans, in_span};
 use crate::health::Busy;
 use crate::lane::job::{Failed, Job, Verdict};
-use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError};
+use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError, failures_of};
 
 /// After this long a batch starts no further handler and commits, so that it releases its locks.
 pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
@@ -76,6 +77,7 @@ impl<S: InboxStore> Transaction<'_, S> {
             if !not_started.is_empty() {
                 session.unclaim(self.consumer, &ids(false)).await?;
             }
+            remove_rows(session, jobs, done).await?;
             session.prove_and_commit(self.consumer, &ids(true)).await?;
         }
         let mut verdicts: Vec<Verdict> = (0..decided).map(|_| Verdict::Duplicate).collect();
@@ -196,6 +198,32 @@ impl<S: InboxStore> Transaction<'_, S> {
     }
 }
 
+/// Deletes the rows that the handled jobs were loaded from.
+///
+/// A row is missing if another instance took its key over and finished or dead-lettered it. Committing could then repeat a message
+/// without an id, or break its key's order, so the transaction runs again without that key.
+async fn remove_rows(session: &mut impl Session, jobs: &[Job], handled: &[usize]) -> Result<(), Abort> {
+    let ids = Vec::from_iter(
+        handled.iter().flat_map(|&index| stored_rows(&jobs[index].deliveries)).map(|row| row.id),
+    );
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let removed = failures_of(session)?.remove(&ids).await?;
+    let is_stale = |delivery| StoredRow::of(delivery).is_some_and(|row| !removed.contains(&row.id));
+    let stale = Vec::from_iter(
+        handled
+            .iter()
+            .map(|&index| &jobs[index])
+            .filter(|job| !job.has_effect && job.deliveries.iter().all(is_stale)),
+    );
+    if stale.is_empty() {
+        return Ok(());
+    }
+    stale.iter().flat_map(|job| stored_rows(&job.deliveries)).for_each(StoredRow::abandon_key);
+    Err(Abort::Claim(StoreError::new(Fault::Conflict, "another instance has taken over a stored message")))
+}
+
 /// Whether the inbox has a record of an id, tested with a claim that is rolled back. Waits for any other transaction
 /// that has claimed it.
 pub(crate) async fn has_record<S: Session>(
@@ -229,7 +257,7 @@ async fn claim<S: Session>(
 }
 
 enum Abort {
-    /// Before any handler ran.
+    /// Not caused by a handler.
     Claim(StoreError),
     Call {
         job: Option<usize>,

@@ -28,6 +28,9 @@ const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 impl<S: InboxStore> Lane<S> {
     pub(crate) async fn process_leased(&mut self, leasing: &Leasing<S>, job: Job) {
+        if job.id_error.is_some() {
+            return self.process_jobs(vec![job]).await;
+        }
         match self.acquire(leasing, &job).await {
             Ok(held) => {
                 self.held = Some(held);

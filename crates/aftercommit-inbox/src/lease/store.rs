@@ -118,12 +118,17 @@ impl LeaseKey {
     /// Creates a key with a new token.
     #[must_use]
     pub fn new(consumer: ConsumerName, id: MessageId) -> Self {
-        static PROCESS: LazyLock<String> = LazyLock::new(|| {
-            let host = std::env::var("HOSTNAME").map(|host| format!("{}:", readable(&host, 64)));
-            format!("{}{}", host.unwrap_or_default(), std::process::id())
-        });
-        Self { consumer, id, token: format!("{}:{}", *PROCESS, Uuid::new_v4().simple()) }
+        Self { consumer, id, token: new_token() }
     }
+}
+
+/// Returns a unique token that names this process.
+pub(crate) fn new_token() -> String {
+    static PROCESS: LazyLock<String> = LazyLock::new(|| {
+        let host = std::env::var("HOSTNAME").map(|host| format!("{}:", readable(&host, 64)));
+        format!("{}{}", host.unwrap_or_default(), std::process::id())
+    });
+    format!("{}:{}", *PROCESS, Uuid::new_v4().simple())
 }
 
 /// The result of [`LeaseStore::acquire_lease`].

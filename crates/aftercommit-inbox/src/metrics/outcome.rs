@@ -17,7 +17,7 @@ pub enum Outcome {
     Retried,
     /// Rejected by a business rule; it is committed and acknowledged.
     Rejected,
-    /// Dead-lettered; it is acknowledged once the broker has confirmed the dead letter.
+    /// Dead-lettered; it is acknowledged once the dead letter is stored.
     Parked,
 }
 

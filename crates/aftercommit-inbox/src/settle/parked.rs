@@ -21,7 +21,7 @@ pub struct Parked {
     pub attempts: u32,
     /// The last error; may be long.
     pub error: String,
-    /// The destination of the dead letter.
+    /// The destination of the dead letter, or `inbox_failures` if it is in the database.
     pub place: Destination,
 }
 

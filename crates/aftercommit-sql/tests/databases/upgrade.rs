@@ -9,7 +9,14 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, Store, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 3] = ["inbox_leases", "inbox_retention", "inbox_archive"];
+const ADDED: [&str; 6] = [
+    "inbox_leases",
+    "inbox_retention",
+    "inbox_archive",
+    "inbox_failures",
+    "inbox_failure_keys",
+    "inbox_aggregates",
+];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.
 async fn handle<S: InboxStore>(store: &S, id: &str) -> bool {

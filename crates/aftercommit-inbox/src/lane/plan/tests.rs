@@ -16,7 +16,14 @@ fn jobs(count: usize, is_live: bool) -> Vec<Job> {
             let delivery = connection.deliver(Message::new(""));
             let message = Arc::clone(&delivery.message);
             let id = MessageId::new(format!("evt-{n}")).unwrap();
-            Job { id, generated_key: None, message, deliveries: vec![delivery], has_effect: false }
+            Job {
+                id,
+                generated_key: None,
+                message,
+                deliveries: vec![delivery],
+                has_effect: false,
+                id_error: None,
+            }
         })
         .collect()
 }

@@ -28,6 +28,7 @@ pub(super) enum Feature {
     Outbox,
     Leases,
     Retention,
+    Failures,
 }
 
 impl Feature {
@@ -38,6 +39,9 @@ impl Feature {
             Self::Inbox => &[(&tables.messages, &["SELECT", "INSERT", "DELETE"]), (&tables.attempts, ALL)],
             Self::Outbox => &[(&tables.events, ALL)],
             Self::Leases => &[(&tables.leases, ALL)],
+            Self::Failures => {
+                &[(&tables.failures, ALL), (&tables.failure_keys, ALL), (&tables.sequences, &["SELECT"])]
+            }
             Self::Retention => &[
                 (&tables.retention, &["SELECT", "INSERT", "UPDATE"]),
                 (&tables.leases, &["SELECT", "DELETE"]),
@@ -94,8 +98,18 @@ pub(super) async fn durability(
 ) -> Result<Vec<Finding>, sqlx::Error> {
     let mut conn = conn.begin().await?;
     let settings = Settings::read(&sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await?)?;
-    let unlogged =
-        unlogged(&mut conn, &[&tables.messages, &tables.attempts, &tables.events, &tables.leases]).await?;
+    let unlogged = unlogged(
+        &mut conn,
+        &[
+            &tables.messages,
+            &tables.attempts,
+            &tables.events,
+            &tables.leases,
+            &tables.failures,
+            &tables.failure_keys,
+        ],
+    )
+    .await?;
     conn.rollback().await?;
     Ok(settings.unsafe_settings().chain(unlogged).collect())
 }

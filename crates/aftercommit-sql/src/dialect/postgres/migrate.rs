@@ -76,7 +76,7 @@ async fn add_tables(conn: &mut PgConnection, target: &Installation) -> Result<()
         } else {
             tracing::warn!(
                 table = addition.name,
-                "this role may not create a table that lease mode and retention need; to use them, migrate as the schema's owner"
+                "this role may not create a table that an optional feature needs; to use that, migrate as the schema's owner"
             );
         }
     }

@@ -4,6 +4,7 @@ mod admin;
 mod check;
 mod counters;
 mod driver;
+mod executor;
 mod fault;
 mod installation;
 mod lease;

@@ -50,9 +50,11 @@ impl Literal {
         if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte)) {
             return Self(["'", text, "'"].concat());
         }
-        let nibbles = text.bytes().flat_map(|byte| [byte >> 4, byte & 0xf]);
-        let hex: String = nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect();
-        Self(format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"))
+        Self(format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text)))
+    }
+
+    pub(super) fn into_sql(self) -> String {
+        self.0
     }
 
     pub(super) fn array(texts: &[&str]) -> Self {

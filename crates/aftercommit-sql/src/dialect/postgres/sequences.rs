@@ -1,5 +1,7 @@
 //! Per-aggregate sequence tracking in PostgreSQL.
 
+use std::sync::OnceLock;
+
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
 use async_trait::async_trait;
@@ -9,11 +11,15 @@ use sqlx::postgres::PgConnection;
 use super::store::PgInbox;
 use super::{fault, standalone};
 use crate::names::Tables;
+use crate::sequences;
 
 pub(super) struct Statements {
     advance: SqlStr,
     last: SqlStr,
     skip: SqlStr,
+    advance_from: SqlStr,
+    sources: SqlStr,
+    records_sources: OnceLock<bool>,
 }
 
 /// ON CONFLICT locks the row and sees the latest committed value, or fails to serialize if that is outside the
@@ -24,6 +30,11 @@ const ADVANCE: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id
     ON CONFLICT (consumer_name, aggregate_id) DO UPDATE SET last_applied = $3, updated_at = now() \
     WHERE s.last_applied = $3 - 1 RETURNING last_applied";
 
+const RECORD_SOURCE: &str = "recorded AS (INSERT INTO {aggregates} (consumer_name, aggregate_id, source) \
+    SELECT $1, $2, $5 FROM advanced WHERE last_applied = $3 ON CONFLICT DO NOTHING)";
+
+const MAY_RECORD: &str = "SELECT coalesce(has_table_privilege(to_regclass($1), 'SELECT') AND has_table_privilege(to_regclass($1), 'INSERT'), false)";
+
 /// Runs after an advance that changed nothing, which has locked the row.
 const LAST: &str = "SELECT last_applied FROM {sequences} WHERE consumer_name = $1 AND aggregate_id = $2";
 
@@ -33,7 +44,66 @@ const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, l
 
 impl Statements {
     pub(super) fn new(tables: &Tables) -> Self {
-        Self { advance: tables.sql(ADVANCE), last: tables.sql(LAST), skip: tables.sql(SKIP) }
+        Self {
+            advance: tables.sql(ADVANCE),
+            last: tables.sql(LAST),
+            skip: tables.sql(SKIP),
+            advance_from: tables.sql(&format!(
+                "WITH advanced AS ({ADVANCE}), {RECORD_SOURCE} SELECT last_applied FROM advanced"
+            )),
+            sources: tables.sql(sequences::SOURCES),
+            records_sources: OnceLock::new(),
+        }
+    }
+}
+
+fn failed(source: sqlx::Error) -> StoreError {
+    fault::error(fault::of_statement(&source), "advancing a sequence", source)
+}
+
+impl PgInbox {
+    async fn records_sources(&self, db: &mut PgConnection) -> Result<bool, StoreError> {
+        let installed = self.installation_on(db).await?;
+        if let Some(known) = installed.sequences.records_sources.get() {
+            return Ok(*known);
+        }
+        let query = sqlx::query_scalar(MAY_RECORD).bind(&installed.tables.aggregates).persistent(false);
+        let may_record = query.fetch_one(db).await.map_err(failed)?;
+        if installed.sequences.records_sources.set(may_record).is_ok() && !may_record {
+            sequences::warn_of_unrecorded_sources();
+        }
+        Ok(may_record)
+    }
+
+    async fn advance_sequence(
+        &self,
+        db: &mut PgConnection,
+        consumer: &ConsumerName,
+        source: Option<&str>,
+        aggregate: &str,
+        sequence: i64,
+        anywhere: bool,
+    ) -> Result<Advance, StoreError> {
+        let installed = self.installation_on(db).await?;
+        let sql =
+            if source.is_some() { &installed.sequences.advance_from } else { &installed.sequences.advance };
+        let query = sqlx::query_scalar(sql.clone())
+            .bind(consumer.as_str())
+            .bind(aggregate)
+            .bind(sequence)
+            .bind(anywhere)
+            .persistent(self.options().named_statements);
+        let query = if let Some(source) = source { query.bind(source) } else { query };
+        match query.fetch_optional(&mut *db).await.map_err(failed)? {
+            Some(now) if now == sequence => return Ok(Advance::Next),
+            Some(now) => return Ok(Advance::After(now)),
+            None => {}
+        }
+        let query = sqlx::query_scalar(installed.sequences.last.clone())
+            .bind(consumer.as_str())
+            .bind(aggregate)
+            .persistent(self.options().named_statements);
+        query.fetch_one(db).await.map(Advance::After).map_err(failed)
     }
 }
 
@@ -47,24 +117,47 @@ impl SequenceStore for PgInbox {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
-        let installed = self.installation_on(db).await?;
-        let failed = |source| fault::error(fault::of_statement(&source), "advancing a sequence", source);
-        let query = sqlx::query_scalar(installed.sequences.advance.clone())
-            .bind(consumer.as_str())
-            .bind(aggregate)
-            .bind(sequence)
-            .bind(anywhere)
-            .persistent(self.options().named_statements);
-        match query.fetch_optional(&mut *db).await.map_err(failed)? {
-            Some(now) if now == sequence => return Ok(Advance::Next),
-            Some(now) => return Ok(Advance::After(now)),
-            None => {}
+        self.advance_sequence(db, consumer, None, aggregate, sequence, anywhere).await
+    }
+
+    async fn advance_from(
+        &self,
+        db: &mut PgConnection,
+        consumer: &ConsumerName,
+        source: &str,
+        aggregate: &str,
+        sequence: i64,
+        anywhere: bool,
+    ) -> Result<Advance, StoreError> {
+        let source = self.records_sources(db).await?.then_some(source);
+        self.advance_sequence(db, consumer, source, aggregate, sequence, anywhere).await
+    }
+
+    async fn sources_of(
+        &self,
+        db: &mut PgConnection,
+        consumer: &ConsumerName,
+        aggregate: &str,
+    ) -> Result<Vec<String>, StoreError> {
+        if !self.records_sources(db).await? {
+            return Ok(Vec::new());
         }
-        let query = sqlx::query_scalar(installed.sequences.last.clone())
+        let query = sqlx::query_scalar(self.installation_on(db).await?.sequences.sources.clone());
+        query
             .bind(consumer.as_str())
             .bind(aggregate)
-            .persistent(self.options().named_statements);
-        query.fetch_one(db).await.map(Advance::After).map_err(failed)
+            .persistent(self.options().named_statements)
+            .fetch_all(db)
+            .await
+            .map_err(failed)
+    }
+
+    async fn last_applied(
+        &self,
+        consumer: &ConsumerName,
+        aggregates: &[String],
+    ) -> Result<Vec<i64>, StoreError> {
+        sequences::last_applied(self, consumer, aggregates).await
     }
 
     async fn skip(

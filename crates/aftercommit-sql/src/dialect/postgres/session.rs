@@ -1,4 +1,5 @@
 mod commit;
+mod failures;
 mod replication;
 mod role;
 
@@ -6,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::failures::FailureSession;
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -389,6 +391,10 @@ impl Session for PgSession {
 
     fn expires_at(&self) -> Option<Instant> {
         self.expires_at
+    }
+
+    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
+        Some(self)
     }
 
     fn discard(mut self) {

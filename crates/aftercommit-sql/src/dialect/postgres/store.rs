@@ -2,6 +2,7 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{ConfigError, ConsumerName, Finding};
+use aftercommit_inbox::failures::FailureStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -19,6 +20,7 @@ use super::protocol::Protocol;
 use super::servers::{Servers, address};
 use super::session::PgSession;
 use super::{check, fault, migrate, pooler};
+use crate::failures::FailureTables;
 use crate::fault::classify_chain;
 use crate::url::PgUrl;
 
@@ -119,7 +121,7 @@ impl PgInbox {
 
     /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix.
     ///
-    /// Lease mode, retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
+    /// Lease mode, retention, stored failures and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
@@ -327,6 +329,10 @@ impl InboxStore for PgInbox {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         classify_chain(error, fault::of_handler)
+    }
+
+    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
+        Some(Arc::new(FailureTables(Box::new(self.clone()))))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

@@ -129,7 +129,7 @@ async fn version(
     sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(conn).await.map(Some)
 }
 
-async fn exists(conn: &mut SqliteConnection, table: &str) -> Result<bool, sqlx::Error> {
+pub(super) async fn exists(conn: &mut SqliteConnection, table: &str) -> Result<bool, sqlx::Error> {
     let sql = "SELECT count(*) > 0 FROM sqlite_schema WHERE type = 'table' AND name = ?1";
     sqlx::query_scalar(sql).bind(table.trim_matches('"')).fetch_one(conn).await
 }

@@ -3,6 +3,8 @@
 mod admin;
 mod check;
 mod counters;
+mod executor;
+mod failures;
 mod fault;
 mod file;
 mod hooks;

@@ -2,6 +2,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::failures::FailureSession;
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -290,6 +291,10 @@ impl Session for SqliteSession {
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
         self.update(consumer, Update::Forget(id)).await.map(drop)
+    }
+
+    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
+        Some(self)
     }
 
     fn discard(mut self) {

@@ -3,6 +3,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::ConsumerName;
+use aftercommit_inbox::failures::FailureStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -21,6 +22,7 @@ use super::session::SqliteSession;
 use super::statements::Statements;
 use super::{check, fault, migrate, sequences};
 use crate::clock::Clock;
+use crate::failures::FailureTables;
 use crate::fault::classify_chain;
 use crate::lease;
 use crate::migration::missing_table;
@@ -50,7 +52,7 @@ pub(super) struct Shared {
     pub(super) sql: Statements,
     sequences: sequences::Statements,
     leases: lease::Statements,
-    tables: Tables,
+    pub(super) tables: Tables,
     db_file: OnceLock<Arc<DatabaseFile>>,
 }
 
@@ -144,7 +146,7 @@ impl SqliteInbox {
 
     /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without the prefix.
     ///
-    /// Lease mode, retention and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
+    /// Lease mode, retention, stored failures and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
@@ -157,9 +159,14 @@ impl SqliteInbox {
         Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
-    /// Fails if an optional table is missing.
+    /// Fails if a table of lease mode or retention is missing.
     pub(super) async fn check_additions(&self) -> Result<(), StoreError> {
-        match self.pending_tables().await?.first() {
+        self.require_tables(&["inbox_leases", "inbox_retention", "inbox_archive"]).await
+    }
+
+    /// Fails if one of these optional tables is missing.
+    pub(super) async fn require_tables(&self, tables: &[&str]) -> Result<(), StoreError> {
+        match self.pending_tables().await?.iter().find(|table| tables.contains(table)) {
             Some(table) => Err(migrate::with_path(&self.0.file(), &missing_table(table))),
             None => Ok(()),
         }
@@ -193,6 +200,10 @@ impl SqliteInbox {
         fault::error(&self.0.file(), fault::of_own(&source), call, source)
     }
 
+    pub(super) fn tables(&self) -> &Tables {
+        &self.0.tables
+    }
+
     pub(super) fn leases(&self) -> &lease::Statements {
         &self.0.leases
     }
@@ -217,7 +228,7 @@ impl SqliteInbox {
         &self.0.pool
     }
 
-    async fn acquire(&self) -> Result<PoolConnection<Sqlite>, StoreError> {
+    pub(super) async fn acquire(&self) -> Result<PoolConnection<Sqlite>, StoreError> {
         // Checked first, because the pool would replace a missing file with an empty one.
         if let Some(db_file) = self.0.db_file.get() {
             db_file.expect_unchanged("acquiring a connection")?;
@@ -273,6 +284,10 @@ impl InboxStore for SqliteInbox {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         classify_chain(error, fault::of_handler)
+    }
+
+    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
+        Some(Arc::new(FailureTables(Box::new(self.clone()))))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

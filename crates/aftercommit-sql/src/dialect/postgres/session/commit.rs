@@ -104,6 +104,25 @@ impl PgSession {
         self.confirm_commit(warned).await
     }
 
+    /// Commits a transaction of the store's own statements, with the guarantees of a handler's.
+    pub(in crate::dialect::postgres) async fn commit_durably(
+        &mut self,
+        call: &'static str,
+    ) -> Result<(), StoreError> {
+        let sql = AssertSqlSafe(format!(
+            "{}; COMMIT",
+            proof::check("true", self.shared.options.allow_unsafe_commit)
+        ));
+        let response = with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut 0)).await;
+        if response.as_ref().err().and_then(Violation::of) == Some(Violation::NotDurable) {
+            return self
+                .phase
+                .finish(Err(StoreError::new(Fault::Unsafe, proof::LOWERED_BY_OPERATOR)), Phase::Failed);
+        }
+        let warned = self.finish_call(call, response, fault::of_commit, Phase::Idle)?;
+        self.confirm_commit(warned).await
+    }
+
     /// The part of the proof that needs no server.
     fn check_locally(&mut self, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved], PROOF)?;

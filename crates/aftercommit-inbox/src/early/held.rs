@@ -1,0 +1,212 @@
+//! The early events in memory, and how long each aggregate has been without progress.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{
+    Capabilities, Delay, Delivery, Diagnostics, Order, Redelivered, Redelivery, RetryPolicy,
+};
+use tokio::time::Instant;
+
+use crate::failures::Gap;
+use crate::settle::Action;
+
+/// How long early events may fill the prefetch without progress. Until then it slows an instance that is ahead of the others.
+const MAX_STALL: Duration = Duration::from_secs(5);
+
+/// After this long an event is replaced by a copy, so that it reaches no timeout of the broker and holds back no offset.
+const MAX_HOLD: Duration = Duration::from_secs(60);
+
+/// The same for an original on a source that orders by key, which may deliver nothing of the key until it is acknowledged.
+const MAX_ORDERED_HOLD: Duration = Duration::from_millis(200);
+
+/// The minimum time between an event's returns to the broker, where no retry tier delays it.
+const MIN_CYCLE: Duration = Duration::from_secs(1);
+
+pub(super) struct HeldEvents {
+    capabilities: Capabilities,
+    shortest_tier: Option<Duration>,
+    /// How long the progress of an aggregate is kept after its last event, which may be in any retry tier.
+    progress_expiry: Duration,
+    events: Vec<Event>,
+    progress: HashMap<String, Progress>,
+    /// When any aggregate last advanced, or the first event arrived.
+    active_at: Instant,
+    pruned_at: Instant,
+}
+
+struct Event {
+    aggregate: String,
+    sequence: i64,
+    timeout: Duration,
+    held_at: Instant,
+    delivery: Delivery,
+    diagnostics: Box<Diagnostics>,
+}
+
+#[derive(Clone, Copy)]
+struct Progress {
+    last_applied: i64,
+    since: Instant,
+    seen_at: Instant,
+}
+
+impl HeldEvents {
+    pub(super) fn new(capabilities: &Capabilities, retry: &RetryPolicy) -> Self {
+        Self {
+            capabilities: *capabilities,
+            shortest_tier: retry.tiers().first().copied(),
+            progress_expiry: retry.longest().saturating_mul(2).max(Duration::from_hours(1)),
+            events: Vec::new(),
+            progress: HashMap::new(),
+            active_at: Instant::now(),
+            pruned_at: Instant::now(),
+        }
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// An event must also have returned through the broker, because its predecessor may have been queued behind it.
+    pub(super) fn is_overdue(&mut self, gap: &Gap, timeout: Duration, delivery: &Delivery) -> bool {
+        self.observe(&gap.aggregate, gap.last_applied).since.elapsed() >= timeout && has_returned(delivery)
+    }
+
+    fn observe(&mut self, aggregate: &str, last_applied: i64) -> Progress {
+        let now = Instant::now();
+        let current = Progress { last_applied, since: now, seen_at: now };
+        let known = self.progress.entry(aggregate.to_owned()).or_insert(current);
+        if known.last_applied != last_applied {
+            (*known, self.active_at) = (current, now);
+        }
+        known.seen_at = now;
+        *known
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        gap: &Gap,
+        timeout: Duration,
+        delivery: Delivery,
+        diagnostics: &Diagnostics,
+    ) {
+        let now = Instant::now();
+        if now - self.pruned_at >= MAX_HOLD {
+            self.progress.retain(|_, known| now - known.seen_at < self.progress_expiry);
+            self.pruned_at = now;
+        }
+        self.observe(&gap.aggregate, gap.last_applied);
+        if self.events.is_empty() {
+            self.active_at = now;
+        }
+        let (aggregate, diagnostics) = (gap.aggregate.clone(), Box::new(diagnostics.clone()));
+        self.events.push(Event {
+            aggregate,
+            sequence: gap.sequence,
+            timeout,
+            held_at: now,
+            delivery,
+            diagnostics,
+        });
+    }
+
+    pub(super) fn aggregates(&self) -> Vec<String> {
+        let distinct: HashSet<_> = self.events.iter().map(|event| &event.aggregate).collect();
+        distinct.into_iter().cloned().collect()
+    }
+
+    pub(super) fn advance<'a>(&mut self, last_applied: impl IntoIterator<Item = (&'a str, i64)>) {
+        for (aggregate, last_applied) in last_applied {
+            self.observe(aggregate, last_applied);
+        }
+    }
+
+    pub(super) fn drop_lost(&mut self) -> usize {
+        self.events.extract_if(.., |event| event.delivery.is_lost()).count()
+    }
+
+    pub(super) fn take_all(&mut self) -> Vec<Delivery> {
+        self.events.drain(..).map(|event| event.delivery).collect()
+    }
+
+    fn stalled_for(&self, event: &Event, now: Instant) -> Duration {
+        self.progress.get(&event.aggregate).map_or(Duration::ZERO, |known| now - known.since)
+    }
+
+    /// Takes the events that are next in their sequence or overdue, in sequence order.
+    pub(super) fn take_ready(&mut self) -> Vec<Delivery> {
+        let (mut ready, mut reached, now) = (Vec::new(), HashMap::new(), Instant::now());
+        self.events.sort_by_key(|event| event.sequence);
+        for event in std::mem::take(&mut self.events) {
+            let applied = self.progress.get(&event.aggregate).map_or(0, |known| known.last_applied);
+            if event.sequence - 1 <= applied.max(reached.get(&event.aggregate).copied().unwrap_or(0)) {
+                // A key's events run one after another, so the successor can follow at once.
+                reached.insert(
+                    event.aggregate,
+                    if event.delivery.message.key.is_some() { event.sequence } else { 0 },
+                );
+                ready.push(event.delivery);
+            } else if self.stalled_for(&event, now) >= event.timeout && has_returned(&event.delivery) {
+                ready.push(event.delivery);
+            } else {
+                self.events.push(event);
+            }
+        }
+        for aggregate in reached.keys() {
+            self.progress.remove(aggregate);
+        }
+        ready
+    }
+
+    /// Takes the events that have been held for too long, and the stalled ones beyond half of what the source may deliver.
+    pub(super) fn take_surplus(&mut self) -> Vec<(Delivery, Action)> {
+        let (mut events, mut surplus, now) = (std::mem::take(&mut self.events), Vec::new(), Instant::now());
+        // Those that are likely to run first are kept.
+        events.sort_by_cached_key(|event| (self.stalled_for(event, now), event.sequence));
+        let (max_events, max_bytes) =
+            (self.capabilities.prefetch / 2, self.capabilities.memory_budget.unwrap_or(usize::MAX) / 4);
+        let mut bytes = 0;
+        for event in events {
+            let (held, stalled) = (now - event.held_at, self.stalled_for(&event, now));
+            let has_returned = has_returned(&event.delivery);
+            let size = event.delivery.message.size();
+            let is_surplus = (self.events.len() >= max_events || bytes + size > max_bytes)
+                && stalled.max(now - self.active_at) >= MAX_STALL;
+            let max_hold = match self.capabilities.order {
+                Order::PerKey if !has_returned => MAX_ORDERED_HOLD,
+                _ => self.capabilities.delay.longest().clamp(MIN_CYCLE, MAX_HOLD),
+            };
+            if let (true, Some(tier)) = (is_surplus, self.shortest_tier) {
+                surplus.push(self.requeue(event, tier));
+            } else if held >= max_hold
+                || is_surplus && held >= MIN_CYCLE
+                || !has_returned && (is_surplus || stalled >= event.timeout)
+            {
+                surplus.push(self.requeue(event, Duration::ZERO));
+            } else {
+                bytes += size;
+                self.events.push(event);
+            }
+        }
+        surplus
+    }
+
+    fn requeue(&self, event: Event, delay: Duration) -> (Delivery, Action) {
+        let action = match self.capabilities.delay {
+            Delay::Native { longest } => {
+                Action::Release(Redelivery::After(delay.max(MIN_CYCLE).min(longest)))
+            }
+            _ => Action::MoveToTier { diagnostics: event.diagnostics, delay },
+        };
+        (event.delivery, action)
+    }
+}
+
+fn has_returned(delivery: &Delivery) -> bool {
+    delivery.redelivered == Redelivered::Yes || delivery.message.headers.get(header::CONSUMER).is_some()
+}
+
+#[cfg(test)]
+mod tests;

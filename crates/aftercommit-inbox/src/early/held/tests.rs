@@ -1,0 +1,79 @@
+use aftercommit_core::{ConsumerName, FailureClass};
+use tokio::time::advance;
+
+use super::*;
+use crate::testing::delivery;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn held(order: Order) -> HeldEvents {
+    let mut capabilities = Capabilities::new("any", 4);
+    (capabilities.order, capabilities.delay) = (order, Delay::Held { longest: Duration::from_hours(1) });
+    HeldEvents::new(&capabilities, &RetryPolicy::default())
+}
+
+fn gap(aggregate: &str, sequence: i64, last_applied: i64) -> Gap {
+    Gap { aggregate: aggregate.to_owned(), sequence, last_applied }
+}
+
+fn insert(held: &mut HeldEvents, aggregate: &str, sequences: &[i64]) {
+    let diagnostics = Diagnostics::new(ConsumerName::new("c").unwrap(), FailureClass::Transient, "early");
+    for &sequence in sequences {
+        let event = delivery(&format!("{aggregate}{sequence}"), Some(aggregate));
+        held.insert(&gap(aggregate, sequence, 0), TIMEOUT, event, &diagnostics);
+    }
+}
+
+fn id(delivery: &Delivery) -> String {
+    delivery.message.resolved_id().unwrap().to_string()
+}
+
+fn surplus(held: &mut HeldEvents) -> Vec<String> {
+    let describe = |(delivery, action)| match action {
+        Action::MoveToTier { delay, .. } => format!("{} for {} s", id(&delivery), delay.as_secs()),
+        other => panic!("{other:?}"),
+    };
+    held.take_surplus().into_iter().map(describe).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn consecutive_events_are_ready_when_their_predecessor_is_applied() {
+    let mut held = held(Order::PerSource);
+    insert(&mut held, "a", &[5, 3, 2]);
+    insert(&mut held, "b", &[2]);
+    assert!(held.take_ready().is_empty());
+    held.advance([("a", 1), ("b", 0)]);
+    assert_eq!(Vec::from_iter(held.take_ready().iter().map(id)), ["a2", "a3"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_stalled_events_beyond_half_the_prefetch_move_to_a_tier() {
+    let mut held = held(Order::PerSource);
+    insert(&mut held, "a", &[4, 2, 3]);
+    assert!(surplus(&mut held).is_empty());
+    advance(MAX_STALL).await;
+    insert(&mut held, "b", &[9]);
+    assert_eq!(surplus(&mut held), ["a3 for 30 s", "a4 for 30 s"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_original_does_not_block_an_ordered_source() {
+    let mut held = held(Order::PerKey);
+    insert(&mut held, "a", &[2]);
+    advance(MAX_ORDERED_HOLD).await;
+    assert_eq!(surplus(&mut held), ["a2 for 0 s"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_is_overdue_after_the_timeout_and_a_return_through_the_broker() {
+    let (mut held, original, mut returned) =
+        (held(Order::PerSource), delivery("a3", None), delivery("a3", None));
+    returned.redelivered = Redelivered::Yes;
+    insert(&mut held, "a", &[3]);
+    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned));
+    advance(TIMEOUT).await;
+    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &original));
+    assert_eq!(surplus(&mut held), ["a3 for 0 s"]);
+    assert!(held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned));
+    assert!(!held.is_overdue(&gap("a", 3, 1), TIMEOUT, &returned), "progress restarts the timeout");
+}

@@ -1,0 +1,44 @@
+//! Retries and dead letters in the database. Start at
+//! [`Subscription::failures_in_database`](aftercommit_core::Subscription::failures_in_database).
+//!
+//! ```text
+//! lane: fail ─► store the row ─ commit ─► acknowledge
+//! poller: lease due keys ─► dispatch ─► lane: begin ─ claim ─ handle ─ remove the row ─ commit
+//! ```
+//!
+//! Every row belongs to a [key](KeyId). Instances lease keys instead of rows, which keeps a key's rows in order. The lease only
+//! distributes the work: the claim and the removal of the row make the effect happen once.
+
+mod blocked_keys;
+mod cause;
+mod delivery;
+mod gauges;
+mod lane;
+mod poller;
+mod record;
+mod store;
+
+use std::sync::Arc;
+
+pub use cause::cause;
+pub(crate) use delivery::{StoredRow, stored_rows};
+pub(crate) use gauges::monitor_totals;
+pub(crate) use poller::{Poller, Schedule};
+pub use record::{Attempt, Gap, KeyId, Record, Scope, State, Transition};
+pub use store::{
+    DueRow, FailureSession, FailureStore, LeaseRequest, Leased, LeasedKey, Limits, Pending, Totals,
+};
+
+/// The state that one subscription's lanes and poller share.
+pub(crate) struct Storage {
+    pub(crate) store: Arc<dyn FailureStore>,
+    pub(crate) scope: Scope,
+    pub(crate) schedule: Schedule,
+    blocked_keys: blocked_keys::BlockedKeys,
+}
+
+impl Storage {
+    pub(crate) fn new(store: Arc<dyn FailureStore>, scope: Scope) -> Arc<Self> {
+        Arc::new(Self { store, scope, schedule: Schedule::default(), blocked_keys: Default::default() })
+    }
+}

@@ -1,0 +1,133 @@
+//! Turns rows into deliveries, so that they take the same path through the lanes as messages from the broker.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled};
+use async_trait::async_trait;
+use tokio::sync::Notify;
+
+use super::{DueRow, KeyId, LeasedKey};
+
+/// The rows that are in memory, and what the poller has yet to tell the database about earlier ones.
+#[derive(Default)]
+pub(super) struct Loaded {
+    pub(super) rows: AtomicUsize,
+    pub(super) bytes: AtomicUsize,
+    finished: Mutex<Finished>,
+    /// Notified when a key has finished.
+    pub(super) changed: Notify,
+}
+
+#[derive(Default)]
+pub(super) struct Finished {
+    pub(super) keys: Vec<KeyId>,
+    /// Rows whose message has an inbox record.
+    pub(super) handled: Vec<i64>,
+}
+
+impl Loaded {
+    pub(super) fn finished(&self) -> MutexGuard<'_, Finished> {
+        self.finished.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The lease of a key. Its deliveries share it, and it is released after the last of them.
+pub(super) struct KeyLease {
+    key: LeasedKey,
+    is_abandoned: AtomicBool,
+    loaded: Arc<Loaded>,
+}
+
+impl KeyLease {
+    pub(super) fn new(key: LeasedKey, loaded: Arc<Loaded>) -> Arc<Self> {
+        Arc::new(Self { key, is_abandoned: AtomicBool::new(false), loaded })
+    }
+
+    /// Marks its remaining deliveries as lost. Their rows are loaded again when it is their turn.
+    pub(super) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Release);
+    }
+
+    pub(super) fn deliver(self: &Arc<Self>, row: DueRow) -> Delivery {
+        let DueRow { id, message, message_id, is_corrupt, expired_gap, .. } = row;
+        if let Some(counter_key) = message_id {
+            message.stand_in_id(|| counter_key);
+        }
+        let bytes = message.size();
+        self.loaded.rows.fetch_add(1, Ordering::AcqRel);
+        self.loaded.bytes.fetch_add(bytes, Ordering::AcqRel);
+        let redelivered = if self.key.is_takeover { Redelivered::Yes } else { Redelivered::No };
+        Delivery::new(Arc::new(message), redelivered, Box::new(RowAcker(Arc::clone(self))))
+            // A partition of their own, so that rows and the source take turns.
+            .with_partition("stored failures")
+            .with_context(StoredRow { id, is_corrupt, expired_gap, bytes, lease: Arc::clone(self) })
+    }
+}
+
+impl Drop for KeyLease {
+    fn drop(&mut self) {
+        self.loaded.finished().keys.push(self.key.id);
+        self.loaded.changed.notify_one();
+    }
+}
+
+/// The row behind a delivery; see [`DueRow`].
+pub(crate) struct StoredRow {
+    pub(crate) id: i64,
+    pub(crate) is_corrupt: bool,
+    pub(super) expired_gap: Option<i64>,
+    bytes: usize,
+    lease: Arc<KeyLease>,
+}
+
+impl StoredRow {
+    pub(crate) fn of(delivery: &Delivery) -> Option<&Self> {
+        delivery.context()
+    }
+
+    /// Has the row deleted with the release of its key. A duplicate commits no transaction that could delete it.
+    pub(crate) fn mark_handled(&self) {
+        self.lease.loaded.finished().handled.push(self.id);
+    }
+
+    pub(crate) fn abandon_key(&self) {
+        self.lease.abandon();
+    }
+}
+
+impl Drop for StoredRow {
+    fn drop(&mut self) {
+        self.lease.loaded.rows.fetch_sub(1, Ordering::AcqRel);
+        self.lease.loaded.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+pub(crate) fn stored_rows(deliveries: &[Delivery]) -> impl Iterator<Item = &StoredRow> {
+    deliveries.iter().filter_map(StoredRow::of)
+}
+
+/// The lane has already changed the row, so settling only ends the delivery.
+struct RowAcker(Arc<KeyLease>);
+
+#[async_trait]
+impl Acker for RowAcker {
+    async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
+        Ok(Settled::Confirmed)
+    }
+
+    async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
+        self.0.abandon();
+        if let Redelivery::After(delay) = when {
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                drop(self);
+            });
+        }
+        Ok(Settled::Confirmed)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.0.is_abandoned.load(Ordering::Acquire)
+    }
+}

@@ -1,0 +1,251 @@
+//! Leases due keys, passes their rows to the lanes, and renews and releases the leases.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use aftercommit_core::{Signal, StoreError, chain, inert};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::delivery::{KeyLease, Loaded};
+use super::{KeyId, LeaseRequest, Limits, Storage};
+use crate::consumer::settings::{Settings, Sizes};
+use crate::dispatch::Dispatch;
+use crate::lease::new_token;
+use crate::metrics::Metrics;
+
+/// The longest time until an instance notices another's rows, or a replay.
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The longest time for which finished keys are collected while the lanes have enough rows.
+const MAX_LINGER: Duration = Duration::from_millis(100);
+
+/// How long a killed instance delays its keys. An early takeover repeats no effect, so this can be shorter than a message's lease.
+const MAX_LEASE: Duration = Duration::from_secs(10);
+
+/// The minimum interval of the search for closed gaps, as a multiple of its duration, which grows with the number of gaps.
+const EARLY_IDLE_FACTOR: u32 = 10;
+
+/// Lets lanes advance the poller's next query.
+#[derive(Default)]
+pub(crate) struct Schedule {
+    next: watch::Sender<Option<Instant>>,
+    has_new_gap: AtomicBool,
+}
+
+impl Schedule {
+    pub(super) fn poll_within(&self, delay: Duration) {
+        let at = Instant::now() + delay.clamp(MIN_INTERVAL, MAX_INTERVAL);
+        self.next.send_if_modified(|next| {
+            let is_earlier = next.is_none_or(|next| at < next);
+            if is_earlier {
+                *next = Some(at);
+            }
+            is_earlier
+        });
+    }
+
+    /// Most gaps close within milliseconds, so the search for closed ones starts at its shortest interval.
+    pub(super) fn gap_stored(&self) {
+        self.has_new_gap.store(true, Ordering::Release);
+        self.poll_within(MIN_INTERVAL);
+    }
+}
+
+pub(crate) struct Poller {
+    storage: Arc<Storage>,
+    dispatch: Arc<Dispatch>,
+    metrics: Metrics,
+    health: Signal,
+    /// The limits for all rows in memory.
+    capacity: Limits,
+    loaded: Arc<Loaded>,
+    leases: HashMap<KeyId, Weak<KeyLease>>,
+    /// Keeps what is to be released until a call has succeeded.
+    request: LeaseRequest,
+    renew_at: Instant,
+    early_interval: Duration,
+    early_not_before: Instant,
+}
+
+impl Poller {
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        dispatch: Arc<Dispatch>,
+        metrics: Metrics,
+        settings: &Settings,
+        sizes: Sizes,
+        bytes: usize,
+    ) -> Self {
+        let health = Signal::new("stored failures", "not read yet");
+        health.set_up();
+        let rows = usize::from(sizes.prefetch);
+        Self {
+            storage,
+            dispatch,
+            metrics,
+            health,
+            capacity: Limits { rows, rows_per_key: rows / sizes.lanes, bytes, is_serial: sizes.lanes == 1 },
+            loaded: Arc::default(),
+            leases: HashMap::new(),
+            request: LeaseRequest {
+                owner: new_token(),
+                duration: settings.lease.clamp(MAX_LINGER, MAX_LEASE),
+                ..LeaseRequest::default()
+            },
+            renew_at: Instant::now(),
+            early_interval: MIN_INTERVAL,
+            early_not_before: Instant::now(),
+        }
+    }
+
+    /// Returns the signal that is down while the table cannot be used.
+    pub(crate) fn health(&self) -> Signal {
+        self.health.clone()
+    }
+
+    /// Loads rows until `stop`. Keeps the leases until the lanes have ended, and then releases them.
+    pub(crate) async fn run(mut self, stop: CancellationToken, lanes: TaskTracker) {
+        let mut has_failed = false;
+        while !lanes.is_empty() {
+            self.storage.schedule.next.send_replace(None);
+            let result = self.poll(stop.is_cancelled()).await;
+            match &result {
+                Ok(()) => self.health.set_up(),
+                // One dead connection or conflict is not yet an outage.
+                Err(error) if has_failed => self.report(error),
+                Err(_) => {}
+            }
+            has_failed = result.is_err();
+            self.storage.schedule.poll_within(if self.leases.is_empty() {
+                MAX_INTERVAL
+            } else {
+                self.request.duration / 3
+            });
+            tokio::select! {
+                () = self.wait() => {}
+                () = lanes.wait() => {}
+            }
+        }
+        self.collect_finished();
+        self.request.release.extend(self.leases.drain().map(|(key, _)| key));
+        if !self.request.release.is_empty()
+            && let Err(error) = self.lease(Limits::default()).await
+        {
+            self.report(&error);
+        }
+    }
+
+    fn report(&self, error: &StoreError) {
+        let reason = chain(error);
+        if self.health.is_up() {
+            tracing::warn!(consumer = %self.storage.scope.consumer, error = %inert(&reason), "failed to lease stored messages; they are delayed");
+        }
+        self.health.set_down(reason);
+    }
+
+    async fn wait(&self) {
+        let mut next = self.storage.schedule.next.subscribe();
+        loop {
+            let Some(at) = *next.borrow_and_update() else { return };
+            tokio::select! {
+                () = sleep_until(at) => return,
+                _ = next.changed() => {}
+                () = self.loaded.changed.notified() => {
+                    // Leasing many keys costs little more than leasing one.
+                    if self.room().rows * 2 >= self.capacity.rows {
+                        return;
+                    }
+                    self.storage.schedule.poll_within(MAX_LINGER);
+                }
+            }
+        }
+    }
+
+    async fn poll(&mut self, is_stopping: bool) -> Result<(), StoreError> {
+        let storage = Arc::clone(&self.storage);
+        let pending = storage.store.pending(&storage.scope).await?;
+        let is_woken = pending.has_early && self.wake_early().await?;
+        let is_due = is_woken || pending.next_due.is_some_and(|due| due.is_zero());
+        let limits = if is_stopping { Limits::default() } else { self.room() };
+        self.collect_finished();
+        self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
+        let mut next_due = pending.next_due.unwrap_or(MAX_INTERVAL);
+        if is_due && limits.rows > 0 || self.request.renew || !self.request.release.is_empty() {
+            self.lease(limits).await?;
+            // A released key may be due at any time.
+            next_due = Duration::ZERO;
+        }
+        let is_busy = is_stopping || !self.leases.is_empty();
+        storage.schedule.poll_within(if is_busy { next_due.max(MAX_LINGER) } else { next_due });
+        Ok(())
+    }
+
+    async fn wake_early(&mut self) -> Result<bool, StoreError> {
+        let (Storage { store, scope, schedule, .. }, began) = (&*self.storage, Instant::now());
+        let mut is_woken = false;
+        if began >= self.early_not_before {
+            is_woken = store.wake_early(scope).await?;
+            self.early_not_before = began + (began.elapsed() * EARLY_IDLE_FACTOR).min(MAX_LEASE);
+            let is_active = schedule.has_new_gap.swap(false, Ordering::AcqRel) || is_woken;
+            self.early_interval =
+                if is_active { MIN_INTERVAL } else { (self.early_interval * 2).min(MAX_INTERVAL) };
+        }
+        schedule.poll_within(self.early_interval.max(self.early_not_before - Instant::now()));
+        Ok(is_woken)
+    }
+
+    fn room(&self) -> Limits {
+        let (rows, bytes) =
+            (self.loaded.rows.load(Ordering::Acquire), self.loaded.bytes.load(Ordering::Acquire));
+        // One lane keeps the order across keys, so all keys must be released before the next rows are chosen.
+        let has_unfinished = || self.leases.len() > self.loaded.finished().keys.len();
+        if bytes >= self.capacity.bytes || self.capacity.is_serial && has_unfinished() {
+            return Limits::default();
+        }
+        Limits {
+            rows: self.capacity.rows.saturating_sub(rows),
+            bytes: self.capacity.bytes - bytes,
+            ..self.capacity
+        }
+    }
+
+    fn collect_finished(&mut self) {
+        let mut finished = std::mem::take(&mut *self.loaded.finished());
+        for key in &finished.keys {
+            self.leases.remove(key);
+        }
+        self.request.release.append(&mut finished.keys);
+        self.request.handled.append(&mut finished.handled);
+    }
+
+    async fn lease(&mut self, limits: Limits) -> Result<(), StoreError> {
+        (self.request.keep, self.request.limits) = (self.leases.keys().copied().collect(), limits);
+        let began = Instant::now();
+        let leased = self.storage.store.lease(&self.storage.scope, &self.request).await?;
+        if self.request.renew || self.leases.is_empty() {
+            self.renew_at = began + self.request.duration / 3;
+        }
+        self.request.release.clear();
+        self.request.handled.clear();
+        leased
+            .lost
+            .iter()
+            .filter_map(|key| self.leases.get(key)?.upgrade())
+            .for_each(|lease| lease.abandon());
+        let acquired: HashMap<_, _> =
+            leased.keys.iter().map(|key| (key.id, KeyLease::new(*key, Arc::clone(&self.loaded)))).collect();
+        self.leases.extend(acquired.iter().map(|(key, lease)| (*key, Arc::downgrade(lease))));
+        let deliveries = Vec::from_iter(
+            leased.rows.into_iter().filter_map(|row| Some(acquired.get(&row.key_id)?.deliver(row))),
+        );
+        deliveries.iter().for_each(|delivery| self.metrics.received(delivery));
+        self.metrics.lost(self.dispatch.push(deliveries));
+        Ok(())
+    }
+}

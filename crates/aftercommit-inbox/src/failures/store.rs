@@ -1,0 +1,197 @@
+//! The database interface of stored failures.
+
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, Message, MessageId, StoreError};
+use async_trait::async_trait;
+
+use super::record::{KeyId, Record, Scope, State, Transition};
+
+/// A lane's calls; see [`Session::failures`](crate::Session::failures).
+///
+/// A message is acknowledged after `store` or `append`, so their commits must be as durable as a handler's. Repeating either adds no
+/// row. After an error, discard the session.
+///
+/// # Cancel safety
+/// Not cancel safe, see [`Session`](crate::Session).
+#[async_trait]
+pub trait FailureSession: Send {
+    /// Stores a message, or updates the `row` that it was loaded from. A dead letter's attempt counters are reset in the same commit.
+    ///
+    /// # Errors
+    /// [`StoreError`]: it may or may not have been stored.
+    async fn store(
+        &mut self,
+        scope: &Scope,
+        record: &Record,
+        row: Option<i64>,
+        transition: &Transition,
+    ) -> Result<(), StoreError>;
+
+    /// Returns those of `keys` whose new messages have to wait.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError>;
+
+    /// Stores messages of one key behind its rows, except those that have an inbox record. Returns `false`, and stores nothing,
+    /// if the key is not blocked.
+    ///
+    /// # Errors
+    /// [`StoreError`]: all or none of them were stored.
+    async fn append(&mut self, scope: &Scope, records: &[Record]) -> Result<bool, StoreError>;
+
+    /// Deletes rows inside the transaction whose handlers have handled them, and returns those that it deleted. It leaves dead letters.
+    ///
+    /// # Errors
+    /// [`Fault::Aborted`](crate::Fault::Aborted), with nothing deleted, if a handler has ended the transaction.
+    async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
+}
+
+/// The calls that distribute due rows among instances; see [`InboxStore::failure_store`](crate::InboxStore::failure_store). Each
+/// takes its own connection.
+///
+/// # Cancel safety
+/// Each call is atomic. The leases of a cancelled call expire.
+#[async_trait]
+pub trait FailureStore: Send + Sync {
+    /// Checks the tables and the privileges on them.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
+    async fn check(&self) -> Result<(), StoreError>;
+
+    /// Returns when there is work, without writing.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn pending(&self, scope: &Scope) -> Result<Pending, StoreError>;
+
+    /// Makes the early events due whose predecessor has been applied. Returns whether there were any.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a statement fails.
+    async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError>;
+
+    /// Releases, renews and acquires leases of keys, and loads the due rows of the acquired ones.
+    ///
+    /// # Errors
+    /// [`StoreError`]: it may or may not have committed, and can be repeated.
+    async fn lease(&self, scope: &Scope, request: &LeaseRequest) -> Result<Leased, StoreError>;
+
+    /// Counts a consumer's rows, of all its sources.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError>;
+}
+
+/// The result of [`FailureStore::pending`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pending {
+    /// The time until a key is due or a lease expires.
+    pub next_due: Option<Duration>,
+    /// Whether there are early events.
+    pub has_early: bool,
+}
+
+/// The arguments of [`FailureStore::lease`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaseRequest {
+    /// The instance's token.
+    pub owner: String,
+    /// How long a lease lasts.
+    pub duration: Duration,
+    /// The keys that the instance keeps.
+    pub keep: Vec<KeyId>,
+    /// Whether to renew their leases.
+    pub renew: bool,
+    /// The keys that it releases.
+    pub release: Vec<KeyId>,
+    /// Rows to delete first, because their messages have inbox records.
+    pub handled: Vec<i64>,
+    /// How much to load.
+    pub limits: Limits,
+}
+
+/// How much one [`FailureStore::lease`] loads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Limits {
+    /// The maximum number of rows.
+    pub rows: usize,
+    /// The maximum number of rows of one key.
+    pub rows_per_key: usize,
+    /// No further row is loaded once the messages have this size.
+    pub bytes: usize,
+    /// Whether rows of different keys must keep their order too.
+    pub is_serial: bool,
+}
+
+/// The result of [`FailureStore::lease`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Leased {
+    /// The keys to keep that another instance has taken over.
+    pub lost: Vec<KeyId>,
+    /// The acquired keys.
+    pub keys: Vec<LeasedKey>,
+    /// Their rows, in the order of handling.
+    pub rows: Vec<DueRow>,
+}
+
+/// A key whose lease was acquired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeasedKey {
+    /// The key.
+    pub id: KeyId,
+    /// Whether its previous lease expired, so that one of its messages may have crashed a process.
+    pub is_takeover: bool,
+}
+
+impl LeasedKey {
+    /// Creates a leased key.
+    #[must_use]
+    pub const fn new(id: KeyId, is_takeover: bool) -> Self {
+        Self { id, is_takeover }
+    }
+}
+
+/// A row that is to be handled.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct DueRow {
+    /// The row's id.
+    pub id: i64,
+    /// Its key.
+    pub key_id: KeyId,
+    /// The message.
+    pub message: Message,
+    /// See [`Record::message_id`].
+    pub message_id: Option<MessageId>,
+    /// Whether the row's envelope could not be decoded, so that the message has only its key and body.
+    pub is_corrupt: bool,
+    /// For an early event whose delay is over: its aggregate's last applied number when the delay began.
+    pub expired_gap: Option<i64>,
+}
+
+impl DueRow {
+    /// Creates a row without the optional fields.
+    #[must_use]
+    pub const fn new(id: i64, key_id: KeyId, message: Message) -> Self {
+        Self { id, key_id, message, message_id: None, is_corrupt: false, expired_gap: None }
+    }
+}
+
+/// The result of [`FailureStore::totals`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Totals {
+    /// The number of rows in each state that has any.
+    pub rows: Vec<(State, u64)>,
+    /// For how long the longest-waiting due key has been without an instance.
+    pub overdue: Duration,
+}

@@ -1,0 +1,118 @@
+//! [`Executor`] for PostgreSQL.
+
+use aftercommit_inbox::{InboxStore as _, StoreError};
+use async_trait::async_trait;
+use sqlx::AssertSqlSafe;
+
+use super::check::Feature;
+use super::driver::with_timeout;
+use super::fault;
+use super::prepared::Literal;
+use super::session::PgSession;
+use super::store::PgInbox;
+use crate::clock::Clock;
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::session::Phase;
+
+const DIALECT: Dialect = Dialect {
+    clock: Clock::POSTGRES,
+    text: |text| Literal::text(text).into_sql(),
+    any_of: |query| format!("= ANY (ARRAY({query}))"),
+    for_update: "FOR UPDATE",
+    for_update_skip_locked: "FOR UPDATE SKIP LOCKED",
+};
+
+/// These tables grow from nothing to very many rows of one key faster than their statistics follow, and the statements have indexes
+/// in the order that they need. A discouraged plan node raises the estimated cost, which would turn JIT compilation on.
+const USE_INDEXES: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off";
+
+impl PgSession {
+    /// Runs SQL as it is, and moves to phase `then`.
+    async fn send(
+        &mut self,
+        call: &'static str,
+        sql: String,
+        values: &[Value],
+        then: Phase,
+    ) -> Result<Vec<Row>, StoreError> {
+        let (limit, sql) = (self.start_call(), AssertSqlSafe(sql));
+        let response = if values.is_empty() {
+            with_timeout(limit, sqlx::raw_sql(sql).fetch_all(self.conn())).await
+        } else {
+            with_timeout(limit, bind(sqlx::query(sql), values).persistent(false).fetch_all(self.conn())).await
+        };
+        self.finish_call(call, response.and_then(Row::decode_all), fault::of_statement, then)
+    }
+
+    fn begin_sql(&self) -> String {
+        format!("{}; {USE_INDEXES}", self.installed.sql.begin_durable.as_str())
+    }
+}
+
+#[async_trait]
+impl Executor for PgSession {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    async fn read(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        self.phase.expect(&[Phase::Idle], call)?;
+        if values.is_empty() {
+            let sql = format!("{}; {}; COMMIT", self.begin_sql(), self.installed.tables.fill(sql));
+            return self.send(call, sql, values, Phase::Idle).await;
+        }
+        let rows = self.write(call, sql, values).await?;
+        self.commit(call, Durability::Unsynced).await.map(|()| rows)
+    }
+
+    async fn write(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        self.phase.expect(&[Phase::Idle, Phase::Open], call)?;
+        let mut sql = self.installed.tables.fill(sql);
+        if self.phase == Phase::Idle && values.is_empty() {
+            sql = format!("{}; {sql}", self.begin_sql());
+        } else if self.phase == Phase::Idle {
+            self.send(call, self.begin_sql(), &[], Phase::Open).await?;
+        }
+        self.send(call, sql, values, Phase::Open).await
+    }
+
+    async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Open], call)?;
+        match durability {
+            Durability::Full => self.commit_durably(call).await,
+            Durability::Unsynced => self
+                .send(call, "SET LOCAL synchronous_commit = off; COMMIT".to_owned(), &[], Phase::Idle)
+                .await
+                .map(drop),
+        }
+    }
+}
+
+#[async_trait]
+impl Database for PgInbox {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    async fn check_failure_tables(&self) -> Result<(), StoreError> {
+        self.check_feature(Feature::Failures).await
+    }
+
+    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
+        self.open().await?.read(call, sql, values).await
+    }
+
+    async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
+        Ok(Box::new(self.open().await?))
+    }
+}

@@ -1,0 +1,60 @@
+//! `FailureSession` for PostgreSQL.
+
+use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
+use aftercommit_inbox::{Fault, StoreError};
+use async_trait::async_trait;
+use sqlx::{AssertSqlSafe, Row as _};
+
+use super::PgSession;
+use crate::dialect::postgres::driver::with_timeout;
+use crate::dialect::postgres::prepared::{Literal, inline};
+use crate::dialect::postgres::proof;
+use crate::failures::storing;
+use crate::session::{NestingChecks as _, Phase};
+
+/// Switch to the store's [role](super::role) and back without a round trip. They return no row.
+const OWN_ROLE: &str = "SELECT WHERE num_nulls(set_config('aftercommit.role', current_setting('role'), true), set_config('role', $1, true)) < 0";
+const HANDLER_ROLE: &str =
+    "SELECT WHERE set_config('role', current_setting('aftercommit.role'), true) IS NULL";
+
+#[async_trait]
+impl FailureSession for PgSession {
+    async fn store(
+        &mut self,
+        scope: &Scope,
+        record: &Record,
+        row: Option<i64>,
+        transition: &Transition,
+    ) -> Result<(), StoreError> {
+        storing::store(self, scope, record, row, transition).await
+    }
+
+    async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
+        storing::blocked(self, scope, keys).await
+    }
+
+    async fn append(&mut self, scope: &Scope, records: &[Record]) -> Result<bool, StoreError> {
+        storing::append(self, scope, records).await
+    }
+
+    async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
+        const CALL: &str = "removing handled messages from the failure table";
+        self.phase.expect(&[Phase::Open], CALL)?;
+        self.expect_top_level(CALL)?;
+        // The check comes first: outside the transaction, the deletion would commit by itself and lose the message.
+        let sql = format!(
+            "{}; {OWN_ROLE}; {} RETURNING id; {HANDLER_ROLE}",
+            proof::same_transaction(),
+            storing::remove(rows)
+        );
+        let sql = AssertSqlSafe(inline(&sql, &self.installed.tables, &[Literal::text(&self.role)]));
+        let response = with_timeout(self.start_call(), sqlx::raw_sql(sql).fetch_all(self.conn())).await;
+        let removed = response.and_then(|rows| rows.iter().skip(1).map(|row| row.try_get(0)).collect());
+        // A missing privilege affects every row, so it must not spend attempts.
+        let classify = |error: &sqlx::Error| match proof::fault(error) {
+            Fault::Refused => Fault::Schema,
+            other => other,
+        };
+        self.finish_check(CALL, removed, classify, Phase::Open).await
+    }
+}

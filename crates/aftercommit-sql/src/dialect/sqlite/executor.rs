@@ -1,0 +1,95 @@
+//! [`Executor`] for SQLite.
+
+use aftercommit_inbox::{InboxStore as _, Session, StoreError};
+use async_trait::async_trait;
+use sqlx::{AssertSqlSafe, SqliteConnection};
+
+use super::fault;
+use super::session::SqliteSession;
+use super::store::SqliteInbox;
+use crate::clock::Clock;
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::session::Phase;
+
+const DIALECT: Dialect = Dialect {
+    clock: Clock::SQLITE,
+    text: |text| format!("CAST(x'{}' AS TEXT)", hex::encode(text)),
+    any_of: |query| format!("IN ({query})"),
+    for_update: "",
+    for_update_skip_locked: "",
+};
+
+async fn fetch(conn: &mut SqliteConnection, sql: String, values: &[Value]) -> Result<Vec<Row>, sqlx::Error> {
+    Row::decode_all(bind(sqlx::query(AssertSqlSafe(sql)), values).persistent(false).fetch_all(conn).await?)
+}
+
+impl SqliteSession {
+    /// Runs SQL, and stays in the current phase.
+    async fn send(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        let (sql, phase) = (self.shared.tables.fill(sql), std::mem::replace(&mut self.phase, Phase::InCall));
+        let response = fetch(self.conn(), sql, values).await;
+        self.finish_call(call, response, fault::of_own, phase)
+    }
+}
+
+#[async_trait]
+impl Executor for SqliteSession {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    async fn read(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        self.phase.expect(&[Phase::Idle], call)?;
+        self.send(call, sql, values).await
+    }
+
+    async fn write(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        if self.phase != Phase::Open {
+            self.begin().await?;
+        }
+        self.send(call, sql, values).await
+    }
+
+    async fn commit(&mut self, call: &'static str, _: Durability) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Open], call)?;
+        // No handler has run, so there is nothing to prove.
+        self.phase = Phase::Proved;
+        Session::commit(self).await
+    }
+}
+
+#[async_trait]
+impl Database for SqliteInbox {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    async fn check_failure_tables(&self) -> Result<(), StoreError> {
+        self.require_tables(&["inbox_failures", "inbox_failure_keys"]).await
+    }
+
+    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
+        fetch(&mut *self.acquire().await?, self.tables().fill(sql), values)
+            .await
+            .map_err(|source| self.error(call, source))
+    }
+
+    async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
+        Ok(Box::new(self.open().await?))
+    }
+}

@@ -1,0 +1,147 @@
+//! Runs SQL without naming the database, so that the dialects share logic that takes several statements.
+//!
+//! The SQL still has the tables' placeholders. Without values it may hold several statements, whose rows are concatenated.
+
+use std::fmt::Display;
+
+use aftercommit_core::StoreError;
+use async_trait::async_trait;
+use bytes::Bytes;
+use sqlx::query::Query;
+use sqlx::{ColumnIndex, Decode, Encode, Type, TypeInfo as _, ValueRef as _};
+
+use crate::clock::Clock;
+
+/// The SQL in which the databases differ.
+pub(crate) struct Dialect {
+    pub(crate) clock: Clock,
+    /// An expression for any text. No quote, backslash or brace of the text appears in it.
+    pub(crate) text: fn(&str) -> String,
+    /// Follows a column, and tests it against a correlated subquery with one index lookup per result.
+    pub(crate) any_of: fn(&str) -> String,
+    pub(crate) for_update: &'static str,
+    pub(crate) for_update_skip_locked: &'static str,
+}
+
+/// A store's pool.
+#[async_trait]
+pub(crate) trait Database: Send + Sync {
+    fn dialect(&self) -> &'static Dialect;
+
+    async fn check_failure_tables(&self) -> Result<(), StoreError>;
+
+    /// As [`Executor::read`], on any connection.
+    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError>;
+
+    async fn executor(&self) -> Result<Box<dyn Executor>, StoreError>;
+}
+
+/// An idle session. After an error it must be dropped, which rolls back.
+#[async_trait]
+pub(crate) trait Executor: Send {
+    fn dialect(&self) -> &'static Dialect;
+
+    /// Runs a query outside a write transaction.
+    async fn read(&mut self, call: &'static str, sql: &str, values: &[Value])
+    -> Result<Vec<Row>, StoreError>;
+
+    /// Runs SQL in a write transaction, which the first call begins. Each statement sees what was committed before it.
+    async fn write(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError>;
+
+    async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Durability {
+    /// As a handler's commit, so that an acknowledgement may follow.
+    Full,
+    /// For work that is repeated if a server crash loses it.
+    Unsynced,
+}
+
+/// A parameter or a column. Booleans are integers, and so are times: see [`Clock::micros_of`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    Int(Option<i64>),
+    Text(Option<String>),
+    Bytes(Option<Bytes>),
+}
+
+impl Value {
+    pub(crate) fn text(text: impl Into<String>) -> Self {
+        Self::Text(Some(text.into()))
+    }
+}
+
+pub(crate) fn bind<'q, DB: sqlx::Database>(
+    query: Query<'q, DB, DB::Arguments>,
+    values: &'q [Value],
+) -> Query<'q, DB, DB::Arguments>
+where
+    Option<i64>: Encode<'q, DB> + Type<DB>,
+    Option<&'q str>: Encode<'q, DB> + Type<DB>,
+    Option<&'q [u8]>: Encode<'q, DB> + Type<DB>,
+{
+    values.iter().fold(query, |query, value| match value {
+        Value::Int(value) => query.bind(*value),
+        Value::Text(value) => query.bind(value.as_deref()),
+        Value::Bytes(value) => query.bind(value.as_deref()),
+    })
+}
+
+/// A result row. Its accessors return `None` for NULL.
+#[derive(Debug)]
+pub(crate) struct Row(Vec<Value>);
+
+impl Row {
+    pub(crate) fn decode_all<R: sqlx::Row>(rows: Vec<R>) -> Result<Vec<Self>, sqlx::Error>
+    where
+        usize: ColumnIndex<R>,
+        bool: for<'r> Decode<'r, R::Database>,
+        i64: for<'r> Decode<'r, R::Database>,
+        String: for<'r> Decode<'r, R::Database>,
+        Vec<u8>: for<'r> Decode<'r, R::Database>,
+    {
+        let column = |row: &R, index| {
+            let raw = row.try_get_raw(index)?;
+            Ok(match raw.type_info().name() {
+                _ if raw.is_null() => Value::Int(None),
+                "BOOL" => Value::Int(Some(row.try_get_unchecked::<bool, _>(index)?.into())),
+                "INT4" | "INT8" | "INTEGER" => Value::Int(Some(row.try_get_unchecked(index)?)),
+                "TEXT" => Value::Text(Some(row.try_get_unchecked(index)?)),
+                "BYTEA" | "BLOB" => Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into())),
+                other => return Err(sqlx::Error::TypeNotFound { type_name: other.to_owned() }),
+            })
+        };
+        rows.into_iter()
+            .map(|row| (0..row.len()).map(|index| column(&row, index)).collect::<Result<_, _>>().map(Self))
+            .collect()
+    }
+
+    pub(crate) fn int(&self, index: usize) -> Option<i64> {
+        if let Value::Int(value) = self.0.get(index)? { *value } else { None }
+    }
+
+    pub(crate) fn is_true(&self, index: usize) -> bool {
+        self.int(index) == Some(1)
+    }
+
+    pub(crate) fn text(&self, index: usize) -> Option<&str> {
+        if let Value::Text(value) = self.0.get(index)? { value.as_deref() } else { None }
+    }
+
+    pub(crate) fn bytes(&self, index: usize) -> Option<Bytes> {
+        if let Value::Bytes(value) = self.0.get(index)? { value.clone() } else { None }
+    }
+}
+
+/// Joins SQL expressions with commas. An empty list becomes NULL, which `IN` accepts and never matches.
+pub(crate) fn list(expressions: impl IntoIterator<Item = impl Display>) -> String {
+    let all = Vec::from_iter(expressions.into_iter().map(|expression| expression.to_string()));
+    if all.is_empty() { "NULL".to_owned() } else { all.join(", ") }
+}

@@ -1,0 +1,116 @@
+//! Retries and dead letters in `inbox_failures`, and the leases of their keys in `inbox_failure_keys`.
+//!
+//! Every row that is not dead has a key row. A transaction that adds such a row first locks the key row, and a key row is deleted or
+//! rescheduled only under that lock, so no row is left without one. Writers only make a key due earlier; the instance that leases it
+//! knows the retry policy, and sets the exact time.
+
+mod leasing;
+mod selection;
+pub(crate) mod storing;
+
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::failures::{FailureStore, KeyId, LeaseRequest, Leased, Pending, Scope, State, Totals};
+use async_trait::async_trait;
+
+use crate::executor::{Database, Dialect, Durability, Row, list};
+
+/// The last applied number of the aggregate of key row `k`.
+const LAST_APPLIED: &str = "coalesce((SELECT s.last_applied FROM {sequences} AS s \
+    WHERE s.consumer_name = k.consumer_name AND s.aggregate_id = k.aggregate_id), 0)";
+
+/// The failure tables of a store.
+pub(crate) struct FailureTables(pub(crate) Box<dyn Database>);
+
+#[async_trait]
+impl FailureStore for FailureTables {
+    async fn check(&self) -> Result<(), StoreError> {
+        self.0.check_failure_tables().await
+    }
+
+    async fn pending(&self, scope: &Scope) -> Result<Pending, StoreError> {
+        let dialect = self.0.dialect();
+        let keys = format!("FROM {{failure_keys}} WHERE {}", in_scope(dialect, scope));
+        let until_due = dialect.clock.micros_between(dialect.clock.now, "due_at");
+        let sql = format!(
+            "SELECT (SELECT {until_due} {keys} ORDER BY due_at LIMIT 1), EXISTS (SELECT 1 {keys} AND aggregate_id IS NOT NULL)"
+        );
+        let mut pending = Pending::default();
+        if let Some(row) = self.0.select("polling stored messages", &sql, &[]).await?.first() {
+            (pending.next_due, pending.has_early) = (row.int(0).map(duration), row.is_true(1));
+        }
+        Ok(pending)
+    }
+
+    async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError> {
+        const CALL: &str = "scheduling early events";
+        let Dialect { clock, for_update_skip_locked, .. } = self.0.dialect();
+        let (now, in_scope) = (clock.now, in_scope(self.0.dialect(), scope));
+        let ready = format!(
+            "SELECT key_id FROM {{failure_keys}} AS k WHERE {in_scope} AND aggregate_id IS NOT NULL AND owner IS NULL \
+             AND due_at > {now} AND next_sequence - 1 <= {LAST_APPLIED} LIMIT 10000"
+        );
+        let ready = key_ids(&self.0.select(CALL, &ready, &[]).await?);
+        if ready.is_empty() {
+            return Ok(false);
+        }
+        let free = format!(
+            "SELECT key_id FROM {{failure_keys}} WHERE {} AND owner IS NULL {for_update_skip_locked}",
+            has_key(&ready)
+        );
+        let mut db = self.0.executor().await?;
+        db.write(CALL, &format!("UPDATE {{failure_keys}} SET due_at = {now} WHERE key_id IN ({free})"), &[])
+            .await?;
+        db.commit(CALL, Durability::Unsynced).await.map(|()| true)
+    }
+
+    async fn lease(&self, scope: &Scope, request: &LeaseRequest) -> Result<Leased, StoreError> {
+        leasing::lease(&mut *self.0.executor().await?, scope, request).await
+    }
+
+    async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
+        let Dialect { clock, text, .. } = self.0.dialect();
+        let (consumer, overdue) = (text(consumer.as_str()), clock.micros_between("min(due_at)", clock.now));
+        let sql = format!(
+            "SELECT state, count(*) FROM {{failures}} WHERE consumer_name = {consumer} GROUP BY state \
+             UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}"
+        );
+        let mut totals = Totals::default();
+        for row in self.0.select("counting stored messages", &sql, &[]).await? {
+            match (row.text(0).and_then(State::parse), row.int(1).unwrap_or(0)) {
+                (Some(state), rows) => totals.rows.push((state, rows.unsigned_abs())),
+                (None, micros) => totals.overdue = duration(micros),
+            }
+        }
+        Ok(totals)
+    }
+}
+
+fn in_scope(dialect: &Dialect, scope: &Scope) -> String {
+    format!(
+        "consumer_name = {} AND source = {}",
+        (dialect.text)(scope.consumer.as_str()),
+        (dialect.text)(&scope.source)
+    )
+}
+
+fn has_key<'a>(keys: impl IntoIterator<Item = &'a KeyId>) -> String {
+    format!("key_id IN ({})", list(keys.into_iter().map(|key| format!("'{key}'"))))
+}
+
+/// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
+fn first_dead(key: &str) -> String {
+    format!(
+        "(SELECT id FROM {{failures}} WHERE key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id, id LIMIT 1)"
+    )
+}
+
+/// Reads the first column.
+fn key_ids(rows: &[Row]) -> Vec<KeyId> {
+    rows.iter().filter_map(|row| KeyId::parse(row.text(0)?)).collect()
+}
+
+fn duration(micros: i64) -> Duration {
+    Duration::from_micros(micros.try_into().unwrap_or(0))
+}

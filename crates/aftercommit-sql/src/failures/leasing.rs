@@ -1,0 +1,203 @@
+//! The SQL of `FailureStore::lease`.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use aftercommit_core::{MessageId, StoreError, message};
+use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
+
+use super::selection::{self, Candidate, Head, Rule};
+use super::{LAST_APPLIED, first_dead, has_key, in_scope, key_ids, storing};
+use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
+
+const CALL: &str = "leasing stored messages";
+
+/// How often a key behind a dead letter is inspected, in case that was deleted with SQL or no longer blocks. A replay or discard
+/// makes the key due at once.
+const DEAD_RECHECK: Duration = Duration::from_secs(300);
+
+const IN_ORDER: &str = "sequence, id";
+const BY_DUE: &str = "due_at, id";
+
+pub(super) async fn lease(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    request: &LeaseRequest,
+) -> Result<Leased, StoreError> {
+    let mut leased = Leased::default();
+    if !request.keep.is_empty() || !request.release.is_empty() {
+        let sql = release_and_renew(db.dialect(), scope, request);
+        let owned: HashSet<_> = key_ids(&db.write(CALL, &sql, &[]).await?).into_iter().collect();
+        leased.lost = request.keep.iter().filter(|key| !owned.contains(key)).copied().collect();
+    }
+    let candidates = candidates(db, scope, request).await?;
+    if !candidates.is_empty() {
+        let chosen = selection::choose(&candidates, request.limits);
+        let keys: HashSet<_> = chosen.iter().map(|(key, _)| *key).collect();
+        leased.keys =
+            candidates.iter().map(|candidate| candidate.key).filter(|key| keys.contains(&key.id)).collect();
+        let idle = Vec::from_iter(
+            candidates
+                .iter()
+                .filter(|candidate| candidate.heads.is_empty())
+                .map(|candidate| candidate.key.id),
+        );
+        let mut sql = vec![acquire(db.dialect(), request, &has_key(&keys))];
+        sql.extend((!idle.is_empty()).then(|| reschedule(db.dialect(), scope, &has_key(&idle))));
+        db.write(CALL, &sql.join("; "), &[]).await?;
+        leased.rows = load(db, &chosen).await?;
+    }
+    db.commit(CALL, Durability::Unsynced).await?;
+    Ok(leased)
+}
+
+/// Returns the keys that the instance still owned.
+fn release_and_renew(dialect: &Dialect, scope: &Scope, request: &LeaseRequest) -> String {
+    let LeaseRequest { keep, release, handled, .. } = request;
+    let is_owned = format!("owner = {}", (dialect.text)(&request.owner));
+    let all = has_key(keep.iter().chain(release));
+    let mut sql = vec![format!(
+        "SELECT key_id FROM {{failure_keys}} WHERE {all} AND {is_owned} ORDER BY key_id {}",
+        dialect.for_update
+    )];
+    sql.extend(
+        request.renew.then(|| acquire(dialect, request, &format!("{} AND {is_owned}", has_key(keep)))),
+    );
+    sql.extend((!handled.is_empty()).then(|| storing::remove(handled)));
+    sql.extend(
+        (!release.is_empty())
+            .then(|| reschedule(dialect, scope, &format!("{} AND {is_owned}", has_key(release)))),
+    );
+    sql.join("; ")
+}
+
+fn acquire(dialect: &Dialect, request: &LeaseRequest, keys: &str) -> String {
+    let (owner, expiry) = ((dialect.text)(&request.owner), dialect.clock.after(request.duration));
+    format!("UPDATE {{failure_keys}} SET owner = {owner}, due_at = {expiry} WHERE {keys}")
+}
+
+/// A query for the first waiting rows of key row `k`.
+fn first_rows(column: &str, order: &str, limit: usize) -> String {
+    format!(
+        "SELECT {column} FROM {{failures}} WHERE key_id = k.key_id AND state <> 'dead' ORDER BY {order} LIMIT {limit}"
+    )
+}
+
+/// The id of the dead letter that blocks key row `k`, if any.
+fn blocking_dead_letter(scope: &Scope) -> String {
+    if scope.dead_letters_block { first_dead("k.key_id") } else { "NULL".to_owned() }
+}
+
+/// Releases locked keys: deletes those without rows, and makes the others due when their next row is.
+fn reschedule(dialect: &Dialect, scope: &Scope, keys: &str) -> String {
+    let (now, recheck, dead) =
+        (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(scope));
+    let [due_at, id] = ["due_at", "id"].map(|column| {
+        let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first_rows(column, order, 1));
+        format!(
+            "CASE WHEN {} AND k.aggregate_id IS NULL THEN ({in_order}) ELSE ({by_due}) END",
+            scope.blocks_keys
+        )
+    });
+    let sequence = first_rows("sequence", IN_ORDER, 1);
+    format!(
+        "DELETE FROM {{failure_keys}} AS k WHERE {keys} AND ({sequence}) IS NULL; \
+         UPDATE {{failure_keys}} AS k SET owner = NULL, first_id = coalesce({id}, 0), next_sequence = nullif(({sequence}), 0), \
+         due_at = CASE WHEN k.aggregate_id IS NOT NULL AND ({sequence}) - 1 <= {LAST_APPLIED} THEN {now} \
+         WHEN {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys}"
+    )
+}
+
+/// Locks due keys, and returns them with the rows that may run now.
+async fn candidates(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    request: &LeaseRequest,
+) -> Result<Vec<Candidate>, StoreError> {
+    let dialect = db.dialect();
+    let not_kept =
+        if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
+    let sql = format!(
+        "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {} \
+         FROM {{failure_keys}} AS k WHERE {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {} {}",
+        blocking_dead_letter(scope),
+        in_scope(dialect, scope),
+        dialect.clock.now,
+        request.limits.rows,
+        dialect.for_update_skip_locked,
+    );
+    let keys = Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let per_key = selection::rows_per_key(keys.len(), request.limits);
+    let mut heads = HashMap::<_, Vec<_>>::new();
+    for (key, head) in db.write(CALL, &heads_of(dialect, &keys, per_key), &[]).await?.iter().filter_map(head)
+    {
+        heads.entry(key).or_default().push(head);
+    }
+    Ok(keys
+        .into_iter()
+        .map(|(key, rule)| Candidate::new(key, rule, heads.remove(&key.id).unwrap_or_default(), per_key))
+        .collect())
+}
+
+fn due_key(scope: &Scope, row: &Row) -> Option<(LeasedKey, Rule)> {
+    let rule = match (row.int(2), row.int(3)) {
+        (Some(next), Some(last_applied)) if next - 1 <= last_applied => Rule::Consecutive { last_applied },
+        (_, None) if scope.blocks_keys => Rule::InOrder { dead_letter: row.int(4) },
+        _ => Rule::Due,
+    };
+    Some((LeasedKey::new(KeyId::parse(row.text(0)?)?, row.is_true(1)), rule))
+}
+
+fn heads_of(dialect: &Dialect, keys: &[(LeasedKey, Rule)], per_key: usize) -> String {
+    let query = |(order, is_by_due)| {
+        let keys = Vec::from_iter(
+            keys.iter()
+                .filter(|(_, rule)| (*rule == Rule::Due) == is_by_due)
+                .map(|(key, _)| format!("('{}')", key.id)),
+        );
+        (!keys.is_empty()).then(|| {
+            format!(
+                "WITH k (key_id) AS (VALUES {}) \
+                 SELECT k.key_id, id, sequence, size, due_at <= {}, state = 'retrying', message_key IS NOT NULL \
+                 FROM k CROSS JOIN {{failures}} AS f WHERE f.id {} ORDER BY {order}",
+                list(keys),
+                dialect.clock.now,
+                (dialect.any_of)(&first_rows("id", order, per_key)),
+            )
+        })
+    };
+    Vec::from_iter([(IN_ORDER, false), (BY_DUE, true)].into_iter().filter_map(query)).join("; ")
+}
+
+fn head(row: &Row) -> Option<(KeyId, Head)> {
+    let (id, sequence, size) = (row.int(1)?, row.int(2)?, row.int(3)?.try_into().unwrap_or(0));
+    let [is_due, is_retry, has_key] = [4, 5, 6].map(|column| row.is_true(column));
+    Some((KeyId::parse(row.text(0)?)?, Head { id, sequence, size, is_due, is_retry, has_key }))
+}
+
+async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueRow>, StoreError> {
+    let Some(((_, first), others)) = chosen.split_first() else { return Ok(Vec::new()) };
+    // With a parameter, PostgreSQL sends the bodies in binary instead of hexadecimal.
+    let sql = format!(
+        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} THEN last_applied END \
+         FROM {{failures}} WHERE id IN ($1, {})",
+        db.dialect().clock.now,
+        list(others.iter().map(|(_, id)| id)),
+    );
+    let rows = db.write(CALL, &sql, &[Value::Int(Some(*first))]).await?;
+    let rows: HashMap<_, _> = rows.iter().map(|row| (row.int(0), row)).collect();
+    let due_row = |&(key, id): &(KeyId, i64)| {
+        let row = rows.get(&Some(id))?;
+        let envelope = row.text(1).and_then(message::json::decode);
+        let is_corrupt = envelope.is_none();
+        let mut due = DueRow::new(id, key, envelope.unwrap_or_default());
+        (due.message.key, due.message.body) = (row.bytes(2), row.bytes(3));
+        (due.message_id, due.is_corrupt, due.expired_gap) =
+            (row.text(4).and_then(|id| MessageId::new(id).ok()), is_corrupt, row.int(5));
+        Some(due)
+    };
+    Ok(chosen.iter().filter_map(due_row).collect())
+}

@@ -1,0 +1,130 @@
+//! Chooses which rows of the due keys to load.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use aftercommit_inbox::failures::{KeyId, LeasedKey, Limits};
+
+/// A serial selection ends with the last known row of any key, so it reads at least this many of each.
+const MIN_SERIAL_ROWS: usize = 16;
+
+/// Which of a key's rows may run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// Those that are due.
+    Due,
+    /// Those before the first that is not due, and before this dead letter.
+    InOrder { dead_letter: Option<i64> },
+    /// The early events that follow this number without a gap.
+    Consecutive { last_applied: i64 },
+}
+
+/// One of a key's first rows, without its message.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Head {
+    pub(super) id: i64,
+    pub(super) sequence: i64,
+    pub(super) size: usize,
+    pub(super) is_due: bool,
+    pub(super) is_retry: bool,
+    pub(super) has_key: bool,
+}
+
+pub(super) struct Candidate {
+    pub(super) key: LeasedKey,
+    /// The rows that may run, in order.
+    pub(super) heads: Vec<Head>,
+    /// Whether more may follow them.
+    is_truncated: bool,
+}
+
+impl Candidate {
+    /// `heads` holds at most `per_key` rows, in the rule's order.
+    pub(super) fn new(key: LeasedKey, rule: Rule, mut heads: Vec<Head>, per_key: usize) -> Self {
+        let previous = std::iter::once(None).chain(heads.iter().map(Some));
+        let runnable = heads.iter().zip(previous).take_while(|(head, previous)| match rule {
+            Rule::Due => head.is_due,
+            // A retry is likely to fail again, and the rows behind it would have been loaded in vain.
+            Rule::InOrder { dead_letter } => {
+                head.is_due
+                    && dead_letter.is_none_or(|dead| head.id < dead)
+                    && !previous.is_some_and(|previous| previous.is_retry)
+            }
+            // Events without a key would run concurrently.
+            Rule::Consecutive { last_applied } => {
+                head.sequence - 1
+                    <= last_applied.max(
+                        previous.filter(|previous| previous.has_key).map_or(0, |previous| previous.sequence),
+                    )
+            }
+        });
+        heads.truncate(runnable.count());
+        Self { key, is_truncated: heads.len() == per_key, heads }
+    }
+}
+
+/// How many rows to read of each of this many keys.
+pub(super) fn rows_per_key(keys: usize, limits: Limits) -> usize {
+    let share = limits.rows.div_ceil(keys.max(1));
+    if limits.is_serial { share.max(MIN_SERIAL_ROWS) } else { share.clamp(1, limits.rows_per_key.max(1)) }
+}
+
+/// Merges the keys' rows, the oldest first, up to the limits.
+pub(super) fn choose(candidates: &[Candidate], limits: Limits) -> Vec<(KeyId, i64)> {
+    let entry = |key: usize, index: usize| {
+        candidates[key].heads.get(index).map(|head| Reverse((head.id, head.size, key, index)))
+    };
+    let mut next: BinaryHeap<_> = (0..candidates.len()).filter_map(|key| entry(key, 0)).collect();
+    let (mut chosen, mut bytes) = (Vec::new(), 0_usize);
+    while chosen.len() < limits.rows
+        && bytes < limits.bytes
+        && let Some(Reverse((id, size, key, index))) = next.pop()
+    {
+        chosen.push((candidates[key].key.id, id));
+        bytes = bytes.saturating_add(size);
+        match entry(key, index + 1) {
+            None if limits.is_serial && candidates[key].is_truncated => break,
+            following => next.extend(following),
+        }
+    }
+    chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn due(id: i64) -> Head {
+        Head { id, sequence: id, size: 10, is_due: true, has_key: true, ..Head::default() }
+    }
+
+    fn candidate(rule: Rule, heads: &[Head]) -> Candidate {
+        Candidate::new(LeasedKey::new(KeyId::parse("1").unwrap(), false), rule, heads.to_vec(), 3)
+    }
+
+    #[test]
+    fn rows_run_up_to_the_first_that_has_to_wait() {
+        let runnable = |rule, heads: &[Head]| candidate(rule, heads).heads.len();
+        let in_order = Rule::InOrder { dead_letter: None };
+        assert_eq!(runnable(in_order, &[Head { is_due: false, ..due(1) }, due(2)]), 0);
+        assert_eq!(runnable(in_order, &[due(1), Head { is_retry: true, ..due(2) }, due(3)]), 2);
+        assert_eq!(runnable(Rule::InOrder { dead_letter: Some(2) }, &[due(1), due(3)]), 1);
+        let consecutive = Rule::Consecutive { last_applied: 1 };
+        assert_eq!(runnable(consecutive, &[Head { is_due: false, ..due(2) }, due(3), due(5)]), 2);
+        assert_eq!(runnable(consecutive, &[Head { has_key: false, ..due(2) }, due(3)]), 1);
+    }
+
+    #[test]
+    fn the_oldest_rows_are_chosen_within_the_limits() {
+        let candidates = [candidate(Rule::Due, &[2, 9].map(due)), candidate(Rule::Due, &[1, 3, 4].map(due))];
+        let chosen = |rows, bytes, is_serial| {
+            let mut limits = Limits::default();
+            (limits.rows, limits.bytes, limits.is_serial) = (rows, bytes, is_serial);
+            Vec::from_iter(choose(&candidates, limits).into_iter().map(|(_, id)| id))
+        };
+        assert_eq!(chosen(9, 99, false), [1, 2, 3, 4, 9]);
+        assert_eq!(chosen(9, 99, true), [1, 2, 3, 4], "an unread row may precede 9");
+        assert_eq!(chosen(2, 99, false), [1, 2]);
+        assert_eq!(chosen(9, 1, false), [1], "a message larger than the limit still runs");
+    }
+}

@@ -1,0 +1,243 @@
+//! The SQL of `FailureSession`.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::{MessageId, StoreError, message};
+use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
+use time::format_description::well_known::Rfc3339;
+
+use super::{first_dead, key_ids};
+use crate::executor::{Dialect, Durability, Executor, Value, list};
+
+/// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
+const MAX_HISTORY: usize = 32_000;
+
+/// The limits of one INSERT. The driver copies its parameters.
+const MAX_INSERT_ROWS: usize = 100;
+const MAX_INSERT_BYTES: usize = 1 << 20;
+
+/// The columns of a statement with their expressions, and the parameters that those refer to.
+#[derive(Default)]
+pub(super) struct Columns {
+    pub(super) columns: Vec<(&'static str, String)>,
+    pub(super) values: Vec<Value>,
+}
+
+impl Columns {
+    pub(super) fn set(&mut self, column: &'static str, expression: impl std::fmt::Display) {
+        self.columns.push((column, expression.to_string()));
+    }
+
+    pub(super) fn bind(&mut self, column: &'static str, value: Value) {
+        self.values.push(value);
+        self.set(column, format!("${}", self.values.len()));
+    }
+
+    /// Adds the columns that never change.
+    pub(super) fn message(&mut self, scope: &Scope, record: &Record) {
+        self.bind("fingerprint", Value::text(&record.fingerprint));
+        self.bind("consumer_name", Value::text(scope.consumer.as_str()));
+        self.bind("source", Value::text(&scope.source));
+        self.set("size", record.message.size());
+        self.bind("message_key", Value::Bytes(record.message.key.clone()));
+        self.bind("envelope", Value::text(message::json::encode(&record.message)));
+        self.bind("body", Value::Bytes(record.message.body.clone()));
+    }
+
+    /// Adds the columns that depend on the consumer's settings.
+    pub(super) fn identity(&mut self, record: &Record, key: KeyId) {
+        self.bind("message_id", Value::Text(record.message_id.as_ref().map(MessageId::to_string)));
+        self.bind(
+            "event_type",
+            Value::Text(record.event_type.as_ref().map(|text| readable(text, MAX_FIELD))),
+        );
+        self.set("key_id", format!("'{key}'"));
+    }
+
+    pub(super) fn attempt(&mut self, dialect: &Dialect, attempt: &Attempt) {
+        let Attempt { class, error, failures, .. } = attempt;
+        let at = failures.last_at.format(&Rfc3339).ok();
+        let entry = serde_json::json!({ "at": at, "attempt": failures.count, "class": class.as_str(), "error": error });
+        self.set("attempts", failures.count);
+        self.set("first_failed_at", dialect.clock.at(failures.first_at));
+        self.set("last_failed_at", dialect.clock.at(failures.last_at));
+        self.set("failure_class", format!("'{class}'"));
+        self.bind("cause", Value::text(cause(error)));
+        self.bind("last_error", Value::text(error));
+        self.bind("history", Value::text(format!("{entry}\n")));
+    }
+
+    /// The SET list that writes the columns to the existing row `f`.
+    fn assignments(&self) -> String {
+        list(self.columns.iter().map(|(column, new)| match *column {
+            "history" => format!(
+                "history = substr(f.history, CASE WHEN length(f.history) > {MAX_HISTORY} THEN length(f.history) - {MAX_HISTORY} ELSE 1 END) || {new}"
+            ),
+            "message_id" | "event_type" => format!("{column} = coalesce({new}, f.{column})"),
+            _ => format!("{column} = {new}"),
+        }))
+    }
+
+    /// Returns the names and the expressions as SQL lists, and begins another row.
+    pub(super) fn take_row(&mut self) -> (String, String) {
+        let (names, expressions): (Vec<_>, Vec<_>) = self.columns.drain(..).unzip();
+        (format!("({})", list(names)), format!("({})", list(expressions)))
+    }
+}
+
+pub(crate) async fn store(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    record: &Record,
+    row: Option<i64>,
+    transition: &Transition,
+) -> Result<(), StoreError> {
+    const CALL: &str = "storing a failed message";
+    let (dialect, gap) = (db.dialect(), transition.gap.as_ref());
+    let key = gap.map_or(record.key_id, |gap| scope.aggregate_key_id(&gap.aggregate));
+    if let Some(delay) = transition.delay {
+        db.write(CALL, &lock_key(dialect, scope, key, Some(delay), gap), &[]).await?;
+    } else if let Some(id) = &record.message_id {
+        let [consumer, id] = [scope.consumer.as_str(), id.as_str()].map(dialect.text);
+        db.write(
+            CALL,
+            &format!("DELETE FROM {{attempts}} WHERE consumer_name = {consumer} AND message_id = {id}"),
+            &[],
+        )
+        .await?;
+    }
+    let mut columns = Columns::default();
+    columns.identity(record, key);
+    columns.set("state", format!("'{}'", transition.state().as_str()));
+    columns.set("due_at", dialect.clock.after(transition.delay.unwrap_or_default()));
+    columns.set("sequence", gap.map_or(0, |gap| gap.sequence));
+    columns.bind("last_applied", Value::Int(gap.map(|gap| gap.last_applied)));
+    if let Some(attempt) = &transition.attempt {
+        columns.attempt(dialect, attempt);
+    }
+    let assignments = columns.assignments();
+    let sql = if let Some(row) = row {
+        format!("UPDATE {{failures}} AS f SET {assignments} WHERE id = {row} AND {IS_NOT_DEAD}")
+    } else {
+        columns.message(scope, record);
+        let (names, row) = columns.take_row();
+        format!(
+            "INSERT INTO {{failures}} AS f {names} VALUES {row} ON CONFLICT (fingerprint) DO UPDATE SET {assignments}"
+        )
+    };
+    db.write(CALL, &sql, &columns.values).await?;
+    db.commit(CALL, Durability::Full).await
+}
+
+/// Creates or locks a key row. With a delay, the key becomes due after that at the latest.
+fn lock_key(
+    dialect: &Dialect,
+    scope: &Scope,
+    key: KeyId,
+    delay: Option<Duration>,
+    gap: Option<&Gap>,
+) -> String {
+    let [consumer, source] = [scope.consumer.as_str(), &scope.source].map(dialect.text);
+    let (due, is_scheduled) = (dialect.clock.after(delay.unwrap_or_default()), delay.is_some());
+    let gap = gap.map_or_else(
+        || "NULL, NULL".to_owned(),
+        |gap| format!("{}, {}", (dialect.text)(&gap.aggregate), gap.sequence),
+    );
+    format!(
+        "INSERT INTO {{failure_keys}} AS k (key_id, consumer_name, source, due_at, aggregate_id, next_sequence) \
+         VALUES ('{key}', {consumer}, {source}, {due}, {gap}) ON CONFLICT (key_id) DO UPDATE SET \
+         due_at = CASE WHEN {is_scheduled} AND k.owner IS NULL AND excluded.due_at < k.due_at THEN excluded.due_at ELSE k.due_at END, \
+         next_sequence = CASE WHEN k.next_sequence < excluded.next_sequence THEN k.next_sequence ELSE excluded.next_sequence END"
+    )
+}
+
+/// A scalar subquery is one index lookup per key. A join could read all rows of a blocked key.
+fn is_blocked(scope: &Scope, key: &str) -> String {
+    let has_waiting = format!(
+        "(SELECT id FROM {{failures}} WHERE key_id = {key} AND state <> 'dead' ORDER BY sequence, id LIMIT 1) IS NOT NULL"
+    );
+    if scope.dead_letters_block {
+        format!("{has_waiting} OR {} IS NOT NULL", first_dead(key))
+    } else {
+        has_waiting
+    }
+}
+
+pub(crate) async fn blocked(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    keys: &[KeyId],
+) -> Result<Vec<KeyId>, StoreError> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let wanted = list(keys.iter().map(|key| format!("('{key}')")));
+    let sql = format!(
+        "WITH w (wanted) AS (VALUES {wanted}) SELECT wanted FROM w WHERE {}",
+        is_blocked(scope, "w.wanted")
+    );
+    Ok(key_ids(&db.read("looking up blocked keys", &sql, &[]).await?))
+}
+
+pub(crate) async fn append(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    records: &[Record],
+) -> Result<bool, StoreError> {
+    const CALL: &str = "storing messages of a blocked key";
+    let (dialect, Some(key)) = (db.dialect(), records.first().map(|first| first.key_id)) else {
+        return Ok(true);
+    };
+    let ids = records.iter().filter_map(|record| record.message_id.as_ref());
+    // A duplicate could otherwise wait until its inbox record is pruned.
+    let sql = format!(
+        "{}; SELECT {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({})",
+        lock_key(dialect, scope, key, None, None),
+        is_blocked(scope, &format!("'{key}'")),
+        (dialect.text)(scope.consumer.as_str()),
+        list(ids.map(|id| (dialect.text)(id.as_str()))),
+    );
+    let found = db.write(CALL, &sql, &[]).await?;
+    let Some((_, handled)) = found.split_first().filter(|(is_blocked, _)| is_blocked.is_true(0)) else {
+        return db.commit(CALL, Durability::Unsynced).await.map(|()| false);
+    };
+    let handled: HashSet<_> = handled.iter().filter_map(|row| row.text(0)).collect();
+    let new = Vec::from_iter(
+        records
+            .iter()
+            .filter(|record| record.message_id.as_ref().is_none_or(|id| !handled.contains(id.as_str()))),
+    );
+    let largest = new.iter().map(|record| record.message.size()).max().unwrap_or(0);
+    for chunk in new.chunks((MAX_INSERT_BYTES / largest.max(1)).clamp(1, MAX_INSERT_ROWS)) {
+        let (sql, values) = insert_waiting(dialect, scope, chunk);
+        db.write(CALL, &sql, &values).await?;
+    }
+    db.commit(CALL, Durability::Full).await.map(|()| true)
+}
+
+fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (String, Vec<Value>) {
+    let (mut columns, mut names) = (Columns::default(), String::new());
+    let rows = list(records.iter().map(|record| {
+        columns.identity(record, record.key_id);
+        columns.set("state", "'waiting'");
+        columns.set("due_at", dialect.clock.now);
+        columns.message(scope, record);
+        let row;
+        (names, row) = columns.take_row();
+        row
+    }));
+    (
+        format!("INSERT INTO {{failures}} {names} VALUES {rows} ON CONFLICT (fingerprint) DO NOTHING"),
+        columns.values,
+    )
+}
+
+/// For statements that select rows by id. Written plainly, it would let a planner with stale statistics scan a partial index.
+const IS_NOT_DEAD: &str = "state || '' <> 'dead'";
+
+/// Deletes handled rows.
+pub(crate) fn remove(rows: &[i64]) -> String {
+    format!("DELETE FROM {{failures}} WHERE id IN ({}) AND {IS_NOT_DEAD}", list(rows))
+}

@@ -1,0 +1,34 @@
+//! The SQL of sequences that the dialects share.
+
+use aftercommit_core::{ConsumerName, StoreError};
+
+use crate::executor::{Database, list};
+
+pub(crate) const SOURCES: &str =
+    "SELECT source FROM {aggregates} WHERE consumer_name = $1 AND aggregate_id = $2 ORDER BY source";
+
+/// A consumer that was upgraded without a migration or a grant keeps running.
+pub(crate) fn warn_of_unrecorded_sources() {
+    tracing::warn!(
+        "the table inbox_aggregates is missing or not accessible, so an aggregate id that two sources share may go undetected; \
+         run migrate(), grant SELECT and INSERT on it, and restart"
+    );
+}
+
+pub(crate) async fn last_applied(
+    db: &dyn Database,
+    consumer: &ConsumerName,
+    aggregates: &[String],
+) -> Result<Vec<i64>, StoreError> {
+    if aggregates.is_empty() {
+        return Ok(Vec::new());
+    }
+    let text = db.dialect().text;
+    let sql = format!(
+        "WITH w (n, id) AS (VALUES {}) \
+         SELECT (SELECT last_applied FROM {{sequences}} WHERE consumer_name = {} AND aggregate_id = w.id) FROM w ORDER BY n",
+        list(aggregates.iter().enumerate().map(|(n, id)| format!("({n}, {})", text(id)))),
+        text(consumer.as_str()),
+    );
+    Ok(db.select("reading sequences", &sql, &[]).await?.iter().map(|row| row.int(0).unwrap_or(0)).collect())
+}
