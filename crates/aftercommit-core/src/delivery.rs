@@ -36,6 +36,12 @@ pub enum Redelivered {
     Unknown,
 }
 
+/// The [context](Delivery::with_context) of a delivery that the broker will drop after a few more redeliveries. A consumer with
+/// failures in the database stores it there on receipt.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NearDeliveryLimit;
+
 /// A received message and the [`Acker`] that settles it. Dropping a delivery does not settle it.
 #[must_use = "a dropped delivery is not settled, and is redelivered only when its connection ends"]
 pub struct Delivery {

@@ -12,6 +12,9 @@ use crate::failure::Failure;
 use crate::headers::{HeaderValue, Headers};
 use crate::identity::MessageId;
 
+/// The [native](Message::native) property in which a source states why it could not decode a body. Such a message is poison.
+pub const UNREADABLE: &str = "unreadable";
+
 /// Where a message came from, in the broker's own terms. Used for diagnostics, replay and position ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {

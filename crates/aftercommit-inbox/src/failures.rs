@@ -12,6 +12,7 @@
 mod blocked_keys;
 mod cause;
 mod delivery;
+mod delivery_limit;
 mod gauges;
 mod lane;
 mod poller;

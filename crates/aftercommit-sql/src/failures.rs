@@ -11,7 +11,9 @@ pub(crate) mod storing;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::failures::{FailureStore, KeyId, LeaseRequest, Leased, Pending, Scope, State, Totals};
+use aftercommit_inbox::failures::{
+    FailureStore, KeyId, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
+};
 use async_trait::async_trait;
 
 use crate::executor::{Database, Dialect, Durability, Row, list};
@@ -27,6 +29,10 @@ pub(crate) struct FailureTables(pub(crate) Box<dyn Database>);
 impl FailureStore for FailureTables {
     async fn check(&self) -> Result<(), StoreError> {
         self.0.check_failure_tables().await
+    }
+
+    async fn enqueue(&self, scope: &Scope, records: &[Record]) -> Result<(), StoreError> {
+        storing::enqueue(&mut *self.0.executor().await?, scope, records).await
     }
 
     async fn pending(&self, scope: &Scope) -> Result<Pending, StoreError> {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
-use aftercommit_core::{ConfigError, IdPolicy, Message, MissingId};
+use aftercommit_core::message::UNREADABLE;
+use aftercommit_core::{ConfigError, HeaderValue, IdPolicy, Message, MissingId};
 
 /// Settings of a consumer. The defaults suit a service that writes a few rows per message.
 #[derive(Clone, Debug)]
@@ -75,8 +76,11 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
-    /// Fails with a dead letter's reason if the body exceeds the limit.
-    pub(crate) fn check_size(&self, message: &Message) -> Result<(), String> {
+    /// Fails with a dead letter's reason if the body is unreadable or exceeds the limit.
+    pub(crate) fn check_body(&self, message: &Message) -> Result<(), String> {
+        if let Some(reason) = message.native.get(UNREADABLE).and_then(HeaderValue::as_str) {
+            return Err(reason.to_owned());
+        }
         match (message.body.as_ref().map_or(0, |body| body.len()), self.max_body_size) {
             (size, max) if size > max => Err(format!(
                 "the body has {size} bytes, but the maximum is {max}; raise Consumer::max_body_size and replay it"

@@ -277,7 +277,7 @@ fn spawn<S: InboxStore>(
     }
     lanes.close();
     let background = TaskTracker::new();
-    if let (Some(storage), Some(poller)) = (storage, poller) {
+    if let (Some(storage), Some(poller)) = (storage.clone(), poller) {
         tokio::spawn(monitor_totals(storage, broker.product(), stop.clone()));
         background.spawn(lane_failure.watch(poller.run(stop.clone(), lanes.clone())));
     } else {
@@ -299,7 +299,7 @@ fn spawn<S: InboxStore>(
         consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,
         "the consumer is running"
     );
-    let (shutdown, counts) = (settings.shutdown, metrics.counts());
+    let counts = metrics.counts();
     let supervisor = Supervisor {
         source,
         dispatch,
@@ -312,7 +312,8 @@ fn spawn<S: InboxStore>(
         waiting,
         stop,
         ended,
-        shutdown,
+        storage,
+        settings,
     };
     Running::new(health, counts, supervisor.spawn(usize::from(sizes.prefetch)))
 }

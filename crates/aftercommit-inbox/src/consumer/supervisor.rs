@@ -10,8 +10,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
+use crate::failures::Storage;
 use crate::health::gate::Gate;
 use crate::metrics::Metrics;
 use crate::settle::waiting::Waiting;
@@ -31,7 +33,8 @@ pub(crate) struct Supervisor {
     pub(crate) waiting: Waiting,
     pub(crate) stop: CancellationToken,
     pub(crate) ended: CancellationToken,
-    pub(crate) shutdown: Duration,
+    pub(crate) storage: Option<Arc<Storage>>,
+    pub(crate) settings: Arc<Settings>,
 }
 
 impl Supervisor {
@@ -47,7 +50,7 @@ impl Supervisor {
         let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
         let taken = self.receive(prefetch).await;
         self.stop.cancel();
-        let limit = Instant::now() + self.shutdown;
+        let limit = Instant::now() + self.settings.shutdown;
         let left = self.dispatch.close();
         tracing::info!(not_started = left.len(), "shutting down; finishing messages in flight");
         self.settler.submit(released(left));
@@ -68,7 +71,7 @@ impl Supervisor {
         }
         match closed {
             Ok(closed) if in_time => closed?,
-            _ => return Err(ConsumerError::ShutdownTimedOut(self.shutdown)),
+            _ => return Err(ConsumerError::ShutdownTimedOut(self.settings.shutdown)),
         }
         tracing::info!("the consumer has stopped; all finished messages are settled");
         Ok(())
@@ -82,12 +85,17 @@ impl Supervisor {
             let Some(received) = self.stop.run_until_cancelled(self.source.recv(prefetch)).await else {
                 return Ok(());
             };
-            let deliveries = received?.into_vec();
+            let mut deliveries = received?.into_vec();
             for delivery in &deliveries {
                 self.metrics.received(delivery);
                 if delivery.redelivered == Redelivered::Yes {
                     self.waiting.redelivered();
                 }
+            }
+            if let Some(storage) = &self.storage {
+                let storing = storage.store_near_limit(&mut deliveries, &self.settings);
+                self.settler
+                    .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             }
             self.metrics.lost(self.dispatch.push(deliveries));
         }

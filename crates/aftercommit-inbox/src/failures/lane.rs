@@ -146,7 +146,11 @@ impl<S: InboxStore> Lane<S> {
 }
 
 /// `ids` is the result of [`identify`].
-fn record(scope: &Scope, delivery: &Delivery, ids: Option<(MessageId, Option<MessageId>)>) -> Record {
+pub(super) fn record(
+    scope: &Scope,
+    delivery: &Delivery,
+    ids: Option<(MessageId, Option<MessageId>)>,
+) -> Record {
     let message = Arc::clone(&delivery.message);
     match ids {
         Some((id, None)) => Record::new(scope, message, Some(id)),

@@ -61,6 +61,12 @@ pub trait FailureStore: Send + Sync {
     /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
     async fn check(&self) -> Result<(), StoreError>;
 
+    /// Stores messages that have not failed, behind the rows of their keys and as durably as [`FailureSession::store`].
+    ///
+    /// # Errors
+    /// [`StoreError`]: all or none of them were stored.
+    async fn enqueue(&self, scope: &Scope, records: &[Record]) -> Result<(), StoreError>;
+
     /// Returns when there is work, without writing.
     ///
     /// # Errors

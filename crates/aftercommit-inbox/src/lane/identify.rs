@@ -28,7 +28,7 @@ pub(crate) fn identify(
     }
     // The other sources may parse the body.
     if !matches!(settings.ids.source, IdSource::Native | IdSource::Position) {
-        settings.check_size(message)?;
+        settings.check_body(message)?;
     }
     let resolved = catch_unwind(AssertUnwindSafe(|| settings.ids.resolve(message)))
         .map_err(|panic| format!("the id function panicked: {}", panic_text(&*panic)))?;
@@ -100,6 +100,6 @@ fn cloud_event(message: &Message, settings: &Settings) -> Option<Attributes> {
         // Without this condition, every JSON body would be parsed twice.
         let is_expected =
             settings.ids.source == IdSource::CloudEvents || cloud_events::is_declared_structured(message);
-        (is_expected && settings.check_size(message).is_ok()).then(|| Attributes::from_body(message))?
+        (is_expected && settings.check_body(message).is_ok()).then(|| Attributes::from_body(message))?
     })
 }

@@ -1,6 +1,6 @@
 //! The SQL of `FailureSession`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
@@ -209,12 +209,36 @@ pub(crate) async fn append(
             .iter()
             .filter(|record| record.message_id.as_ref().is_none_or(|id| !handled.contains(id.as_str()))),
     );
+    commit_waiting(db, CALL, scope, &new).await.map(|()| true)
+}
+
+pub(super) async fn enqueue(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    records: &[Record],
+) -> Result<(), StoreError> {
+    const CALL: &str = "storing messages";
+    let keys = BTreeSet::from_iter(records.iter().map(|record| record.key_id));
+    let locks = Vec::from_iter(
+        keys.into_iter().map(|key| lock_key(db.dialect(), scope, key, Some(Duration::ZERO), None)),
+    );
+    db.write(CALL, &locks.join("; "), &[]).await?;
+    commit_waiting(db, CALL, scope, &Vec::from_iter(records)).await
+}
+
+/// Inserts rows whose keys are locked, and commits.
+async fn commit_waiting(
+    db: &mut dyn Executor,
+    call: &'static str,
+    scope: &Scope,
+    new: &[&Record],
+) -> Result<(), StoreError> {
     let largest = new.iter().map(|record| record.message.size()).max().unwrap_or(0);
     for chunk in new.chunks((MAX_INSERT_BYTES / largest.max(1)).clamp(1, MAX_INSERT_ROWS)) {
-        let (sql, values) = insert_waiting(dialect, scope, chunk);
-        db.write(CALL, &sql, &values).await?;
+        let (sql, values) = insert_waiting(db.dialect(), scope, chunk);
+        db.write(call, &sql, &values).await?;
     }
-    db.commit(CALL, Durability::Full).await.map(|()| true)
+    db.commit(call, Durability::Full).await
 }
 
 fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (String, Vec<Value>) {

@@ -5,13 +5,16 @@
 mod database;
 
 mod consumers;
+mod harness;
 mod leases;
 mod postgres;
 mod producer;
 mod retention;
+mod sequences;
 mod sqlite;
 mod sqlite_files;
 #[path = "../stage/mod.rs"]
 mod stage;
+mod stored_failures;
 mod switches;
 mod upgrade;

@@ -1,12 +1,16 @@
 //! A primary whose synchronous standby is unavailable. Nothing that permits an acknowledgement may succeed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::poll::Pacer;
+use aftercommit_core::{FailureClass, Message, Subscription};
+use aftercommit_inbox::failures::{Attempt, FailureSession as _, Record, Scope, Transition};
 use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Fault, InboxStore as _, LeaseStore as _, Session as _, StoreError};
+use aftercommit_inbox::{Failures, Fault, InboxStore as _, LeaseStore as _, Session as _, StoreError};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
+use time::OffsetDateTime;
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{billing, id, store_at, within};
@@ -104,6 +108,18 @@ async fn a_record_that_only_the_primary_has_is_no_evidence() {
                 );
             }
         }
+    }
+
+    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+    let record = |name| Record::new(&scope, Arc::new(Message::new("").with_key("key")), Some(id(name)));
+    let failures = Failures::new(1, OffsetDateTime::UNIX_EPOCH, OffsetDateTime::UNIX_EPOCH);
+    let retry = Transition::failed(Attempt::new(FailureClass::Transient, "failed", failures), Some(HOUR));
+    // The second time, the rows exist on the primary.
+    for store in [&direct, &pooled] {
+        let stored = async { store.open().await?.store(&scope, &record("failed"), None, &retry).await };
+        assert_eq!(while_repeating(&mut conn, CANCEL, stored).await.unwrap_err().fault(), Fault::Unknown);
+        let appended = async { store.open().await?.append(&scope, &[record("behind")]).await };
+        assert_eq!(while_repeating(&mut conn, CANCEL, appended).await.unwrap_err().fault(), Fault::Unknown);
     }
 
     // The operator gives up the standby while a duplicate waits.

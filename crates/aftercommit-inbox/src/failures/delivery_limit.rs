@@ -1,0 +1,35 @@
+//! Stores deliveries that are [near the broker's delivery limit](NearDeliveryLimit). In a crash loop they may never reach a lane.
+
+use std::time::Duration;
+
+use aftercommit_core::delivery::NearDeliveryLimit;
+use aftercommit_core::{Delivery, chain, inert};
+
+use super::Storage;
+use super::lane::record;
+use crate::consumer::settings::Settings;
+use crate::lane::identify::identify;
+
+impl Storage {
+    /// Removes and returns the deliveries that it has stored.
+    pub(crate) async fn store_near_limit(
+        &self,
+        deliveries: &mut Vec<Delivery>,
+        settings: &Settings,
+    ) -> Vec<Delivery> {
+        let is_near = |delivery: &Delivery| delivery.context::<NearDeliveryLimit>().is_some();
+        let near = deliveries.iter().filter(|delivery| is_near(delivery));
+        let records = Vec::from_iter(
+            near.map(|delivery| record(&self.scope, delivery, identify(delivery, settings).ok())),
+        );
+        if records.is_empty() {
+            return Vec::new();
+        }
+        if let Err(error) = self.store.enqueue(&self.scope, &records).await {
+            tracing::warn!(error = %inert(chain(&error)), "failed to store messages that are near the broker's delivery limit; handling them as usual");
+            return Vec::new();
+        }
+        self.schedule.poll_within(Duration::ZERO);
+        deliveries.extract_if(.., |delivery| is_near(delivery)).collect()
+    }
+}

@@ -1,0 +1,173 @@
+//! Consumers on the in-memory broker, with a handler whose failures a test chooses.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use aftercommit_conformance::poll::Pacer;
+use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
+use aftercommit_inbox::failures::State;
+use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Lease, Running, lease_fn};
+use aftercommit_memory::{MemoryBroker, Settings, Time};
+use async_trait::async_trait;
+
+use crate::database::{Database, Store, billing};
+
+/// Fails as planned for each body, and then records the body. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct Recorder {
+    failures: Arc<Mutex<HashMap<String, VecDeque<Failure>>>>,
+    succeeded: Arc<Mutex<Vec<String>>>,
+}
+
+impl Recorder {
+    pub(crate) fn fail(&self, body: &str, times: usize, failure: fn(&'static str) -> Failure) {
+        self.failures
+            .lock()
+            .unwrap()
+            .insert(body.to_owned(), (0..times).map(|_| failure("planned")).collect());
+    }
+
+    pub(crate) fn call(&self, message: &Message) -> Result<Handled, Failure> {
+        let body = String::from_utf8_lossy(message.body.as_deref().unwrap()).into_owned();
+        if let Some(failure) = self.failures.lock().unwrap().get_mut(&body).and_then(VecDeque::pop_front) {
+            return Err(failure);
+        }
+        self.succeeded.lock().unwrap().push(body);
+        Ok(Handled::Applied)
+    }
+
+    pub(crate) fn succeeded(&self) -> Vec<String> {
+        self.succeeded.lock().unwrap().clone()
+    }
+
+    /// The numbers of a key's [`message`]s, in the order of their last calls. Earlier calls were rolled back with their batch.
+    pub(crate) fn order_of(&self, key: &str) -> Vec<u64> {
+        let mut order = Vec::new();
+        for number in
+            self.succeeded().iter().filter_map(|body| body.strip_prefix(key)?.strip_prefix('-')?.parse().ok())
+        {
+            order.retain(|earlier| *earlier != number);
+            order.push(number);
+        }
+        order
+    }
+}
+
+#[async_trait]
+impl<S: InboxStore> Handler<S> for Recorder {
+    async fn handle(&self, _: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
+        self.call(message)
+    }
+}
+
+/// A message whose id and body are `key-number`.
+pub(crate) fn message(key: &str, number: u64) -> Message {
+    Message::new(format!("{key}-{number}")).with_id(format!("{key}-{number}")).with_key(key.to_owned())
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mode {
+    Single,
+    Batch,
+    Lease,
+}
+
+pub(crate) struct Harness<'a, S: Store> {
+    pub(crate) database: &'a Database<S>,
+    pub(crate) broker: MemoryBroker,
+    pub(crate) subscription: Subscription,
+    pub(crate) recorder: Recorder,
+}
+
+impl<'a, S: Store> Harness<'a, S> {
+    /// Empties the inbox, so that a test can loop over settings.
+    pub(crate) async fn new(database: &'a Database<S>, subscription: Subscription) -> Self {
+        let tables = ["messages", "attempts", "leases", "sequences", "failures", "failure_keys"];
+        database
+            .store
+            .execute(&tables.map(|table| format!("DELETE FROM {{s}}.inbox_{table}")).join("; "))
+            .await;
+        let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() });
+        broker.declare(&subscription).await.unwrap();
+        Self { database, broker, subscription, recorder: Recorder::default() }
+    }
+
+    pub(crate) async fn send(&self, messages: impl IntoIterator<Item = Message>) {
+        self.send_to(&self.subscription.source, messages).await;
+    }
+
+    pub(crate) async fn send_to(&self, queue: &str, messages: impl IntoIterator<Item = Message>) {
+        let publisher = self.broker.publisher().await.unwrap();
+        for message in messages {
+            publisher
+                .publish(Outgoing::new(Destination::new("").with_routing_key(queue), message))
+                .await
+                .unwrap();
+        }
+    }
+
+    /// A store with its own pool, as another process has.
+    pub(crate) async fn store(&self) -> S {
+        self.database.stage.store(6).await.unwrap()
+    }
+
+    pub(crate) async fn consumer(&self, mode: Mode) -> Consumer<S> {
+        let (store, recorder) = (self.store().await, self.recorder.clone());
+        match mode {
+            Mode::Single => Consumer::new(store, recorder),
+            Mode::Batch => Consumer::new(store, recorder).max_batch(5),
+            Mode::Lease => Consumer::leased(
+                store,
+                lease_fn(move |_, lease: Lease| std::future::ready(recorder.call(lease.message()))),
+            )
+            .lanes(4),
+        }
+    }
+
+    pub(crate) async fn start(&self, consumer: Consumer<S>) -> Running {
+        consumer.start(Arc::new(self.broker.connect()), self.subscription.clone()).await.unwrap()
+    }
+
+    /// Starts an instance that receives nothing from the broker, like one without partitions.
+    pub(crate) async fn start_standby(&self, consumer: Consumer<S>) -> Running {
+        let broker = crate::stage::broker();
+        broker.declare(&self.subscription).await.unwrap();
+        consumer.start(broker, self.subscription.clone()).await.unwrap()
+    }
+
+    /// Waits until the source is empty, the inbox has this many records, and the failure table exactly these rows.
+    pub(crate) async fn expect(&self, records: usize, rows: &[(State, u64)]) {
+        let state = async || {
+            let totals = self.database.store.failure_store().unwrap().totals(&billing()).await.unwrap();
+            let depth = self.broker.depth(&self.subscription.source).unwrap();
+            (
+                depth.ready + depth.unsettled,
+                self.database.stage.claims().await.unwrap().len(),
+                HashMap::from_iter(totals.rows),
+            )
+        };
+        eventually(state, (0, records, HashMap::<_, _>::from_iter(rows.iter().copied()))).await;
+    }
+
+    /// Ends every delay and lease.
+    pub(crate) async fn make_due(&self) {
+        let update = |table| format!("UPDATE {{s}}.{table} SET due_at = {}", S::earlier("due_at", 7200));
+        self.database.store.execute(&["inbox_failures", "inbox_failure_keys"].map(update).join("; ")).await;
+    }
+}
+
+pub(crate) async fn eventually<T: PartialEq + std::fmt::Debug>(find: impl AsyncFn() -> T, expected: T) {
+    let (deadline, mut pacer) = (Instant::now() + Duration::from_secs(40), Pacer::start());
+    loop {
+        let found = find().await;
+        if found == expected || Instant::now() > deadline {
+            return assert_eq!(found, expected);
+        }
+        pacer.pause().await;
+    }
+}
+
+pub(crate) async fn stop(running: Running) {
+    running.until(async {}).await.unwrap();
+}

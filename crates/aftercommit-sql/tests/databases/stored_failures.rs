@@ -1,0 +1,274 @@
+//! Consumers with failures in the database.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::store::Act;
+use aftercommit_core::{Failure, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription};
+use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::failures::{LeaseRequest, Record, Scope};
+use aftercommit_inbox::{Consumer, Fault, Outcome, Session as _, handler_fn};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::database::{Database, HOUR, Store, billing};
+use crate::harness::{Harness, Mode, eventually, message, stop};
+
+on_both!(
+    a_blocked_key_waits_in_the_table_across_a_restart_while_other_keys_run,
+    instances_keep_key_order_under_random_failures,
+    later_messages_overtake_a_retry_unless_keys_block,
+    a_dead_letter_blocks_its_key_if_the_policy_specifies_it,
+    equal_messages_without_an_id_keep_their_own_rows,
+    a_corrupt_row_becomes_a_dead_letter,
+    one_lane_handles_rows_in_their_order_across_keys,
+    a_leased_key_is_taken_over_only_after_its_lease_expires,
+    a_row_is_removed_only_by_the_commit_of_its_transaction,
+    a_missing_table_or_a_contradictory_policy_prevents_the_start,
+);
+
+fn orders(retry: RetryPolicy) -> Subscription {
+    Subscription::new("billing", "orders")
+        .unwrap()
+        .with_prefetch(20)
+        .unwrap()
+        .failures_in_database()
+        .with_retry(retry)
+}
+
+fn hourly() -> RetryPolicy {
+    RetryPolicy::new([HOUR; 2]).unwrap()
+}
+
+async fn enqueue<S: Store>(harness: &Harness<'_, S>, messages: impl IntoIterator<Item = Message>) -> Scope {
+    let scope = Scope::of(&harness.subscription);
+    let record = |message: Message| Record::new(&scope, Arc::new(message.clone()), message.resolved_id());
+    let records = Vec::from_iter(messages.into_iter().map(record));
+    harness.database.store.failure_store().unwrap().enqueue(&scope, &records).await.unwrap();
+    scope
+}
+
+fn request(owner: &str) -> LeaseRequest {
+    let mut request = LeaseRequest::default();
+    (request.owner, request.duration) = (owner.to_owned(), HOUR);
+    (request.limits.rows, request.limits.rows_per_key, request.limits.bytes) = (10, 10, usize::MAX);
+    request
+}
+
+async fn a_blocked_key_waits_in_the_table_across_a_restart_while_other_keys_run<S: Store>(
+    database: &Database<S>,
+) {
+    for mode in [Mode::Single, Mode::Batch, Mode::Lease] {
+        let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
+        harness.recorder.fail("a-1", 9, Failure::transient);
+        harness.send((0..40).map(|n| message("a", n)).chain([message("b", 0)])).await;
+        let first = harness.start(harness.consumer(mode).await).await;
+        harness.expect(2, &[(Retrying, 1), (Waiting, 38)]).await;
+        stop(first).await;
+
+        let second = harness.start(harness.consumer(mode).await).await;
+        // Redeliveries of handled and stored messages add no row.
+        harness.send((0..45).map(|n| message("a", n)).chain([message("b", 1)])).await;
+        harness.expect(3, &[(Retrying, 1), (Waiting, 43)]).await;
+        harness.recorder.fail("a-1", 0, Failure::transient);
+        harness.make_due().await;
+        harness.expect(47, &[]).await;
+        harness.send([message("a", 45)]).await;
+        harness.expect(48, &[]).await;
+        assert_eq!(harness.recorder.order_of("a"), Vec::from_iter(0..46), "{mode:?}");
+        stop(second).await;
+        let pending =
+            database.store.failure_store().unwrap().pending(&Scope::of(&harness.subscription)).await;
+        assert_eq!(pending.unwrap().next_due, None, "no key row is left");
+    }
+}
+
+async fn instances_keep_key_order_under_random_failures<S: Store>(database: &Database<S>) {
+    const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
+    for (seed, mode) in (1..).zip([Mode::Single, Mode::Batch, Mode::Lease]) {
+        let retry = RetryPolicy::new([Duration::from_millis(1); 9]).unwrap().blocking_keys();
+        let (harness, mut random) =
+            (Harness::new(database, orders(retry)).await, StdRng::seed_from_u64(seed));
+        let standby = harness.start_standby(harness.consumer(mode).await).await;
+        for _ in 0..15 {
+            let body = format!("{}-{}", KEYS[random.random_range(0..5)], random.random_range(0..20));
+            harness.recorder.fail(&body, random.random_range(1..4), Failure::transient);
+        }
+        harness.send((0..20).flat_map(|n| KEYS.map(|key| message(key, n)))).await;
+        let first = harness.start(harness.consumer(mode).await).await;
+        eventually(async || first.counts().get(Outcome::Retried) > 0, true).await;
+        stop(first).await;
+        let second = harness.start(harness.consumer(mode).await).await;
+        harness.expect(100, &[]).await;
+        for key in KEYS {
+            assert_eq!(harness.recorder.order_of(key), Vec::from_iter(0..20), "{mode:?}, key {key}");
+        }
+        assert!(matches!(mode, Mode::Batch) || harness.recorder.succeeded().len() == 100, "{mode:?}");
+        stop(second.join(standby)).await;
+    }
+}
+
+async fn later_messages_overtake_a_retry_unless_keys_block<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly())).await;
+    harness.recorder.fail("a-0", 1, Failure::transient);
+    harness.send([message("a", 0), message("a", 1)]).await;
+    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    harness.expect(1, &[(Retrying, 1)]).await;
+    // A second copy succeeds, so the row is only a duplicate.
+    harness.send([message("a", 0)]).await;
+    harness.expect(2, &[(Retrying, 1)]).await;
+    harness.make_due().await;
+    harness.expect(2, &[]).await;
+    assert_eq!(harness.recorder.succeeded(), ["a-1", "a-0"]);
+    stop(running).await;
+}
+
+async fn a_dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(database: &Database<S>) {
+    let without_id = Message::new("a-1").with_key("a");
+    for (blocks, dead_letter) in [(false, message("a", 1)), (true, message("a", 1)), (true, without_id)] {
+        let retry = RetryPolicy::new([Duration::from_millis(1)]).unwrap().blocking_keys();
+        let harness =
+            Harness::new(database, orders(if blocks { retry.blocking_dead_letters() } else { retry })).await;
+        harness.recorder.fail("a-1", 99, Failure::transient);
+        harness.send([message("a", 0), dead_letter, message("a", 2)]).await;
+        let running = harness.start(harness.consumer(Mode::Batch).await).await;
+        if blocks {
+            harness.expect(1, &[(Dead, 1), (Waiting, 1)]).await;
+            let (store, scope) = (database.store.failure_store().unwrap(), Scope::of(&harness.subscription));
+            eventually(
+                async || store.pending(&scope).await.unwrap().next_due > Some(Duration::from_secs(60)),
+                true,
+            )
+            .await;
+            assert_eq!(harness.recorder.order_of("a"), [0]);
+            database.store.execute("DELETE FROM {s}.inbox_failures WHERE state = 'dead'").await;
+            harness.make_due().await;
+        }
+        harness.expect(2, if blocks { &[] } else { &[(Dead, 1)] }).await;
+        assert_eq!(running.counts().get(Outcome::Parked), 1);
+        stop(running).await;
+    }
+}
+
+async fn equal_messages_without_an_id_keep_their_own_rows<S: Store>(database: &Database<S>) {
+    let harness =
+        Harness::new(database, orders(RetryPolicy::new([Duration::from_millis(1); 2]).unwrap())).await;
+    harness.recorder.fail("equal", 6, Failure::transient);
+    harness.send([Message::new("equal"), Message::new("equal")]).await;
+    let ids = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
+    let running = harness.start(harness.consumer(Mode::Single).await.ids(ids)).await;
+    harness.expect(0, &[(Dead, 2)]).await;
+    assert_eq!(running.counts().get(Outcome::Retried), 4);
+    stop(running).await;
+}
+
+async fn a_corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
+    enqueue(&harness, [message("a", 0), message("a", 1)]).await;
+    database.store.execute("UPDATE {s}.inbox_failures SET envelope = 'x' WHERE message_id = 'a-0'").await;
+    let running = harness.start(harness.consumer(Mode::Lease).await).await;
+    harness.expect(1, &[(Dead, 1)]).await;
+    assert_eq!(harness.recorder.succeeded(), ["a-1"]);
+    stop(running).await;
+}
+
+async fn one_lane_handles_rows_in_their_order_across_keys<S: Store>(database: &Database<S>) {
+    let (harness, mut random) = (Harness::new(database, orders(hourly())).await, StdRng::seed_from_u64(1));
+    enqueue(&harness, (0..70).map(|n| message("a", n).with_key(vec![random.random_range(0..3)]))).await;
+    let running = harness.start(harness.consumer(Mode::Single).await.lanes(1)).await;
+    harness.expect(70, &[]).await;
+    assert_eq!(harness.recorder.order_of("a"), Vec::from_iter(0..70));
+    stop(running).await;
+}
+
+async fn a_leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly())).await;
+    let scope = enqueue(&harness, [message("a", 0), message("a", 1)]).await;
+    let (store, key) = (database.store.failure_store().unwrap(), scope.key_id(b"a"));
+    let lease = async |request: &LeaseRequest| store.lease(&scope, request).await.unwrap();
+    let (mut first, second) = (request("first"), request("second"));
+    first.limits.bytes = 1;
+    let leased = lease(&first).await;
+    assert_eq!((leased.rows.len(), leased.keys[0].is_takeover), (1, false));
+    assert!(lease(&second).await.keys.is_empty());
+
+    (first.keep, first.renew) = (vec![key], true);
+    harness.make_due().await;
+    assert_eq!(lease(&first).await.lost, []);
+    assert!(lease(&second).await.keys.is_empty(), "the lease was renewed");
+
+    harness.make_due().await;
+    let leased = lease(&second).await;
+    assert_eq!((leased.rows.len(), leased.keys[0].is_takeover), (2, true));
+    assert_eq!(lease(&first).await.lost, [key]);
+    (first.keep, first.release) = (Vec::new(), vec![key]);
+    assert!(lease(&first).await.keys.is_empty(), "a former owner releases nothing");
+}
+
+async fn a_row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly())).await;
+    let scope = enqueue(&harness, [message("a", 0)]).await;
+    let row =
+        [database.store.failure_store().unwrap().lease(&scope, &request("owner")).await.unwrap().rows[0].id];
+    let id = MessageId::new("a-0").unwrap();
+    let begin = async || {
+        let mut session = database.store.open().await.unwrap();
+        session.begin_and_claim(&billing(), &[&id]).await.unwrap();
+        session
+    };
+    let mut ended = begin().await;
+    database.stage.act(ended.connection(), Act::Rollback).await.unwrap();
+    assert_eq!(ended.failures().unwrap().remove(&row).await.unwrap_err().fault(), Fault::Aborted);
+    ended.discard();
+
+    let mut crashed = begin().await;
+    assert_eq!(crashed.failures().unwrap().remove(&row).await.unwrap(), row);
+    crashed.discard();
+
+    let mut session = begin().await;
+    assert_eq!(session.failures().unwrap().remove(&row).await.unwrap(), row);
+    session.prove_and_commit(&billing(), &[&id]).await.unwrap();
+    harness.expect(1, &[]).await;
+}
+
+async fn a_missing_table_or_a_contradictory_policy_prevents_the_start<S: Store>(database: &Database<S>) {
+    let at_broker = Subscription::new("billing", "orders").unwrap();
+    let harness = Harness::new(database, at_broker.clone()).await;
+    database.store.execute("DROP TABLE {s}.inbox_failures; DROP TABLE {s}.inbox_failure_keys").await;
+    for (subscription, fix) in [
+        (orders(hourly()), "run migrate()"),
+        (at_broker.with_retry(hourly().blocking_dead_letters()), "failures_in_database"),
+    ] {
+        let started = harness
+            .consumer(Mode::Single)
+            .await
+            .start(Arc::new(harness.broker.connect()), subscription)
+            .await;
+        let error = aftercommit_core::chain(&started.unwrap_err());
+        assert!(error.contains(fix), "{error}");
+    }
+    // Other consumers do not need the tables.
+    stop(harness.start(harness.consumer(Mode::Lease).await).await).await;
+}
+
+#[tokio::test]
+async fn a_row_that_is_dead_lettered_during_its_handler_is_not_committed() {
+    let database = Database::postgres().await;
+    let harness = Harness::new(&database, orders(hourly().blocking_keys())).await;
+    enqueue(&harness, [message("a", 0), message("a", 1)]).await;
+    let (other, recorder) = (database.store.clone(), harness.recorder.clone());
+    let handler = handler_fn(move |db: &mut sqlx::PgConnection, message: &Message| {
+        let (other, recorder) = (other.clone(), recorder.clone());
+        Box::pin(async move {
+            other.execute("UPDATE {s}.inbox_failures SET state = 'dead' WHERE message_id = 'a-0'").await;
+            // This role may not delete the row.
+            sqlx::query("SET LOCAL ROLE pg_monitor").execute(db).await?;
+            recorder.call(message)
+        })
+    });
+    let running = harness.start(Consumer::new(harness.store().await, handler)).await;
+    harness.expect(1, &[(Dead, 1)]).await;
+    assert_eq!(database.stage.claims().await.unwrap()[0].1, "a-1");
+    stop(running).await;
+    database.remove().await;
+}
