@@ -66,11 +66,16 @@ impl Broker for Kafka {
         topology::check(&self.config, subscription).await
     }
 
+    async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        let mut findings = self.check(subscription).await?;
+        findings.extend(topology::hidden_tiers(&self.config, subscription).await);
+        Ok(findings)
+    }
+
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         topology::check_names(subscription)?;
-        let retries = topology::require_all(&self.config, subscription).await?;
-        let (topics, group) =
-            (Topics::new(&*subscription.source, retries), topology::group(&self.config, subscription));
+        let topics = Topics::look_up(&self.config, subscription).await?;
+        let group = topology::group(&self.config, subscription);
         let (prefetch, budget) = (subscription.prefetch, subscription.memory_budget);
         Ok(Box::new(KafkaSource::open(&self.config, topics, &group, prefetch, budget)?))
     }

@@ -3,6 +3,7 @@
 mod admin;
 mod check;
 mod declare;
+mod draining;
 mod findings;
 mod inspect;
 mod lag;
@@ -17,6 +18,7 @@ use crate::config::Config;
 pub(crate) use admin::Admin;
 pub(crate) use check::check;
 pub(crate) use declare::declare;
+pub(crate) use draining::hidden_tiers;
 pub(crate) use inspect::{exists, require_all};
 pub(crate) use lag::lag;
 pub(crate) use retries::{Retry, retry};
@@ -67,7 +69,7 @@ pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
 pub(crate) fn check_names(subscription: &Subscription) -> Result<(), BrokerError> {
     check_topic_name(&subscription.source)?;
     let dead = dead_letter_topic(subscription);
-    if dead.len() > MAX_NAME_LEN {
+    if subscription.has_failures_at_broker() && dead.len() > MAX_NAME_LEN {
         let what = "the length of the dead-letter topic name";
         return Err(ConfigError::TooLarge { what, found: dead.len(), most: MAX_NAME_LEN }.into());
     }

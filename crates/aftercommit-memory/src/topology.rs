@@ -31,9 +31,18 @@ impl State {
     /// The retry tiers that a subscription needs: none if the queue delays messages natively.
     fn tiers(&self, subscription: &Subscription) -> Vec<Duration> {
         match self.settings.delay {
-            Delay::Held { .. } => subscription.retry.tiers(),
+            Delay::Held { .. } if subscription.has_failures_at_broker() => subscription.retry.tiers(),
             _ => Vec::new(),
         }
+    }
+
+    /// The source, followed by the dead-letter queue if the subscription needs one.
+    fn required_queues(&self, subscription: &Subscription) -> Vec<String> {
+        let dead = dead_letters(subscription, self.is(Broken::DeadLettersMixed));
+        [subscription.source.clone()]
+            .into_iter()
+            .chain(subscription.has_failures_at_broker().then_some(dead))
+            .collect()
     }
 
     /// Moves due messages from the retry tiers to `queue`.
@@ -62,8 +71,8 @@ impl State {
     }
 
     pub(crate) fn declare(&mut self, subscription: &Subscription) -> Result<(), BrokerError> {
-        let dead = dead_letters(subscription, self.is(Broken::DeadLettersMixed));
-        for name in [&subscription.source, &dead] {
+        let queues = self.required_queues(subscription);
+        for name in &queues {
             let other = self.queues.get(name).is_some_and(|queue| queue.limit.is_some());
             if other && !self.is(Broken::DeclareAcceptsOther) {
                 return Err(BrokerError::Topology {
@@ -73,7 +82,7 @@ impl State {
                 });
             }
         }
-        for name in [&subscription.source, &dead] {
+        for name in &queues {
             let empties = self.is(Broken::DeclareEmpties);
             let queue = self.queues.entry(name.clone()).or_default();
             if empties {
@@ -98,9 +107,9 @@ impl State {
 
     pub(crate) fn check(&self, subscription: &Subscription) -> Vec<Finding> {
         let source = &subscription.source;
-        let dead = dead_letters(subscription, self.is(Broken::DeadLettersMixed));
+        let queues = self.required_queues(subscription);
         let mut findings = Vec::new();
-        for (name, blind) in [(source, Broken::CheckBlindToSource), (&dead, Broken::CheckBlindToDeadLetter)] {
+        for (name, blind) in queues.iter().zip([Broken::CheckBlindToSource, Broken::CheckBlindToDeadLetter]) {
             match self.queues.get(name).map(|queue| queue.limit) {
                 None if !self.is(blind) => {
                     findings.push(Finding::refuse(name, "the queue does not exist", "declare it"));

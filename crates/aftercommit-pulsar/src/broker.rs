@@ -72,6 +72,9 @@ impl Broker for Pulsar {
 
     async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         let mut findings = self.check(subscription).await?;
+        if !subscription.has_failures_at_broker() {
+            findings.extend(topology::undrained(&self.config, subscription).await?);
+        }
         findings.push(Finding::unchecked(
             "batch index acknowledgements",
             "if another client has acknowledged part of a batch, that part is handled again unless the inbox has its ids",
@@ -82,9 +85,13 @@ impl Broker for Pulsar {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { source, retry, .. } = topology::names(&self.config, subscription)?;
-        let topic = TopicSpec { place: source, kind: self.config.subscription_type };
+        let topic = TopicSpec { place: source, kind: self.config.subscription_type, is_optional: false };
         // Always Shared, because Failover and Exclusive subscriptions ignore delayed delivery.
-        let retry = TopicSpec { place: retry, kind: SubscriptionType::Shared };
+        let retry = TopicSpec {
+            place: retry,
+            kind: SubscriptionType::Shared,
+            is_optional: !subscription.has_failures_at_broker(),
+        };
         let config = Arc::clone(&self.config);
         Ok(Box::new(
             PulsarSource::open(config, topic, Some(retry), subscription.prefetch, subscription.memory_budget)
@@ -108,7 +115,7 @@ impl Broker for Pulsar {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { dead, .. } = topology::names(&self.config, subscription)?;
         // Dead letters need no ordering, and several readers may be connected.
-        let dead_letters = TopicSpec { place: dead, kind: SubscriptionType::Shared };
+        let dead_letters = TopicSpec { place: dead, kind: SubscriptionType::Shared, is_optional: false };
         Ok(Box::new(
             PulsarSource::open(Arc::clone(&self.config), dead_letters, None, subscription.prefetch, None)
                 .await?,

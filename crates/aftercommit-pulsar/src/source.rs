@@ -44,6 +44,8 @@ const PREFETCH: u16 = 200;
 pub(crate) struct TopicSpec {
     pub(crate) place: Location,
     pub(crate) kind: SubscriptionType,
+    /// Read only while it exists and is accessible: the retry topic of a consumer whose failures are in the database.
+    pub(crate) is_optional: bool,
 }
 
 /// The deliveries to one consumer from a topic and, optionally, its retry topic.
@@ -81,6 +83,7 @@ impl PulsarSource {
             topic: topic_spec.place.topic,
             subscription: topic_spec.place.subscription,
             kind: topic_spec.kind,
+            is_optional: topic_spec.is_optional,
             consumer: consumer.clone(),
             permits: 1,
             partitions: 1,

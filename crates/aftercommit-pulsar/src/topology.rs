@@ -13,7 +13,7 @@ use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
 
 use crate::config::Config;
 
-pub(crate) use check::check;
+pub(crate) use check::{check, undrained};
 pub(crate) use declare::declare;
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
 pub(crate) use stored::{backlog, cursor, oldest_chunk, payload};

@@ -45,7 +45,9 @@ pub(crate) fn dead_letter_queue(subscription: &Subscription) -> String {
 /// Rejects names that are too long for AMQP and delays that are too long for the broker, before any request is sent.
 fn check_settings(subscription: &Subscription) -> Result<(), BrokerError> {
     name(&subscription.source, "the queue's name")?;
-    name(&dead_letter_queue(subscription), "the dead-letter queue's name")?;
+    if subscription.has_failures_at_broker() {
+        name(&dead_letter_queue(subscription), "the dead-letter queue's name")?;
+    }
     for tier in tier::tiers(subscription)? {
         name(&tier.queue, "a tier queue's name")?;
     }

@@ -110,7 +110,9 @@ impl Broker for SqlQueue {
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         let declare = Declare {
             source: subscription.source.clone(),
-            dead_letters: topology::dead_letter_queue(subscription),
+            dead_letters: subscription
+                .has_failures_at_broker()
+                .then(|| topology::dead_letter_queue(subscription)),
             bindings: subscription.bindings.clone(),
         };
         Ok(self.file.write(declare).await?)

@@ -23,7 +23,7 @@ pub(crate) fn findings(subscription: &Subscription, found: &Inspection) -> Vec<F
     if !found.source {
         findings.push(Finding::refuse(&source, "the queue is missing: nothing can be consumed", declare));
     }
-    if !found.dead_letters {
+    if !found.dead_letters && subscription.has_failures_at_broker() {
         let what = "the queue is missing: messages cannot be dead-lettered and stay in the source queue";
         findings.push(Finding::refuse(format!("queue {}", dead_letter_queue(subscription)), what, declare));
     }

@@ -6,6 +6,7 @@ mod dead_letter;
 mod delivery;
 mod message;
 mod publish;
+mod read_only;
 mod reopen;
 mod settle;
 mod topology;
@@ -49,6 +50,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Case> {
         topology::CASES,
         dead_letter::CASES,
         again::CASES,
+        read_only::CASES,
     ]
     .into_iter()
     .flatten()

@@ -5,15 +5,22 @@
 //! balances only the total count, and can give one member the whole source topic and the others only idle tier
 //! partitions.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aftercommit_core::{BrokerError, Subscription};
 use rdkafka::TopicPartitionList;
 
-use crate::topology::Retry;
+use crate::config::Config;
+use crate::topology::{self, Retry};
 
 /// The source topic, followed by its retry tiers.
 #[derive(Clone, Debug)]
-pub(crate) struct Topics(Vec<Retry>);
+pub(crate) struct Topics {
+    all: Vec<Retry>,
+    /// The subscription, if its failures are in the database, so that the tiers are only drained.
+    draining: Option<Arc<Subscription>>,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Partition {
@@ -36,20 +43,40 @@ impl Partition {
 impl Topics {
     pub(crate) fn new(source: impl Into<String>, retries: Vec<Retry>) -> Self {
         let source = Retry { topic: source.into(), delay: Duration::ZERO };
-        Self([source].into_iter().chain(retries).collect())
+        Self { all: [source].into_iter().chain(retries).collect(), draining: None }
+    }
+
+    /// Fails if a topic that the subscription needs is missing. Cancel safe.
+    pub(crate) async fn look_up(config: &Config, subscription: &Subscription) -> Result<Self, BrokerError> {
+        let retries = topology::require_all(config, subscription).await?;
+        let draining = (!subscription.has_failures_at_broker()).then(|| Arc::new(subscription.clone()));
+        Ok(Self { draining, ..Self::new(&*subscription.source, retries) })
+    }
+
+    /// The topics for a new client. Fails only without the source: the topology check reports a missing tier. Cancel safe.
+    pub(crate) async fn refreshed(&self, config: &Config) -> Result<Self, BrokerError> {
+        match &self.draining {
+            Some(subscription) => Self::look_up(config, subscription).await,
+            None => topology::exists(config, self.source()).await.map(|()| self.clone()),
+        }
+    }
+
+    /// Whether there are tiers that the operator may delete, or revoke the access to, at any time.
+    pub(crate) const fn has_optional_tiers(&self) -> bool {
+        self.draining.is_some() && self.all.len() > 1
     }
 
     pub(crate) fn source(&self) -> &str {
         // The list is never empty.
-        self.0.first().map_or("", |source| &source.topic)
+        self.all.first().map_or("", |source| &source.topic)
     }
 
     pub(crate) fn name(&self, partition: Partition) -> &str {
-        self.0.get(partition.topic).map_or("", |known| &known.topic)
+        self.all.get(partition.topic).map_or("", |known| &known.topic)
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|known| known.topic.as_str())
+        self.all.iter().map(|known| known.topic.as_str())
     }
 
     /// Names a partition in messages.
@@ -59,14 +86,14 @@ impl Topics {
     }
 
     pub(crate) fn find(&self, topic: &str, number: i32) -> Option<Partition> {
-        let topic = self.0.iter().position(|known| known.topic == topic)?;
+        let topic = self.all.iter().position(|known| known.topic == topic)?;
         Some(Partition { topic, number })
     }
 
     /// The given source partitions, and the matching partitions of every retry tier.
     pub(crate) fn with_retries(&self, given: &TopicPartitionList) -> Vec<Partition> {
         let numbers = given.elements().into_iter().map(|element| element.partition());
-        numbers.flat_map(|number| (0..self.0.len()).map(move |topic| Partition { topic, number })).collect()
+        numbers.flat_map(|number| (0..self.all.len()).map(move |topic| Partition { topic, number })).collect()
     }
 
     pub(crate) fn list(&self, partitions: &[Partition]) -> TopicPartitionList {
@@ -81,7 +108,7 @@ impl Topics {
     ///
     /// Clocks differ and a producer can set any timestamp, so the result never exceeds the tier's delay.
     pub(crate) fn wait(&self, partition: Partition, timestamp: Option<i64>) -> Duration {
-        let delay = self.0.get(partition.topic).map_or(Duration::ZERO, |known| known.delay);
+        let delay = self.all.get(partition.topic).map_or(Duration::ZERO, |known| known.delay);
         if delay.is_zero() {
             return delay;
         }

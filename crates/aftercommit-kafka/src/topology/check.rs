@@ -5,6 +5,7 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::admin::Admin;
+use super::draining::undrained_tiers;
 use super::findings;
 use super::inspect::{inspect, place};
 use super::replication::Replication;
@@ -23,11 +24,14 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
 fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     let (source, dead) = (subscription.source.as_str(), dead_letter_topic(subscription));
     let mut found = Vec::new();
-    let (source_info, dead_info) = (inspect(link, source)?, inspect(link, &dead)?);
+    let source_info = inspect(link, source)?;
+    let dead_info = if subscription.has_failures_at_broker() { inspect(link, &dead)? } else { None };
     if source_info.is_none() {
         found.push(missing(source, "nothing can be consumed"));
     }
-    if dead_info.is_none() {
+    if !subscription.has_failures_at_broker() {
+        found.extend(undrained_tiers(link, subscription)?);
+    } else if dead_info.is_none() {
         let lost = "messages cannot be dead-lettered and block their partition";
         found.push(missing(&dead, lost));
     }

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The minimum wait for a new topic's leaders. A busy controller is slow when many topics are created.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Creates the source topic, the dead-letter topic and the retry tiers, where they are missing.
+/// Creates the topics that the subscription needs, where they are missing.
 pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Result<(), BrokerError> {
     check_names(subscription)?;
     let subscription = subscription.clone();
@@ -45,6 +45,9 @@ fn create_missing(link: &Link, subscription: &Subscription) -> Result<(), Broker
         let reason =
             format!("the topic has {} partitions, but {partitions} are configured", found.partitions);
         return Err(BrokerError::Topology { place: place(source), reason, source: None });
+    }
+    if !subscription.has_failures_at_broker() {
+        return Ok(());
     }
     let mut missing = Vec::new();
     for owned in OwnedTopic::all(subscription) {

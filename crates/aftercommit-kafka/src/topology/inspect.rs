@@ -25,7 +25,7 @@ pub(crate) async fn exists(config: &Config, topic: &str) -> Result<(), BrokerErr
     with_link(config, move |link| require(link, &topic).map(drop)).await
 }
 
-/// Returns the subscription's retry tiers, including those of earlier policies. Fails with [`BrokerError::Topology`] if
+/// Returns the subscription's retry tiers, including those of earlier deployments. Fails with [`BrokerError::Topology`] if
 /// the source topic or a current tier is missing. Cancel safe.
 pub(crate) async fn require_all(
     config: &Config,
@@ -76,7 +76,7 @@ pub(super) fn inspect(link: &Link, topic: &str) -> Result<Option<TopicInfo>, Bro
     }
 }
 
-fn describe(topic: &MetadataTopic) -> TopicInfo {
+pub(super) fn describe(topic: &MetadataTopic) -> TopicInfo {
     let partitions = topic.partitions();
     TopicInfo {
         partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),

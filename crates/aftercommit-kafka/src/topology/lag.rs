@@ -21,12 +21,7 @@ pub(crate) async fn lag(config: &Config, subscription: &Subscription) -> Result<
     let (topic, group) = (subscription.source.clone(), group(config, subscription));
     with_link(config, move |link| {
         let (config, partitions) = (link.config(), require(link, &topic)?.partitions);
-        let client: BaseConsumer<_> = base(config)
-            .set("group.id", group)
-            .set("enable.auto.commit", "false")
-            .create_with_context(ClientEvents::new(config))
-            .map_err(|error| config_error(&error))?;
-        client.context().authenticate(|timeout| drop(client.poll(timeout)));
+        let client = group_client(config, &group)?;
         let lag = measure(&client, &topic, partitions, config.request_timeout);
         drop_in_background("kafka lag close", Some(client));
         lag.map_err(|error| broker_error(&link.address(), &place(&topic), "read the group's lag", error))
@@ -34,8 +29,19 @@ pub(crate) async fn lag(config: &Config, subscription: &Subscription) -> Result<
     .await
 }
 
+/// A client that reads the group's offsets.
+pub(super) fn group_client(config: &Config, group: &str) -> Result<BaseConsumer<ClientEvents>, BrokerError> {
+    let client: BaseConsumer<_> = base(config)
+        .set("group.id", group)
+        .set("enable.auto.commit", "false")
+        .create_with_context(ClientEvents::new(config))
+        .map_err(|error| config_error(&error))?;
+    client.context().authenticate(|timeout| drop(client.poll(timeout)));
+    Ok(client)
+}
+
 /// Three requests, whatever the number of partitions.
-fn measure(
+pub(super) fn measure(
     client: &BaseConsumer<ClientEvents>,
     topic: &str,
     partitions: i32,

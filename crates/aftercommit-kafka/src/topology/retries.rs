@@ -26,16 +26,22 @@ pub(crate) fn retry(subscription: &Subscription, after: Duration) -> Retry {
 
 /// The tiers that a subscription needs: the immediate one, and one per delay of its retry policy.
 pub(crate) fn retries(subscription: &Subscription) -> Vec<Retry> {
+    if !subscription.has_failures_at_broker() {
+        return Vec::new();
+    }
     let delays = [Duration::ZERO].into_iter().chain(subscription.retry.tiers());
     let mut retries: Vec<_> = delays.map(|delay| retry(subscription, delay)).collect();
     retries.dedup();
     retries
 }
 
-/// Recognises a tier of this subscription by name. One from an earlier policy may still hold messages.
+/// Recognises a tier of this subscription by name. One from an earlier deployment may still hold messages.
 pub(crate) fn former(subscription: &Subscription, topic: &str) -> Option<Retry> {
     let at_once = retry(subscription, Duration::ZERO).topic;
-    let delay = parse_delay(topic.strip_prefix(&at_once)?.strip_prefix('.')?)?;
+    let delay = match topic.strip_prefix(&at_once)? {
+        "" => Duration::ZERO,
+        suffix => parse_delay(suffix.strip_prefix('.')?)?,
+    };
     Some(Retry { topic: topic.to_owned(), delay })
 }
 
@@ -90,8 +96,9 @@ mod tests {
         let subscription = subscription(&[]);
         let known = |topic: &str| former(&subscription, topic).map(|retry| retry.delay);
         assert_eq!(known("orders.billing.retry.5min"), Some(Duration::from_secs(300)));
+        assert_eq!(known("orders.billing.retry"), Some(Duration::ZERO));
         for foreign in [
-            "orders.billing.retry",
+            "orders.billing.retry2",
             "orders.billing.dead",
             "orders.billing.retry.dead",
             "orders.billing.retry.retry",

@@ -1,4 +1,4 @@
-//! Captures this process's warnings, which are the only trace of some events on a source's threads.
+//! Captures this process's log, which is the only trace of some events on a source's threads.
 
 use std::io::{Result, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,7 +30,7 @@ impl Write for LogWriter {
 
 /// Call before anything relevant is logged.
 pub(crate) fn listen() {
-    let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::WARN);
+    let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::INFO);
     // Another test may have installed the subscriber.
     let _ = tracing::subscriber::set_global_default(log.with_writer(|| LogWriter).finish());
 }

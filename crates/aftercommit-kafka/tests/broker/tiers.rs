@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::logged;
 use crate::server::{Server, with_time};
-use crate::support::{ack, body, broker, config, operate, send, take, unique};
+use crate::support::{ack, body, broker, config, operate, publish_to, send, take, unique};
 
 const SHORT: Duration = Duration::from_millis(1500);
 const LONG: Duration = Duration::from_secs(8);
@@ -275,4 +275,39 @@ async fn what_waits_is_not_left_out_by_who_begins_at_the_end() {
         source.close().await.unwrap();
     }
     clean_up(&[&ours]).await;
+}
+
+#[tokio::test]
+async fn with_failures_in_the_database_drained_tiers_can_be_deleted() {
+    logged::listen();
+    let config = config().with_partitions(1).unwrap().with_metadata_refresh(Duration::from_millis(500));
+    let broker = broker(config.unwrap()).await;
+    let old = subscription("tester", &unique("drained"));
+    let new = old.clone().failures_in_database();
+    broker.declare(&old).await.unwrap();
+    let retry = broker.again(&old, Message::new("retry"), SHORT).unwrap();
+    let tier = retry.destination.name.clone();
+    broker.publisher().await.unwrap().publish(retry).await.unwrap();
+    let findings = broker.check(&new).await.unwrap();
+    assert!(
+        matches!(&findings[..], [only] if only.place.ends_with(&tier) && only.what.ends_with("lag is 1")),
+        "{findings:?}"
+    );
+    let mut source = broker.source(&new).await.unwrap();
+    ack(take(&mut source, 1).await.remove(0)).await.unwrap();
+    assert_eq!(broker.check(&new).await.unwrap(), []);
+
+    let topics =
+        ["dead", "retry", "retry.1500ms", "retry.8s"].map(|part| format!("{}.tester.{part}", old.source));
+    operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
+    logged::wait_for(&[&old.source, "partitions revoked"]).await;
+    publish_to(&*broker, &new.source, 0, &["next"]).await;
+    let next = take(&mut source, 1).await.remove(0);
+    assert_eq!(body(&next), "next");
+    ack(next).await.unwrap();
+    assert!(timeout(QUIET, source.recv(1)).await.is_err(), "unexpected redelivery");
+    assert_eq!(source.health().reason(), None);
+    assert_eq!(broker.check(&new).await.unwrap(), []);
+    source.close().await.unwrap();
+    operate(move |operator| operator.delete_topic(&new.source)).await;
 }

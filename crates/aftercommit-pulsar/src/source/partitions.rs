@@ -32,7 +32,7 @@ pub(super) struct PartitionSupervisors {
 }
 
 impl PartitionSupervisors {
-    /// Subscribes to all partitions and the secondary topic. Fails if any subscription fails.
+    /// Subscribes to all partitions and the secondary topic. Fails if a required subscription fails.
     pub(super) async fn open(
         spec: SubscriptionSpec,
         secondary: Option<SubscriptionSpec>,
@@ -52,12 +52,15 @@ impl PartitionSupervisors {
 
     async fn subscribe_all(&mut self, specs: Vec<SubscriptionSpec>) -> Result<(), BrokerError> {
         let opening = specs.into_iter().map(|spec| async {
-            let session = Session::open(&spec, &self.buffer, Watermark::default()).await?;
+            let session = match spec.is_optional {
+                true => None,
+                false => Some(Session::open(&spec, &self.buffer, Watermark::default()).await?),
+            };
             Ok::<_, BrokerError>((spec, session))
         });
         let opened: Vec<_> = try_join_all(opening).await?;
         for (spec, session) in opened {
-            self.start(spec, Some(session));
+            self.start(spec, session);
         }
         Ok(())
     }
@@ -127,7 +130,7 @@ impl PartitionSupervisors {
 
     fn start(&mut self, spec: SubscriptionSpec, first: Option<Session>) {
         let (topic, stop) = (spec.topic.clone(), self.stop.child_token());
-        if first.is_none() {
+        if first.is_none() && !spec.is_optional {
             self.health.set_down(&topic, format!("{}: subscribing", topic.place()));
         }
         let supervisor = Supervisor {

@@ -42,6 +42,8 @@ pub(crate) struct SubscriptionSpec {
     pub(super) topic: Topic,
     pub(super) subscription: String,
     pub(super) kind: SubscriptionType,
+    /// Whether the source opens and is ready without this subscription.
+    pub(super) is_optional: bool,
     /// The consumer name that the broker lists.
     pub(super) consumer: String,
     /// How many messages the broker may send ahead.

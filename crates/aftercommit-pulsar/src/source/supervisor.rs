@@ -3,7 +3,7 @@ use std::sync::Arc;
 use aftercommit_core::backoff::ReconnectBackoff;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::buffer::DeliveryBuffer;
 use super::chunk_recovery::ChunkRecovery;
@@ -85,7 +85,9 @@ impl Supervisor {
             }
             End::Lost(reason) => {
                 warn!(%topic, reason, "subscription lost");
-                self.health.set_down(topic, format!("{}: {reason}", topic.place()));
+                if !self.spec.is_optional {
+                    self.health.set_down(topic, format!("{}: {reason}", topic.place()));
+                }
                 self.stop.is_cancelled().then_some(Err(reason))
             }
         };
@@ -109,6 +111,12 @@ impl Supervisor {
                 sleep(backoff.next_delay()).await;
                 match Session::open(spec, &self.buffer, watermark).await {
                     Ok(session) => return session,
+                    Err(error) if spec.is_optional => {
+                        debug!(topic = %spec.topic, %error, "not draining the retry topic");
+                        if !error.is_retryable() {
+                            sleep(spec.config.partitions_refresh).await;
+                        }
+                    }
                     Err(error) => self.health.set_down(&self.spec.topic, error.to_string()),
                 }
             }

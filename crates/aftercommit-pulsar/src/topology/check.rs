@@ -5,7 +5,7 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 use super::admin::{Api, with_api};
 use super::inspect::{is_subscribed, partitions_of};
 use super::settings::{Delays, Settings, subscription_place};
-use super::{Location, Names, findings, names};
+use super::{Location, Names, backlog, findings, names};
 use crate::config::Config;
 use crate::message::with_max_jitter;
 
@@ -16,6 +16,7 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
     let (prefetch, inbox) = (subscription.prefetch, subscription.inbox_retention);
     let settings = Config { dedup_window: inbox.unwrap_or(config.dedup_window), ..config.clone() };
     let longest = subscription.retry.tiers().last().copied().map(with_max_jitter);
+    let has_own_topics = subscription.has_failures_at_broker();
     with_api(config, move |api| {
         let Names { source, retry, dead } = &names;
         let mut found = Vec::new();
@@ -28,7 +29,7 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
             found.extend(findings::source(&source.topic.place(), &applied, &settings, prefetch));
             found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &applied, inbox)));
         }
-        if let Some(partitions) = check_exists(api, retry, &mut found)? {
+        if has_own_topics && let Some(partitions) = check_exists(api, retry, &mut found)? {
             if partitions > 0 {
                 let what = "it is partitioned, but the retry topic is read as a single partition";
                 found.push(Finding::refuse(retry.topic.place(), what, "recreate it as a non-partitioned topic"));
@@ -37,7 +38,7 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
             let delays = Delays::of(api, &retry.topic)?;
             found.extend(findings::retry(&retry.topic.place(), &applied, delays, longest));
         }
-        if check_exists(api, dead, &mut found)?.is_some() {
+        if has_own_topics && check_exists(api, dead, &mut found)?.is_some() {
             found.extend(findings::dead_letters(&dead.topic.place(), &Settings::of(api, &dead.topic)?));
         }
         if api.has_hidden_policy.get() {
@@ -47,6 +48,28 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
         Ok(found)
     })
     .await
+}
+
+/// With failures in the database: reports a retry topic that cannot be deleted yet, or that this role cannot see.
+pub(crate) async fn undrained(
+    config: &Config,
+    subscription: &Subscription,
+) -> Result<Option<Finding>, BrokerError> {
+    let Location { topic, subscription, .. } = names(config, subscription)?.retry;
+    let fix = "keep the retry topic, and consume on it, until the consumer has drained it";
+    match backlog(config, &topic, &subscription).await {
+        Ok(0) | Err(BrokerError::Topology { .. }) => Ok(None),
+        Ok(backlog) => {
+            let what = format!("retries of an earlier deployment remain: its backlog is {backlog}");
+            Ok(Some(Finding::warn(topic.place(), what, fix)))
+        }
+        Err(BrokerError::Denied { .. }) => {
+            let what =
+                "this role cannot see it: if an earlier deployment left retries there, they are not handled";
+            Ok(Some(Finding::unchecked(topic.place(), what, fix)))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns the partition count if the topic exists, and adds a finding for a missing topic or subscription.

@@ -14,13 +14,16 @@ use crate::config::Config;
 const MAX_ATTEMPTS: u32 = 100;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Creates the source, retry and dead-letter topics, each with a subscription that starts at the oldest message. If the
+/// Creates the topics that the consumer needs, each with a subscription that starts at the oldest message. If the
 /// future is dropped, the requests still run to completion.
 pub(crate) async fn declare(config: &Config, subscription: &Subscription) -> Result<(), BrokerError> {
     let names = names(config, subscription)?;
-    let partitions = config.partitions;
+    let mut places = vec![(names.source, config.partitions)];
+    if subscription.has_failures_at_broker() {
+        places.extend([(names.retry, None), (names.dead, None)]);
+    }
     with_api(config, move |api| {
-        for (place, partitions) in [(&names.source, partitions), (&names.retry, None), (&names.dead, None)] {
+        for (place, partitions) in places {
             // The topic first: creating a subscription could auto-create it with the broker's defaults.
             topic(api, &place.topic, partitions)?;
             // On a non-persistent topic, only a connecting consumer can create a subscription.

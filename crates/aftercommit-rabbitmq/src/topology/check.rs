@@ -7,7 +7,7 @@ use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
-use super::findings::{Queue, overridable, without_policies};
+use super::findings::{Queue, limit_needs_write, overridable, without_policies};
 use super::tier::tiers;
 use super::{
     DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name,
@@ -38,6 +38,8 @@ pub(crate) async fn check(
             }
             // An unavailable management API must not stop a consumer. The findings from AMQP still apply.
             Err(error @ BrokerError::Unreachable { .. }) => Some(error),
+            // Read access to the source does not include the management API.
+            Err(error @ BrokerError::Denied { .. }) if !subscription.has_failures_at_broker() => Some(error),
             Err(error) => return Err(error),
         },
     };
@@ -47,6 +49,9 @@ pub(crate) async fn check(
         without_policies(&Queue::new(source, &declared), limit),
         config.accept_lossy_queue,
     ));
+    if !subscription.has_failures_at_broker() {
+        findings.extend(limit_needs_write(&Queue::new(source, &declared), limit));
+    }
     findings.push(not_inspected(subscription, unavailable, !declared.is_null(), limit));
     Ok(findings)
 }
@@ -111,10 +116,10 @@ async fn over_amqp(
 ) -> Result<Vec<Finding>, BrokerError> {
     let mut findings = Vec::new();
     let (dead, tiers) = (dead_letter_queue(subscription), tiers(subscription)?);
-    let mut queues = vec![
-        (&subscription.source, "nothing can be consumed"),
-        (&dead, "messages cannot be dead-lettered and stay in the source queue"),
-    ];
+    let mut queues = vec![(&subscription.source, "nothing can be consumed")];
+    if subscription.has_failures_at_broker() {
+        queues.push((&dead, "messages cannot be dead-lettered and stay in the source queue"));
+    }
     let waiting = "failed messages cannot move to this retry tier and stay in the source queue";
     queues.extend(tiers.iter().map(|tier| (&tier.queue, waiting)));
     for (queue, consequence) in queues {

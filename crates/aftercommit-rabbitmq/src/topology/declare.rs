@@ -4,8 +4,9 @@ use aftercommit_core::{Binding, BrokerError, ConfigError, Subscription};
 use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, ExchangeKind};
-use tracing::warn;
+use tracing::{debug, warn};
 
+use super::inspect::is_known_unbound;
 use super::replicas::{GROUP_SIZES, group_size};
 use super::tier::{Tier, return_route, tiers};
 use super::{check_settings, dead_letter_queue, declare_passive, name};
@@ -13,7 +14,7 @@ use crate::client::Client;
 use crate::config::{Config, QueueType};
 use crate::error::{code, operation_failed, reply_code};
 
-/// Creates the source queue, retry tiers, dead-letter queue, missing exchanges and bindings.
+/// Creates the queues that the subscription needs, missing exchanges and bindings.
 pub(crate) async fn declare(config: &Arc<Config>, subscription: &Subscription) -> Result<(), BrokerError> {
     check_settings(subscription)?;
     let client = Client::open(config, "topology").await?;
@@ -28,6 +29,31 @@ async fn declare_all(
     subscription: &Subscription,
 ) -> Result<(), BrokerError> {
     source_queue(config, client, &subscription.source).await?;
+    if subscription.has_failures_at_broker() {
+        failure_queues(config, client, subscription).await?;
+    }
+    for binding in &subscription.bindings {
+        exchange(config, client, &binding.from).await?;
+        match bind(config, client, &subscription.source, binding).await {
+            // Binding needs the write permission, even if the binding exists. The check reports one that cannot be seen.
+            Err(error @ BrokerError::Denied { .. }) if !subscription.has_failures_at_broker() => {
+                if is_known_unbound(config, &subscription.source, binding).await {
+                    return Err(error);
+                }
+                debug!(queue = subscription.source, %error, "using the existing bindings");
+            }
+            bound => bound?,
+        }
+    }
+    Ok(())
+}
+
+/// Creates the dead-letter queue and the retry tiers.
+async fn failure_queues(
+    config: &Arc<Config>,
+    client: &Client,
+    subscription: &Subscription,
+) -> Result<(), BrokerError> {
     let size = group_size(config, &subscription.source).await;
     // Always a quorum queue, because a dead letter may be the only copy of a message.
     let dead = with_group_size(&unlimited(client, QueueType::Quorum), size);
@@ -35,10 +61,6 @@ async fn declare_all(
     for tier in tiers(subscription)? {
         let arguments = with_group_size(&[tier_arguments(&tier, &subscription.source)], size);
         first_accepted(config, client, &tier.queue, arguments).await?;
-    }
-    for binding in &subscription.bindings {
-        exchange(config, client, &binding.from).await?;
-        bind(config, client, &subscription.source, binding).await?;
     }
     Ok(())
 }

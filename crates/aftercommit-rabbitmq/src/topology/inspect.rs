@@ -1,9 +1,10 @@
 //! Inspects a subscription's topology through the management API.
 
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{BrokerError, Finding, Subscription};
+use aftercommit_core::{Binding, BrokerError, Finding, Severity, Subscription};
 use serde_json::Value;
 
 use super::admin::Api;
@@ -39,7 +40,9 @@ pub(super) fn inspect(
         let found = findings::findings(&source_queue, source, target(&api, &source_queue)?, major);
         findings.extend(findings::overridable(found, config.accept_lossy_queue));
     }
-    if let Some(json) = queue_with_policies(&api, &dead, until)? {
+    if subscription.has_failures_at_broker()
+        && let Some(json) = queue_with_policies(&api, &dead, until)?
+    {
         let queue = Queue::new(&dead, &json);
         findings.extend(findings::findings(&queue, Role::DeadLetters, target(&api, &queue)?, major));
         findings.extend(findings::fewer_replicas(&queue, &source_queue));
@@ -51,7 +54,7 @@ pub(super) fn inspect(
         findings.extend(findings::fewer_replicas(&queue, &source_queue));
     }
     if !source_json.is_null() {
-        findings.extend(bindings(&api, subscription)?);
+        findings.extend(bindings(&api, &subscription.source, &subscription.bindings)?);
     }
     findings.extend(permissions::findings(&api, config, subscription)?);
     Ok(findings)
@@ -90,13 +93,21 @@ fn routes_all(exchange: &Value, found: &str, wanted: &str) -> bool {
     }
 }
 
-fn bindings(api: &Api<'_>, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-    let queue = &subscription.source;
+/// Whether the management API shows that the binding is missing.
+pub(super) async fn is_known_unbound(config: &Arc<Config>, queue: &str, binding: &Binding) -> bool {
+    let (config, queue, binding) = (Arc::clone(config), queue.to_owned(), binding.clone());
+    let request =
+        move || bindings(&Api::new(&config, config.management.as_ref()?).ok()?, &queue, &[binding]).ok();
+    let findings = tokio::task::spawn_blocking(request).await.ok().flatten().unwrap_or_default();
+    findings.iter().any(|finding| finding.severity == Severity::Refuse)
+}
+
+fn bindings(api: &Api<'_>, queue: &str, wanted: &[Binding]) -> Result<Vec<Finding>, BrokerError> {
     let Some(Value::Array(existing)) = api.get("queues", &[queue, "bindings"])? else {
         return Ok(Vec::new());
     };
     let mut findings = Vec::new();
-    for binding in &subscription.bindings {
+    for binding in wanted {
         let (from, key) = (&binding.from, &binding.key);
         let exchange = api.get("exchanges", &[from])?.unwrap_or_default();
         let is_enough = |json: &Value| {

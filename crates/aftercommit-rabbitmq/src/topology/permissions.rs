@@ -24,11 +24,13 @@ pub(super) fn findings(
         Err(error) => return Err(error),
     };
     let dead = dead_letter_queue(subscription);
-    let needed = [
-        ("read", subscription.source.as_str(), "the source cannot be consumed"),
-        ("read", dead.as_str(), "dead letters cannot be read"),
-        ("write", DEFAULT_EXCHANGE, "failed messages cannot be moved to a retry tier or dead-lettered"),
-    ];
+    let mut needed = vec![("read", subscription.source.as_str(), "the source cannot be consumed")];
+    if subscription.has_failures_at_broker() {
+        needed.extend([
+            ("read", dead.as_str(), "dead letters cannot be read"),
+            ("write", DEFAULT_EXCHANGE, "failed messages cannot be moved to a retry tier or dead-lettered"),
+        ]);
+    }
     let lacking = needed.into_iter().filter(|(kind, name, _)| lacks(&permissions, kind, name));
     Ok(lacking.map(|needed| finding(config, needed)).collect())
 }

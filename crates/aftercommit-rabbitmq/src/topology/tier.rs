@@ -20,9 +20,12 @@ pub(crate) fn tier_queue(subscription: &Subscription, delay: Duration) -> String
     format!("{}.{}.retry.{}", subscription.source, subscription.consumer, format_delay(millis(delay)))
 }
 
-/// The tiers of the subscription's retry policy.
+/// The tiers that the subscription needs. The broker drains any others into the source by itself.
 pub(super) fn tiers(subscription: &Subscription) -> Result<Vec<Tier>, ConfigError> {
     let mut tiers = Vec::new();
+    if !subscription.has_failures_at_broker() {
+        return Ok(tiers);
+    }
     for delay in subscription.retry.tiers() {
         let found = millis(delay);
         let too_large = |_| ConfigError::TooLarge {

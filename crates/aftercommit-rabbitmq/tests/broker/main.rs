@@ -10,6 +10,7 @@ mod oddities;
 mod pairing;
 mod publisher;
 mod raw;
+mod read_only;
 mod replicas;
 mod restarts;
 mod source;

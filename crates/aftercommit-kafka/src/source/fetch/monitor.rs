@@ -72,7 +72,10 @@ impl Monitor {
             }
             let number = partition.number;
             let describe = |reason| format!("partition {number} of {topic} cannot be read: {reason}");
-            failures.extend(failure.map(describe));
+            // The topology check reports an optional tier that still holds messages.
+            if partition.is_source() || !settings.topics.has_optional_tiers() {
+                failures.extend(failure.map(describe));
+            }
         });
         let failure = match failures.as_slice() {
             [] | [_] => failures.pop(),

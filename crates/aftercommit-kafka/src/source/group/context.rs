@@ -19,7 +19,7 @@ use super::start::Starts;
 use super::unflushed::Unflushed;
 use crate::client::context::{KnownBrokers, log};
 use crate::config::oauth;
-use crate::error::{is_missing, reason};
+use crate::error::{code, is_missing, reason};
 use crate::source::buffer::{DeliveryBuffer, End};
 use crate::source::fetch::corrupt::is_corrupt;
 use crate::source::fetch::monitor::Monitor;
@@ -135,10 +135,17 @@ impl Context {
         missing.retain(|partition| !partition.is_source());
         let Some(first) = missing.first() else { return };
         let topic = self.settings.topics.name(*first);
-        tracing::warn!(
-            topic,
-            "retry topic does not exist, so failed messages cannot be retried; declare the subscription"
-        );
+        if self.settings.topics.has_optional_tiers() {
+            tracing::info!(
+                topic,
+                "retry topic does not exist; it is not needed with failures in the database"
+            );
+        } else {
+            tracing::warn!(
+                topic,
+                "retry topic does not exist, so failed messages cannot be retried; declare the subscription"
+            );
+        }
         missing.retain(|partition| self.buffer.has_position(*partition));
         if !missing.is_empty() {
             // The topic may already have been recreated, and must not receive the old topic's offsets.
@@ -163,6 +170,15 @@ impl Context {
             .and_then(|()| self.deleted_tiers.check_offsets(client, topics, timeout));
         match &loaded {
             Ok(()) => self.health.set_up(Aspect::Position),
+            Err(error)
+                if topics.has_optional_tiers() && code(error) == Some(Code::TopicAuthorizationFailed) =>
+            {
+                self.buffer.fail(End::Stuck(reason(error)));
+                tracing::info!(
+                    topic = self.topic(),
+                    "rejoining without the retry topics that this user can no longer see"
+                );
+            }
             Err(error) => {
                 let reason = reason(error);
                 self.health.set_down(

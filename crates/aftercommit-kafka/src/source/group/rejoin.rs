@@ -22,7 +22,6 @@ use super::membership::Membership;
 use crate::client::link::with_link;
 use crate::error::broker_error;
 use crate::source::settings::SourceSettings;
-use crate::topology;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -84,9 +83,10 @@ pub(crate) async fn replace_client(old: Membership, settings: SourceSettings, si
 /// Joins with a new client, retrying indefinitely because the same settings worked before. Cancel safe.
 pub(crate) async fn join(settings: &SourceSettings, signal: &Signal) -> Membership {
     loop {
-        // A missing retry tier must not block consumption; the topology check reports it.
-        let exists = topology::exists(&settings.config, settings.topics.source()).await;
-        match exists.and_then(|()| Membership::open(settings, signal.clone())) {
+        let topics = settings.topics.refreshed(&settings.config).await;
+        match topics.and_then(|topics| {
+            Membership::open(&SourceSettings { topics, ..settings.clone() }, signal.clone())
+        }) {
             Ok(membership) => return membership,
             Err(error) => {
                 tracing::debug!(%error, "failed to rejoin the group; retrying");

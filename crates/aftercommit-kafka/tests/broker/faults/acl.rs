@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_kafka::{Config, connect};
+use aftercommit_kafka::{Assignor, Config, connect};
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
+use crate::logged;
 use crate::server::with_time;
 use crate::support::{ack, body, publish_to, subscription, take, until_not_ready, until_ready};
 
@@ -23,8 +24,8 @@ async fn acl(node: &Arc<Node>, arguments: String) {
     spawn_blocking(run).await.unwrap().unwrap();
 }
 
-#[tokio::test]
-async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_an_idle_topic() {
+/// A node that enforces ACLs, and the configuration of a user who may do everything.
+async fn node() -> (Arc<Node>, Config) {
     let start = || {
         let users = &[User { name: "app", password: "app" }];
         Node::start(NodeOptions {
@@ -39,6 +40,12 @@ async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_a
     let config = Config::new(&format!("kafka://app:app@{}", node.secured(Security::Sasl).unwrap())).unwrap();
     let config = with_time(config).with_metadata_refresh(Duration::from_secs(1)).unwrap();
     let config = config.with_session_timeout(Duration::from_secs(6)).unwrap().with_partitions(1).unwrap();
+    (node, config)
+}
+
+#[tokio::test]
+async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_an_idle_topic() {
+    let (node, config) = node().await;
     let (broker, subscription) = (connect(config).await.unwrap(), subscription("acl"));
     broker.declare(&subscription).await.unwrap();
     let mut source = broker.source(&subscription).await.unwrap();
@@ -61,5 +68,52 @@ async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_a
     assert_eq!(body(&delivery), "allowed");
     ack(delivery).await.unwrap();
     source.close().await.unwrap();
+    spawn_blocking(move || drop(node)).await.unwrap();
+}
+
+#[tokio::test]
+async fn with_failures_in_the_database_the_access_to_tiers_can_be_revoked() {
+    logged::listen();
+    let (node, config) = node().await;
+    let (broker, old) =
+        (connect(config.with_assignor(Assignor::Range)).await.unwrap(), subscription("revoked"));
+    broker.declare(&old).await.unwrap();
+    let new = old.failures_in_database();
+    let topic = &new.source;
+    let mut source = broker.source(&new).await.unwrap();
+    until_ready(&source.health()).await;
+    let mut other = broker.source(&new).await.unwrap();
+    until_ready(&other.health()).await;
+    let tiers = format!("--topic {topic}.tester --resource-pattern-type prefixed");
+    acl(&node, format!("--add --deny-principal User:app --operation All {tiers}")).await;
+    logged::wait_for(&[topic, "partition cannot be read"]).await;
+
+    publish_to(&*broker, topic, 0, &["before the rebalance"]).await;
+    let (mut first, is_owner) = tokio::select! {
+        first = take(&mut source, 1) => (first, true),
+        first = take(&mut other, 1) => (first, false),
+    };
+    let (owner, mut successor) = if is_owner { (source, other) } else { (other, source) };
+    ack(first.remove(0)).await.unwrap();
+    until_ready(&owner.health()).await;
+    owner.close().await.unwrap();
+
+    // The successor started with the tiers, and is now denied their offsets. It replaces its client within `recv`.
+    let health = successor.health();
+    tokio::select! {
+        unexpected = successor.recv(1) => panic!("{unexpected:?}"),
+        () = async {
+            logged::wait_for(&[topic, "rejoining without"]).await;
+            until_ready(&health).await;
+        } => {}
+    }
+    publish_to(&*broker, topic, 0, &["after the rebalance"]).await;
+    let next = take(&mut successor, 1).await.remove(0);
+    assert_eq!(body(&next), "after the rebalance");
+    ack(next).await.unwrap();
+    until_ready(&health).await;
+    let findings = broker.diagnose(&new).await.unwrap();
+    assert!(matches!(&findings[..], [only] if only.place.ends_with(".tester.retry")), "{findings:?}");
+    successor.close().await.unwrap();
     spawn_blocking(move || drop(node)).await.unwrap();
 }

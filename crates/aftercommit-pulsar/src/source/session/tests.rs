@@ -36,6 +36,7 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
         producer.send_non_blocking(number.to_string()).await.unwrap().await.unwrap();
     }
     let spec = SubscriptionSpec {
+        is_optional: false,
         topic: Topic::parse(&name, &config).unwrap(),
         config,
         source: name.as_str().into(),

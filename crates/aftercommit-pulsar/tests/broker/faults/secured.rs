@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Backlog, Broker, BrokerError, Destination, Message, PublishError, Settled, Subscription,
+    Backlog, Broker, BrokerError, Concern, Destination, Message, PublishError, Settled, Subscription,
 };
 use aftercommit_pulsar::{Config, connect};
 use tokio::task::spawn_blocking;
@@ -72,6 +72,7 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
 
     permissions(&node, &plain).await;
     roles(&node, &plain).await;
+    read_only(&node, &plain).await;
     drop(spawn_blocking(move || drop(node)).await);
 }
 
@@ -104,6 +105,11 @@ async fn permissions(node: &Node, url: &str) {
     }
 }
 
+async fn only_policies_are_hidden(broker: &dyn Broker, subscription: &Subscription) {
+    let findings = broker.check(subscription).await.unwrap();
+    assert!(matches!(&findings[..], [only] if only.what.contains("may not read all policies")), "{findings:?}");
+}
+
 /// A consumer needs exactly the permissions that docs/pulsar.md lists.
 async fn roles(node: &Node, url: &str) {
     let subscription = Subscription::new("tester", unique("roles")).unwrap();
@@ -128,7 +134,7 @@ async fn roles(node: &Node, url: &str) {
     send(&*operators.publisher().await.unwrap(), source, Message::new("x")).await.unwrap();
 
     let worker = as_subject(node, url, "worker").await;
-    assert_eq!(worker.check(&subscription).await.unwrap(), []);
+    only_policies_are_hidden(&*worker, &subscription).await;
     let mut taking = worker.source(&subscription).await.unwrap();
     let publisher = worker.publisher().await.unwrap();
     for to in [&retry, &dead] {
@@ -148,11 +154,35 @@ producer.flush()";
     denied(&worker.declare(&Subscription::new("other", unique("roles")).unwrap()).await.unwrap_err());
 
     let reading = as_subject(node, url, "reading").await;
-    assert_eq!(reading.check(&subscription).await.unwrap(), []);
+    only_policies_are_hidden(&*reading, &subscription).await;
     let publisher = reading.publisher().await.unwrap();
     for to in [retry, dead] {
         refused(send(&*publisher, to, Message::new("x")).await);
     }
 
     denied(&as_subject(node, url, "blind").await.check(&subscription).await.unwrap_err());
+}
+
+/// With failures in the database, `consume` on the source is enough.
+async fn read_only(node: &Node, url: &str) {
+    for url in [url.to_owned(), format!("{url}&partitions=2")] {
+        let subscription = Subscription::new("tester", unique("read-only")).unwrap().failures_in_database();
+        let operators = as_subject(node, &url, "operator").await;
+        operators.declare(&subscription).await.unwrap();
+        let (operator, topic) = (node.operator(), subscription.source.clone());
+        spawn_blocking(move || operator.grant_topic(&topic, "minimal", &["consume"])).await.unwrap().unwrap();
+        let to = Destination::new(&subscription.source);
+        send(&*operators.publisher().await.unwrap(), to, Message::new("x")).await.unwrap();
+
+        let broker = as_subject(node, &url, "minimal").await;
+        broker.declare(&subscription).await.unwrap();
+        let findings = broker.diagnose(&subscription).await.unwrap();
+        assert!(findings.iter().all(|finding| finding.concern == Concern::Unchecked), "{findings:?}");
+        assert!(findings.iter().any(|finding| finding.place.ends_with(".tester.retry")), "{findings:?}");
+        assert_eq!(broker.lag(&subscription).await.unwrap(), Some(1));
+        let mut source = broker.source(&subscription).await.unwrap();
+        assert_eq!(ack(many(&mut source, 1).await.remove(0)).await.unwrap(), Settled::Confirmed);
+        assert_eq!(source.health().reason(), None);
+        source.close().await.unwrap();
+    }
 }

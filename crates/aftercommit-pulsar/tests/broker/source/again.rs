@@ -186,3 +186,29 @@ async fn a_retry_topic_that_is_missing_is_named_and_the_other_is_read_on() {
     broker.declare(&topic.subscription(10)).await.unwrap();
     until_up(&health).await;
 }
+
+#[tokio::test]
+async fn with_failures_in_the_database_the_retry_topic_is_read_while_it_exists() {
+    let topic = Topic::new("optional", None).await;
+    let config = topic.config().with_partitions_refresh(Duration::from_millis(200)).unwrap();
+    let old = Consumer::new(&topic, "tester", config).await;
+    let subscription = old.subscription.clone().failures_in_database();
+    old.publish_retry(Message::new("0"), Duration::ZERO).await;
+    let findings = old.broker.diagnose(&subscription).await.unwrap();
+    assert!(findings.iter().any(|finding| finding.what.contains("its backlog is 1")), "{findings:?}");
+    let mut source = old.broker.source(&subscription).await.unwrap();
+    ack(many(&mut source, 1).await.remove(0)).await.unwrap();
+    drop(old.publisher);
+
+    topic.operate(|operator, name| operator.delete_topic(&format!("{name}.tester.retry"))).await;
+    assert!(all_within(&mut source, QUIET).await.is_empty());
+    topic.publish(1..2).await;
+    ack(many(&mut source, 1).await.remove(0)).await.unwrap();
+    assert_eq!(source.health().reason(), None);
+    assert_eq!(old.broker.check(&subscription).await.unwrap(), []);
+
+    let rolled_back = Consumer::new(&topic, "tester", topic.config()).await;
+    rolled_back.publish_retry(Message::new("2"), Duration::ZERO).await;
+    assert_eq!(number(&many(&mut source, 1).await[0]), 2);
+    source.close().await.unwrap();
+}

@@ -7,7 +7,7 @@ use crate::client::Write;
 /// Creates the missing queues, exchanges and routes.
 pub(crate) struct Declare {
     pub(crate) source: String,
-    pub(crate) dead_letters: String,
+    pub(crate) dead_letters: Option<String>,
     pub(crate) bindings: Vec<Binding>,
 }
 
@@ -22,7 +22,7 @@ impl Write for Declare {
     type Answer = ();
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
-        for queue in [&self.source, &self.dead_letters] {
+        for queue in [&self.source].into_iter().chain(&self.dead_letters) {
             sqlx::query(QUEUE).bind(queue).execute(&mut *conn).await?;
         }
         // The default exchange needs no routes.

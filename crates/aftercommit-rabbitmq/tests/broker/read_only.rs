@@ -1,0 +1,101 @@
+//! Subscriptions with failures in the database.
+
+use aftercommit_core::{BrokerError, Concern, Finding, Severity, Subscription};
+use serde_json::json;
+use url::Url;
+
+use crate::management;
+use crate::support::{Queue, ack, broker, config, one, plain_config, text, unique};
+
+/// A user who may only read one queue. Deleted on drop.
+struct Reader(String);
+
+impl Reader {
+    fn of(queue: &str) -> Self {
+        let user = unique("reader");
+        management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));
+        let permissions = json!({ "configure": "", "read": format!("^{queue}$"), "write": "" });
+        management::put(&format!("permissions/%2f/{user}"), &permissions);
+        Self(user)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        management::delete_all(vec![format!("users/{}", self.0)]);
+    }
+}
+
+fn subscription(what: &str) -> Subscription {
+    Subscription::new("tester", unique(what)).unwrap().failures_in_database()
+}
+
+fn refusals(findings: Vec<Finding>) -> Vec<Finding> {
+    findings.into_iter().filter(|finding| finding.severity == Severity::Refuse).collect()
+}
+
+#[tokio::test]
+async fn read_on_the_source_is_enough() {
+    let exchange = unique("events");
+    let queue = Queue::of(broker(config()).await, subscription("read-only").with_binding(&exchange, "a"));
+    let subscription = &queue.subscription;
+    queue.broker.declare(subscription).await.unwrap();
+    let user = Reader::of(&subscription.source);
+    let mut denied = Url::parse(&xtask::services::rabbitmq::management_url().unwrap()).unwrap();
+    denied.set_username(&user.0).and_then(|()| denied.set_password(Some("p"))).unwrap();
+    for config in [plain_config(), config(), plain_config().with_management(denied.as_str()).unwrap()] {
+        let broker = broker(config.with_credentials(&user.0, "p")).await;
+        broker.declare(subscription).await.unwrap();
+        let findings = broker.check(subscription).await.unwrap();
+        assert!(findings.iter().all(|finding| finding.concern == Concern::Unchecked), "{findings:?}");
+        queue.publish(["m"]).await;
+        broker.lag(subscription).await.unwrap();
+        let mut source = broker.source(subscription).await.unwrap();
+        ack(one(&mut source).await).await.unwrap();
+        source.close().await.unwrap();
+    }
+    let unbound = subscription.clone().with_binding(&exchange, "b");
+    let declared = broker(config().with_credentials(&user.0, "p")).await.declare(&unbound).await;
+    assert!(matches!(declared, Err(BrokerError::Denied { .. })), "{declared:?}");
+}
+
+#[tokio::test]
+async fn a_delivery_limit_is_reported_and_restarts_lose_nothing() {
+    let queue = Queue::of(broker(plain_config()).await, subscription("limited"));
+    let subscription = &queue.subscription;
+    management::queue(&subscription.source, &json!({ "x-queue-type": "quorum", "x-delivery-limit": 2 }));
+    let findings = queue.broker.check(subscription).await.unwrap();
+    assert!(findings.iter().any(|finding| finding.mend.contains("write on amq.default")), "{findings:?}");
+    assert_eq!(refusals(broker(config()).await.check(subscription).await.unwrap()).len(), 1);
+    queue.publish(["kept"]).await;
+    for _ in 0..6 {
+        let mut source = queue.source().await;
+        assert_eq!(text(&one(&mut source).await), "kept");
+        source.close().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_source_that_dead_letters_keeps_its_arguments_and_needs_its_target() {
+    let at_broker = Subscription::new("tester", unique("switched")).unwrap();
+    let in_database = at_broker.clone().failures_in_database();
+    let queue = Queue::of(broker(config()).await, at_broker.clone());
+    let dead = queue.broker.dead_letter(&at_broker).routing_key;
+    let arguments = json!({
+        "x-queue-type": "quorum", "x-delivery-limit": 50, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead,
+    });
+    management::queue(&at_broker.source, &arguments);
+    queue.publish(["kept"]).await;
+    for subscription in [&at_broker, &in_database, &at_broker] {
+        queue.broker.declare(subscription).await.unwrap();
+        assert_eq!(refusals(queue.broker.check(subscription).await.unwrap()), []);
+        assert_eq!(management::arguments(&subscription.source), arguments);
+    }
+    let mut source = queue.broker.source(&in_database).await.unwrap();
+    management::delete_queue(&format!("{}.tester.retry.30s", at_broker.source));
+    assert_eq!(refusals(queue.broker.check(&in_database).await.unwrap()), []);
+    assert_eq!(text(&one(&mut source).await), "kept");
+    management::delete_queue(&dead);
+    let refused = refusals(queue.broker.check(&in_database).await.unwrap());
+    assert!(matches!(&refused[..], [only] if only.what.contains("dropped after 50")), "{refused:?}");
+}
