@@ -1,4 +1,4 @@
-//! The config file of `consume`, which `publish` and `doctor` also read.
+//! The config file of `consume`, which `publish`, `doctor` and `dlq` also read.
 
 mod environment;
 pub(crate) mod parameter;
@@ -15,7 +15,7 @@ use std::fmt::{self, Display};
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::core::Binding;
+use aftercommit::core::{Binding, FailureStorage};
 use aftercommit::core::body::json_text;
 use aftercommit::{IdPolicy, Subscription};
 use aftercommit_diagnostics::{UrlError, check_broker_url, check_database_url};
@@ -149,6 +149,15 @@ pub(crate) fn parse_binding(text: &str) -> Result<Binding, String> {
     let malformed =
         || format!("{text} has no routing key; expected EXCHANGE/KEY, such as orders.events/order.created");
     text.split_once('/').map(|(exchange, key)| Binding::new(exchange, key)).ok_or_else(malformed)
+}
+
+pub(crate) fn parse_storage(text: &str) -> Result<FailureStorage, &'static str> {
+    // The error does not quote the text, which may be a URL with a password.
+    match text.trim().to_ascii_lowercase().as_str() {
+        "database" => Ok(FailureStorage::Database),
+        "broker" => Ok(FailureStorage::Broker),
+        _ => Err("expected \"database\" or \"broker\""),
+    }
 }
 
 /// The library's default on PostgreSQL. It is explicit here so that `doctor` checks the value that `consume` uses.

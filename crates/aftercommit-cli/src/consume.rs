@@ -116,8 +116,8 @@ impl Job<'_> {
         let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
         if config.declare {
             let declared = broker.declare(&config.subscription).await;
-            declared
-                .map_err(CliError::context("failed to create the source, retry tiers or dead letters"))?;
+            let others = if config.subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
+            declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
         }
         let mut consumer = Consumer::new(store.clone(), handler)
             .ids(config.ids.clone())

@@ -15,6 +15,7 @@ broker = "amqp://shop:${RABBITMQ_PASSWORD}@localhost"
 source = "orders"
 database = "sqlite:stock.db"
 id = "/orderId"
+failures = "database"
 retry = ["30s", "5m", "30m"]
 retention = "7d"
 

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit::core::Binding;
+use aftercommit::core::{Binding, FailureStorage};
 use aftercommit::{RetryPolicy, Subscription};
 
 use super::StoreArgs;
 use super::duration::parse_duration;
 use super::url::SecretUrl;
-use crate::config::{default_prefetch, parse_binding};
+use crate::config::{default_prefetch, parse_binding, parse_storage};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -25,7 +25,7 @@ It exits with 1 if a setting can lose messages or prevents a start, and otherwis
 pub(crate) struct DoctorArgs {
     /// A config file of `consume`, in place of the options that describe a consumer
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["consumer", "source", "binding", "retry", "no_retries", "retention", "prefetch"])]
+    #[arg(conflicts_with_all = ["consumer", "source", "binding", "failures", "retry", "no_retries", "retention", "prefetch"])]
     pub(crate) config: Option<PathBuf>,
     /// Broker URL (default: the config file's `broker`, else AFTERCOMMIT_BROKER_URL)
     #[arg(long, value_name = "URL")]
@@ -42,6 +42,9 @@ pub(crate) struct DoctorArgs {
     /// A binding that the queue must have, as exchange and routing key (repeatable)
     #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer", value_parser = parse_binding)]
     binding: Vec<Binding>,
+    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue
+    #[arg(long, value_name = "STORAGE", requires = "consumer", value_parser = parse_storage)]
+    failures: Option<FailureStorage>,
     /// Its retry delays, separated by commas (default: 30s,5m,30m)
     #[arg(long, value_name = "TIME", requires = "consumer", value_delimiter = ',', value_parser = parse_duration)]
     retry: Vec<Duration>,
@@ -68,6 +71,7 @@ impl DoctorArgs {
         let prefetch = self.prefetch.unwrap_or_else(|| default_prefetch(None, 1));
         let mut subscription = Subscription::new(consumer, source)?.with_prefetch(prefetch)?;
         subscription.bindings.clone_from(&self.binding);
+        subscription.failures = self.failures.unwrap_or_default();
         if self.no_retries || !self.retry.is_empty() {
             subscription.retry = RetryPolicy::new(&*self.retry)?;
         }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use aftercommit::core::FailureStorage;
 use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
 use super::duration::parse_duration;
 use super::{ServiceArgs, StoreArgs, url};
-use crate::config::parse_binding;
+use crate::config::{parse_binding, parse_storage};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -39,6 +40,9 @@ pub(crate) struct RelayArgs {
     /// The queue or topic that this consumer reads
     #[arg(long, value_name = "NAME", requires = "consumer")]
     source: Option<String>,
+    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue
+    #[arg(long, value_name = "STORAGE", requires = "consumer", value_parser = parse_storage)]
+    failures: Option<FailureStorage>,
     /// A binding that the queue must have, as exchange and routing key (repeatable)
     #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer")]
     binding: Vec<String>,
@@ -76,6 +80,7 @@ impl RelayArgs {
         let (Some(consumer), Some(source)) = (&self.consumer, &self.source) else { return Ok(None) };
         // An empty policy, because the consumer's retry tiers do not concern the relay.
         let mut subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
+        subscription.failures = self.failures.unwrap_or_default();
         for binding in &self.binding {
             let binding =
                 parse_binding(binding).map_err(|reason| CliError::Usage(format!("--binding {reason}")))?;

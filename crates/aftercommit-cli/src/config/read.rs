@@ -8,7 +8,7 @@ use aftercommit::{IdPolicy, IdSource, Retention, RetryPolicy, Subscription};
 
 use super::parameter::{Kind, Parameter, Source};
 use super::table::{Entry, File};
-use super::{ANY_TYPE, Config, Route, default_prefetch, parse_binding, statement};
+use super::{ANY_TYPE, Config, Route, default_prefetch, parse_binding, parse_storage, statement};
 use crate::args::parse_duration;
 use crate::error::CliError;
 use crate::json::Pointer;
@@ -28,8 +28,10 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         database,
         id,
         event_type,
+        failures,
         retry,
         blocking_keys,
+        blocking_dead_letters,
         retention,
         lanes,
         max_batch,
@@ -44,8 +46,10 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         "database",
         "id",
         "type",
+        "failures",
         "retry",
         "blocking_keys",
+        "blocking_dead_letters",
         "retention",
         "lanes",
         "max_batch",
@@ -61,9 +65,8 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         subscription.bindings.push(binding.parse(parse_binding)?);
     }
     subscription.retry = retry.as_ref().map(retry_policy).transpose()?.unwrap_or_default();
-    if flag(blocking_keys, false)? {
-        subscription.retry = subscription.retry.blocking_keys();
-    }
+    subscription.failures = failures.map(|entry| entry.parse(parse_storage)).transpose()?.unwrap_or_default();
+    subscription.retry = with_blocking(&subscription, blocking_keys, blocking_dead_letters)?;
     let lanes = lanes.map(|lanes| lanes.count(MAX_LANES).map(|count| (count, lanes.at))).transpose()?;
     let max_batch = max_batch.map_or(Ok(1), |batch| batch.count(MAX_BATCH))?;
     subscription.prefetch = Some(default_prefetch(lanes.as_ref().map(|(count, _)| *count), max_batch));
@@ -99,6 +102,23 @@ fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, super::Location), CliError
 fn retry_policy(entry: &Entry<'_>) -> Result<RetryPolicy, CliError> {
     let delays: Result<Vec<_>, _> = entry.items().iter().map(|delay| delay.parse(parse_duration)).collect();
     RetryPolicy::new(delays?).map_err(|error| entry.at.error(error))
+}
+
+fn with_blocking(subscription: &Subscription, keys: Option<Entry<'_>>, dead_letters: Option<Entry<'_>>) -> Result<RetryPolicy, CliError> {
+    let (retry, keys) = (subscription.retry.clone(), keys.map(|entry| entry.boolean()).transpose()?);
+    match dead_letters {
+        Some(entry) if entry.boolean()? => {
+            if subscription.has_failures_at_broker() {
+                return Err(entry.at.error("only a dead letter in the database can block its key; set failures = \"database\""));
+            }
+            if keys == Some(false) {
+                return Err(entry.at.error("it contradicts blocking_keys = false; remove one of the two"));
+            }
+            Ok(retry.blocking_dead_letters())
+        }
+        _ if keys == Some(true) => Ok(retry.blocking_keys()),
+        _ => Ok(retry),
+    }
 }
 
 fn retention_age(entry: &Entry<'_>, subscription: &Subscription) -> Result<Duration, CliError> {

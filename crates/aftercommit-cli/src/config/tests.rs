@@ -37,6 +37,19 @@ fn every_key_is_read() {
 }
 
 #[test]
+fn failures_stay_at_the_broker_unless_the_file_specifies_the_database() {
+    for (lines, expected) in [
+        ("", (true, false, false)),
+        ("failures = 'broker'\nblocking_keys = true\nblocking_dead_letters = false", (true, true, false)),
+        ("failures = 'Database '", (false, false, false)),
+        ("failures = 'database'\nblocking_dead_letters = true", (false, true, true)),
+    ] {
+        let read = parsed(format!("{lines}\n{FILE}").as_bytes()).subscription;
+        assert_eq!((read.has_failures_at_broker(), read.retry.blocks_keys(), read.retry.dead_letters_block()), expected, "{lines}");
+    }
+}
+
+#[test]
 fn a_byte_order_mark_and_crlf_change_nothing() {
     let windows = format!("\u{feff}{}\r\n\r\n", FILE.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -59,6 +72,9 @@ fn an_error_names_file_line_and_key() {
             "\"1m\"",
             "stock.toml:5: retention: the inbox retention is not valid: 60s does not exceed",
         ),
+        ("retention = \"7d\"", "failures = 'db'", "stock.toml:5: failures: expected \"database\" or \"broker\""),
+        ("retention = \"7d\"", "blocking_dead_letters = true", "stock.toml:5: blocking_dead_letters: only a dead letter in the database"),
+        ("retention = \"7d\"", "blocking_dead_letters = true\nblocking_keys = false\nfailures = 'database'", "stock.toml:5: blocking_dead_letters: it contradicts"),
         ("retention = \"7d\"", "lanes = 0", "stock.toml:5: lanes: expected 1 to 64"),
         (
             "\"order.created\"",
