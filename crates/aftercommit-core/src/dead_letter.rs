@@ -1,5 +1,7 @@
 //! The diagnostic headers that a failed message carries to a retry tier or the dead-letter destination.
 
+pub mod order;
+
 use std::fmt::Write as _;
 
 use time::OffsetDateTime;

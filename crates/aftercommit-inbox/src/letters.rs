@@ -1,13 +1,17 @@
 //! Inspects, replays and discards a consumer's dead letters.
 
 mod browsing;
+mod bulk;
 mod error;
 mod filter;
 mod inbox;
-mod letter;
-mod objection;
+pub(crate) mod letter;
+pub(crate) mod objection;
+mod order;
+mod pipeline;
 mod reader;
 mod skipped;
+mod summary;
 mod taking;
 
 use std::sync::Arc;
@@ -16,11 +20,13 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Subscription};
 
 pub use browsing::{Browsing, Seen};
+pub use bulk::{Bulk, IfHandled};
 pub use error::LettersError;
 pub use filter::Filter;
 pub use letter::Letter;
 pub use objection::Objection;
 pub use reader::End;
+pub use summary::{Incomplete, Outcome, Summary};
 pub use taking::{Replayed, Taken, Taking};
 
 use crate::store::InboxStore;
@@ -28,6 +34,8 @@ use inbox::{AnyInbox, StoreInbox};
 use reader::Reader;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+/// The source's memory budget. Its half for deliveries exceeds what a scan holds for sorting and republishing.
+const MEMORY_BUDGET: usize = 1 << 30;
 
 /// The dead letters of one consumer.
 ///
@@ -77,7 +85,7 @@ impl DeadLetters {
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
         let (retention, idle_timeout) = (7 * DAY, Duration::from_secs(1));
-        Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: 2000 }
+        Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: u16::MAX }
     }
 
     /// Sets the consumer's inbox, which is used to detect useless or unsafe replays ([`Objection`]) and to reset the
@@ -101,15 +109,15 @@ impl DeadLetters {
     ///
     /// While some remain ([`Source::backlog`](aftercommit_core::Source::backlog)), the scan continues, and fails with
     /// [`LettersError::Stalled`] after a minute without a delivery. If the broker cannot report its backlog, this
-    /// timeout ends the scan. Dead letters held by another reader are not delivered.
+    /// timeout ends the scan. A scan also waits up to a minute for another reader to finish.
     #[must_use]
     pub const fn silence(mut self, time: Duration) -> Self {
         self.idle_timeout = time;
         self
     }
 
-    /// The maximum number of skipped dead letters to hold before the scan stops. Default: 2,000. They stay
-    /// unacknowledged until the scan is closed, and all of them may be in memory.
+    /// The maximum number of skipped dead letters to hold before the scan stops. Default: 65,535. They stay
+    /// unacknowledged until the scan is closed. It also limits how many are read ahead to restore their order.
     #[must_use]
     pub const fn look_at(mut self, letters: u16) -> Self {
         self.max_skipped = letters;
@@ -124,7 +132,7 @@ impl DeadLetters {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn browse(&self, filter: &Filter) -> Result<Browsing, LettersError> {
-        Ok(Browsing::new(self.open(filter).await?))
+        Ok(Browsing::new(self.open(filter, filter.browsing_window()).await?))
     }
 
     /// Starts a scan in which each dead letter can be replayed or discarded.
@@ -140,15 +148,15 @@ impl DeadLetters {
             inbox.check().await?;
         }
         let publisher = self.broker.publisher().await?;
-        Ok(Taking::new(self.clone(), publisher, self.open(filter).await?))
+        Ok(Taking::new(self.clone(), publisher, self.open(filter, usize::MAX).await?))
     }
 
-    async fn open(&self, filter: &Filter) -> Result<Reader, LettersError> {
+    async fn open(&self, filter: &Filter, window: usize) -> Result<Reader, LettersError> {
         let mut subscription = self.subscription.clone();
-        subscription.prefetch = Some(filter.prefetch(self.max_skipped));
-        // A scan holds what it skips, so a budget would stall it.
-        subscription.memory_budget = None;
+        // The same for every scan: a quorum queue puts what one reader releases behind what an earlier one released.
+        subscription.prefetch = Some(self.max_skipped.max(1));
+        subscription.memory_budget = Some(MEMORY_BUDGET);
         let source = self.broker.dead_letters(&subscription).await?;
-        Ok(Reader::new(source, filter.clone(), self.idle_timeout))
+        Ok(Reader::new(source, filter.clone(), self.idle_timeout, window))
     }
 }

@@ -291,6 +291,21 @@ pub trait Session: Send {
     /// [`StoreError`]: the counters may or may not have been reset.
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
 
+    /// [`forget_attempts`](Self::forget_attempts) for several messages.
+    ///
+    /// # Errors
+    /// [`StoreError`]: some of the counters may not have been reset.
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        for id in ids {
+            self.forget_attempts(consumer, id).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the session's calls for stored failures, if its store has a [`failure_store`](InboxStore::failure_store).
     fn failures(&mut self) -> Option<&mut dyn FailureSession> {
         None

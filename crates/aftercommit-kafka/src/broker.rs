@@ -100,7 +100,13 @@ impl Broker for Kafka {
         let config = Config { start: Start::Earliest, ..(*self.config).clone() };
         let topics = Topics::new(&*topic, Vec::new());
         let snapshot = Snapshot::take(&config, &topic).await?;
-        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription.prefetch, None)?))
+        Ok(snapshot.track(KafkaSource::open(
+            &config,
+            topics,
+            &topic,
+            subscription.prefetch,
+            subscription.memory_budget,
+        )?))
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

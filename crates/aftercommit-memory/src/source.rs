@@ -5,12 +5,14 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use aftercommit_core::{
-    Batch, Capabilities, Delivery, Hint, Message, Order, Redelivered, Settled, Signal, Source, SourceError,
+    Backlog, Batch, Capabilities, Delivery, Hint, Message, Order, Redelivered, Settled, Signal, Source,
+    SourceError,
 };
 
 use crate::acker::MemoryAcker;
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
+use crate::server::queue::Depth;
 use crate::server::state::State;
 use crate::server::subscriber::Handle;
 use crate::server::{Server, yield_once};
@@ -79,6 +81,15 @@ impl Source for MemorySource {
         }
     }
 
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        let state = self.server.lock();
+        Ok(match state.other_dead_letters(self.subscriber) {
+            None => Backlog::Unknown,
+            Some(others) if others.total() == 0 => Backlog::Drained,
+            Some(_) => Backlog::Remaining,
+        })
+    }
+
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         if self.server.lock().is(Broken::CloseWaitsForAckers) {
             let number = self.subscriber;
@@ -108,7 +119,9 @@ impl State {
         if subscriber.epoch > 0 && self.is(Broken::CutEndsSource) {
             return Err(SourceError::Backend { what: "the connection was cut".into(), source: None });
         }
-        if !subscriber.attached {
+        // Readers of dead letters take turns.
+        if !subscriber.attached || self.other_dead_letters(number).is_some_and(|others| others.unsettled > 0)
+        {
             return Ok(None);
         }
         let max = match max {
@@ -170,6 +183,16 @@ impl State {
             return subscriber.buffered.pop_front();
         }
         queue.take(newest)
+    }
+
+    /// If the subscriber reads dead letters, those that it does not hold.
+    fn other_dead_letters(&self, number: u64) -> Option<Depth> {
+        let reader =
+            self.subscribers.get(&number).filter(|it| crate::topology::is_dead_letters(&it.queue))?;
+        let own = reader.unsettled.len() + reader.held.len() + reader.staged.len() + reader.buffered.len();
+        let depth = self.queues.get(&reader.queue)?.depth();
+        let (ready, unsettled) = (depth.ready + reader.buffered.len(), depth.unsettled.saturating_sub(own));
+        Some(Depth { ready, unsettled, ..depth })
     }
 
     fn has_no_unsettled(&self, number: u64) -> bool {

@@ -6,14 +6,19 @@ use aftercommit_core::{
 };
 use async_trait::async_trait;
 use pulsar::TokioExecutor;
+use tokio::time::{Instant, sleep};
 
 use crate::client;
 use crate::config::{Config, SubscriptionType};
-use crate::error::PRODUCT;
+use crate::error::{PRODUCT, is_busy};
 use crate::message::with_retry_delay;
 use crate::publisher::{PulsarPublisher, RequiredSubscriptions};
 use crate::source::{PulsarSource, TopicSpec};
 use crate::topology::{self, Names};
+
+/// How long a reader of dead letters waits for another to finish.
+const READER_TIMEOUT: Duration = Duration::from_secs(60);
+const READER_BACKOFF: Duration = Duration::from_millis(250);
 
 /// A Pulsar [`Broker`]. Each source and publisher opens its own connections.
 #[derive(Clone, Debug)]
@@ -114,12 +119,26 @@ impl Broker for Pulsar {
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { dead, .. } = topology::names(&self.config, subscription)?;
-        // Dead letters need no ordering, and several readers may be connected.
-        let dead_letters = TopicSpec { place: dead, kind: SubscriptionType::Shared, is_optional: false };
-        Ok(Box::new(
-            PulsarSource::open(Arc::clone(&self.config), dead_letters, None, subscription.prefetch, None)
-                .await?,
-        ))
+        // Only an exclusive reader receives the dead letters in order.
+        let topic = TopicSpec { place: dead, kind: SubscriptionType::Exclusive, is_optional: false };
+        let Subscription { prefetch, memory_budget, .. } = *subscription;
+        let deadline = Instant::now() + READER_TIMEOUT;
+        loop {
+            match PulsarSource::open(Arc::clone(&self.config), topic.clone(), None, prefetch, memory_budget)
+                .await
+            {
+                Err(error) if is_busy(&error) && Instant::now() < deadline => sleep(READER_BACKOFF).await,
+                Err(error) if is_busy(&error) => {
+                    let source = "another reader is subscribed; wait for it to finish, or stop it".into();
+                    return Err(BrokerError::Backend {
+                        product: PRODUCT,
+                        action: "read the dead letters",
+                        source,
+                    });
+                }
+                opened => return Ok(Box::new(opened?)),
+            }
+        }
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

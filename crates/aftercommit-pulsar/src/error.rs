@@ -81,6 +81,12 @@ pub(crate) fn code(error: &Error) -> Option<Code> {
     }
 }
 
+/// Whether subscribing failed because the subscription has an exclusive consumer, or consumers of another type.
+pub(crate) fn is_busy(error: &BrokerError) -> bool {
+    let BrokerError::Topology { source: Some(source), .. } = error else { return false };
+    source.downcast_ref().and_then(code) == Some(Code::ConsumerBusy)
+}
+
 /// The underlying connection error, whichever layer reported it.
 pub(crate) fn connection(error: &Error) -> Option<&ConnectionError> {
     match cause(error) {

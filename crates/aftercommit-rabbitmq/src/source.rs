@@ -5,6 +5,7 @@ mod delivery_limit;
 mod depth;
 mod flush;
 mod health;
+mod reader_lock;
 mod session;
 mod supervisor;
 
@@ -35,6 +36,7 @@ pub(crate) struct RabbitSource {
     buffer: Arc<DeliveryBuffer>,
     signal: Signal,
     prefetch: u16,
+    order: Order,
     stop: CancellationToken,
     backlog_queries: mpsc::Sender<oneshot::Sender<Backlog>>,
     supervisor: JoinHandle<()>,
@@ -55,11 +57,13 @@ impl RabbitSource {
         settings: QueueSettings,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        Self::start(SubscriptionSpec::dead_letters(settings, subscription)?, None).await
+        Self::start(SubscriptionSpec::dead_letters(settings, subscription)?, subscription.memory_budget).await
     }
 
     async fn start(spec: SubscriptionSpec, memory_budget: Option<usize>) -> Result<Self, BrokerError> {
         let prefetch = spec.prefetch;
+        // A reader that was killed, or had another prefetch, may have moved dead letters.
+        let order = if spec.is_dead_letters { Order::None } else { Order::PerSource };
         let buffer = Arc::new(DeliveryBuffer::new(spec.longest_hold(), memory_budget));
         let signal = Signal::new("source", "subscribing");
         let stop = CancellationToken::new();
@@ -70,7 +74,16 @@ impl RabbitSource {
             Supervisor { spec, buffer: Arc::clone(&buffer), signal: signal.clone(), stop: stop.clone() };
         let stop_on_drop = stop.clone().drop_guard();
         let supervisor = tokio::spawn(supervisor.run(first, queries));
-        Ok(Self { buffer, signal, prefetch, stop, backlog_queries, supervisor, _stop_on_drop: stop_on_drop })
+        Ok(Self {
+            buffer,
+            signal,
+            prefetch,
+            order,
+            stop,
+            backlog_queries,
+            supervisor,
+            _stop_on_drop: stop_on_drop,
+        })
     }
 }
 
@@ -79,7 +92,7 @@ impl Source for RabbitSource {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::new(PRODUCT, self.prefetch.into());
         capabilities.settled = Settled::Sent;
-        capabilities.order = Order::PerSource;
+        capabilities.order = self.order;
         capabilities.hint = Hint::Always;
         capabilities.delay = Delay::Held { longest: self.buffer.longest() };
         capabilities.memory_budget = self.buffer.budget().bytes();

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::message::delayed;
 use crate::publisher::RocketMqPublisher;
-use crate::source::RocketMqSource;
+use crate::source::{MAX_INVISIBLE_TIME, RocketMqSource};
 use crate::topology;
 
 /// A RocketMQ [`Broker`]. Each source and publisher opens its own connections.
@@ -91,7 +91,9 @@ impl Broker for RocketMq {
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        Ok(Box::new(RocketMqSource::dead_letters(self.client().await?, subscription).await?))
+        let mut reader = self.clone();
+        Arc::make_mut(&mut reader.config).invisible_time = self.config.invisible_time.min(MAX_INVISIBLE_TIME);
+        Ok(Box::new(RocketMqSource::dead_letters(reader.client().await?, subscription).await?))
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

@@ -52,8 +52,6 @@ mod native {
     /// `true` if the body arrived compressed, and must be compressed again to fit the size limit. `false` if it could
     /// not be decompressed, and is sent as it is.
     pub(super) const DECOMPRESSED: &str = "decompressed";
-    /// Why the body could not be decompressed. A consumer dead-letters such a message without calling the handler.
-    pub(super) const UNREADABLE: &str = "unreadable";
     /// The earliest delivery time, in milliseconds since the Unix epoch. Only sent.
     pub(super) const DELIVERY_TIMESTAMP: &str = "delivery_timestamp";
 }

@@ -17,7 +17,7 @@ use crate::client::proto::{code, message_type};
 use crate::client::{Client, Route};
 use crate::error::ClientError;
 use crate::message::{Unsendable, outgoing};
-use crate::topology::{create_topic_command, resource_name};
+use crate::topology::{create_topic_command, is_own_topic, resource_name};
 use turns::Turns;
 
 const ROUTE_LIFETIME: Duration = Duration::from_secs(30);
@@ -65,8 +65,10 @@ impl RocketMqPublisher {
                     PublishError::TooLarge { destination: destination.clone(), reason }
                 }
             })?;
+        // Replays and dead letters keep the order of their key too.
+        let is_ordered = route.accepts(message_type::FIFO) || is_own_topic(topic);
         // A proxy in local mode stores messages in its own broker, so a key must always go to the same one.
-        let choice = match message.key.as_ref().filter(|_| route.accepts(message_type::FIFO)) {
+        let choice = match message.key.as_ref().filter(|_| is_ordered) {
             Some(key) => usize::from(Md5::digest(key)[0]),
             None => self.next_broker.fetch_add(1, Ordering::Relaxed),
         };

@@ -6,6 +6,7 @@ mod feed;
 mod health;
 mod lease;
 mod monitor;
+mod reader_lock;
 mod supervisor;
 
 use std::sync::Arc;
@@ -22,13 +23,15 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use buffer::Buffer;
 pub(crate) use lease::LeaseHandle;
+pub(crate) use reader_lock::MAX_INVISIBLE_TIME;
 
 use crate::client::Client;
 use crate::error::PRODUCT;
 use crate::publisher::RocketMqPublisher;
-use crate::topology::{Names, require_start_position};
+use crate::topology::{Admin, Names, require_start_position, set_positions};
 use health::Health;
 use monitor::Monitor;
+use reader_lock::ReaderLock;
 use supervisor::Supervisor;
 
 /// The default limit on unsettled deliveries.
@@ -70,6 +73,8 @@ impl Shared {
 pub(crate) struct RocketMqSource {
     shared: Arc<Shared>,
     order: Order,
+    /// Only for dead letters, and with access to the brokers.
+    lock: Option<ReaderLock>,
     _dropped: DropGuard,
 }
 
@@ -106,21 +111,30 @@ impl RocketMqSource {
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
         let names = Names::new(&client.config, subscription)?;
-        let source = Self::new(client, subscription, names, true);
+        let mut source = Self::new(client, subscription, names, true);
         Supervisor::open(Arc::clone(&source.shared), source.shared.names.dead.clone(), "*").await?.start();
+        if let Some(admin) = Admin::new(&source.shared.client.config) {
+            // The first poll moves the group past expired dead letters, after which nothing shows their loss.
+            if let Err(error) = set_positions(&admin, &source.shared.names.dead).await {
+                tracing::warn!(%error, "failed to check whether dead letters have expired");
+            }
+            source.lock = ReaderLock::request(Arc::clone(&source.shared), admin).await;
+        }
         Ok(source)
     }
 
     fn new(client: Arc<Client>, subscription: &Subscription, names: Names, reads_dead_letters: bool) -> Self {
         let dropped = CancellationToken::new();
-        let memory_budget = subscription.memory_budget.filter(|_| !reads_dead_letters);
         let shared = Shared {
             names,
             publisher: RocketMqPublisher::new(Arc::clone(&client)),
             client,
             subscription: subscription.clone(),
             reads_dead_letters,
-            buffer: Arc::new(Buffer::new(subscription.prefetch.unwrap_or(PREFETCH).into(), memory_budget)),
+            buffer: Arc::new(Buffer::new(
+                subscription.prefetch.unwrap_or(PREFETCH).into(),
+                subscription.memory_budget,
+            )),
             health: Health::new(),
             closing: CancellationToken::new(),
             dropped: dropped.clone(),
@@ -129,7 +143,7 @@ impl RocketMqSource {
             released: CancellationToken::new(),
             supervisors: TaskTracker::new(),
         };
-        Self { shared: Arc::new(shared), order: Order::None, _dropped: dropped.drop_guard() }
+        Self { shared: Arc::new(shared), order: Order::None, lock: None, _dropped: dropped.drop_guard() }
     }
 }
 
@@ -166,6 +180,9 @@ impl Source for RocketMqSource {
     }
 
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
+        if let Some(lock) = &mut self.lock {
+            lock.until_held().await;
+        }
         let buffer = &self.shared.buffer;
         let deliveries =
             buffer.take(max.max(1)).await.into_iter().map(|leased| leased.into_delivery(Arc::clone(buffer)));
@@ -177,21 +194,26 @@ impl Source for RocketMqSource {
         if !self.shared.reads_dead_letters {
             return Ok(Backlog::Unknown);
         }
+        if self.lock.as_ref().is_some_and(|lock| !lock.is_held()) {
+            return Ok(Backlog::Remaining);
+        }
         tokio::select! {
-            backlog = self.shared.buffer.backlog() => Ok(backlog),
+            backlog = self.shared.buffer.backlog() => Ok(match backlog {
+                // Another reader may hold some.
+                Backlog::Drained if self.lock.is_none() => Backlog::Unknown,
+                backlog => backlog,
+            }),
             what = self.shared.health.until_down() => Err(SourceError::Backend { what, source: None }),
         }
     }
 
-    async fn close(self: Box<Self>) -> Result<(), SourceError> {
+    async fn close(mut self: Box<Self>) -> Result<(), SourceError> {
         let shared = &self.shared;
         shared.health.close();
         // A poll cannot be cancelled at the broker. It would take the next message and hide it for the invisible time.
         shared.closing.cancel();
         finish(&shared.receiving).await;
-        // Dead letters are released by copying, one at a time to keep their order.
-        let at_once = if shared.reads_dead_letters { 1 } else { RELEASES };
-        let releases = stream::iter(shared.buffer.leases()).map(lease::release).buffer_unordered(at_once);
+        let releases = stream::iter(shared.buffer.leases()).map(lease::release).buffer_unordered(RELEASES);
         releases.try_collect::<()>().await.map_err(|error| SourceError::Backend {
             what: "failed to release unsettled messages; they are redelivered when their invisible time ends"
                 .to_owned(),
@@ -200,6 +222,9 @@ impl Source for RocketMqSource {
         finish(&shared.leases).await;
         shared.released.cancel();
         finish(&shared.supervisors).await;
+        if let Some(lock) = self.lock.take() {
+            lock.release().await;
+        }
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use aftercommit_core::{BrokerError, ConfigError, Destination, Finding, Subscript
 pub use admin::Admin;
 pub(crate) use admin::Layout;
 pub(crate) use check::{Caller, check};
-pub(crate) use declare::{declare, prepare, require_start_position};
+pub(crate) use declare::{declare, prepare, require_start_position, set_positions};
 pub(crate) use unread::unread;
 
 use crate::client::Client;

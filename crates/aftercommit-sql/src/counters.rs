@@ -17,7 +17,7 @@ pub(crate) enum Update<'a> {
     /// Returns the ids that had no start yet.
     FirstStarts(&'a [&'a MessageId]),
     ForgetStarts(&'a [&'a MessageId]),
-    Forget(&'a MessageId),
+    Forget(&'a [&'a MessageId]),
 }
 
 impl Update<'_> {

@@ -81,15 +81,22 @@ impl SqlQueue {
     async fn open(
         &self,
         queue: &str,
-        prefetch: Option<u16>,
-        memory_budget: Option<usize>,
+        subscription: &Subscription,
+        is_dead_letters: bool,
     ) -> Result<Box<dyn Source>, BrokerError> {
         let name = queue.to_owned();
         let status =
             self.file.read(move |conn| Box::pin(async move { table::status(conn, &name).await })).await?;
         status.ok_or_else(|| missing(queue))?;
         let (file, config) = (Arc::clone(&self.file), &self.config);
-        Ok(Box::new(QueueSource::open(file, config, queue, prefetch, memory_budget)))
+        Ok(Box::new(QueueSource::open(
+            file,
+            config,
+            queue,
+            subscription.prefetch,
+            subscription.memory_budget,
+            is_dead_letters,
+        )))
     }
 }
 
@@ -126,7 +133,7 @@ impl Broker for SqlQueue {
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.open(&subscription.source, subscription.prefetch, subscription.memory_budget).await
+        self.open(&subscription.source, subscription, false).await
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -147,7 +154,7 @@ impl Broker for SqlQueue {
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.open(&topology::dead_letter_queue(subscription), subscription.prefetch, None).await
+        self.open(&topology::dead_letter_queue(subscription), subscription, true).await
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

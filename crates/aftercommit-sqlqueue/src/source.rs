@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use aftercommit_core::budget::Budget;
 use aftercommit_core::{
-    Batch, Capabilities, Delay, Delivery, Hint, Order, Redelivered, Settled, Signal, Source, SourceError,
+    Backlog, Batch, Capabilities, Delay, Delivery, Hint, Order, Redelivered, Settled, Signal, Source,
+    SourceError,
 };
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
@@ -62,11 +63,12 @@ impl QueueSource {
         queue: &str,
         prefetch: Option<u16>,
         memory_budget: Option<usize>,
+        is_dead_letters: bool,
     ) -> Self {
         let prefetch = prefetch.unwrap_or(PREFETCH);
         let health = Arc::new(SourceHealth::new(queue));
-        let leases = Arc::new(Leases::new(prefetch.into(), config.visibility));
-        let fetch = Arc::new(Fetch::new(Arc::clone(&file), queue, config.visibility));
+        let leases = Arc::new(Leases::new(prefetch.into(), config.visibility, is_dead_letters));
+        let fetch = Arc::new(Fetch::new(Arc::clone(&file), queue, config.visibility, is_dead_letters));
         let renewer = LeaseRenewer {
             fetch: Arc::clone(&fetch),
             leases: Arc::clone(&leases),
@@ -158,6 +160,18 @@ impl Source for QueueSource {
                 self.backoff.wait(longest).await;
             }
         }
+    }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        if !self.fetch.is_exclusive() {
+            return Ok(Backlog::Unknown);
+        }
+        let stored = self.fetch.stored().await.map_err(|error| SourceError::Backend {
+            what: "failed to count the dead letters".to_owned(),
+            source: Some(Box::new(error)),
+        })?;
+        let returned = self.leases.all().len().saturating_sub(self.ready.len());
+        Ok(if stored > returned as u64 { Backlog::Remaining } else { Backlog::Drained })
     }
 
     async fn close(mut self: Box<Self>) -> Result<(), SourceError> {

@@ -1,6 +1,6 @@
 //! `dlq replay` and `dlq discard`.
 
-use aftercommit::inbox::letters::{DeadLetters, Letter, LettersError, Objection, Replayed, Taken, Taking};
+use aftercommit::inbox::letters::{Bulk, DeadLetters, IfHandled, Incomplete, Letter, Objection};
 use tokio_util::sync::CancellationToken;
 
 use super::report::Report;
@@ -13,14 +13,6 @@ use crate::output;
 pub(super) enum Action {
     Replay(IfHandled),
     Discard,
-}
-
-/// What a replay does with a dead letter whose message was already handled.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum IfHandled {
-    Keep,
-    Discard,
-    Replay,
 }
 
 pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Result<u8, CliError> {
@@ -61,75 +53,17 @@ async fn run(
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     let filter = args.filter()?;
-    let mut taking = unless_stopped(stop, async { letters.take(&filter).await.map_err(failed) }).await?;
+    let bulk = match action {
+        Action::Replay(if_handled) => Bulk::replay().if_handled(if_handled),
+        Action::Discard => Bulk::discard(),
+    };
+    let bulk = bulk.dry_run(args.dry_run).stop_on(stop.clone());
+    let taking = unless_stopped(stop, async { letters.take(&filter).await.map_err(failed) }).await?;
     let mut report = Report::new(args, action);
-    let done = process(&mut taking, args.dry_run, action, &mut report, stop).await;
-    let end = taking.end();
-    // Closing flushes the staged acknowledgements.
-    let closed = taking.close().await.map_err(failed);
-    Ok(report.finish(end, done.and(closed).err().as_ref()))
-}
-
-async fn process(
-    taking: &mut Taking,
-    dry_run: bool,
-    action: Action,
-    report: &mut Report<'_>,
-    stop: &CancellationToken,
-) -> Result<(), CliError> {
-    while let Some(taken) = unless_stopped(stop, async { taking.next().await.map_err(failed) }).await? {
-        let letter = taken.letter.clone();
-        let done = if dry_run { simulate(taken, action).await } else { apply(taken, action).await };
-        match done {
-            Ok(Outcome::Acted) => report.done(&letter),
-            Ok(Outcome::Discarded) => report.discarded(&letter),
-            Ok(Outcome::Kept(objection)) => report.kept(&letter, objection),
-            Err(error) if error.is_of_one_letter() => report.failed(&letter, &failed(error)),
-            // The error is not specific to this dead letter, so the next one would fail too.
-            Err(error) => {
-                report.stopped(&letter);
-                return Err(failed(error));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// What happened to a dead letter, or would happen in a dry run.
-enum Outcome {
-    Acted,
-    /// Discarded by a replay, because its message was already handled.
-    Discarded,
-    Kept(Objection),
-}
-
-async fn apply(mut taken: Taken<'_>, action: Action) -> Result<Outcome, LettersError> {
-    let replayed = match action {
-        Action::Discard => return taken.discard().await.map(|()| Outcome::Acted),
-        Action::Replay(IfHandled::Discard) => match taken.objection().await? {
-            Some(Objection::Applied) => return taken.discard().await.map(|()| Outcome::Discarded),
-            Some(objection) => return Ok(Outcome::Kept(objection)),
-            // The inbox was just checked.
-            None => taken.replay_anyway().await?,
-        },
-        Action::Replay(IfHandled::Replay) => taken.replay_anyway().await?,
-        Action::Replay(IfHandled::Keep) => taken.replay().await?,
-    };
-    Ok(match replayed {
-        Replayed::Sent(_) => Outcome::Acted,
-        Replayed::Kept(objection) => Outcome::Kept(objection),
-    })
-}
-
-async fn simulate(mut taken: Taken<'_>, action: Action) -> Result<Outcome, LettersError> {
-    let objection = match action {
-        Action::Discard | Action::Replay(IfHandled::Replay) => None,
-        Action::Replay(_) => taken.objection().await?,
-    };
-    Ok(match objection {
-        None => Outcome::Acted,
-        Some(Objection::Applied) if action == Action::Replay(IfHandled::Discard) => Outcome::Discarded,
-        Some(objection) => Outcome::Kept(objection),
+    let ran = taking.run(&bulk, |letter, outcome, summary| report.record(letter, outcome, summary)).await;
+    Ok(match ran {
+        Ok(summary) => report.finish(&summary, summary.end.is_none().then_some(&CliError::Interrupted)),
+        Err(Incomplete { summary, error, .. }) => report.finish(&summary, Some(&failed(error))),
     })
 }
 
@@ -150,6 +84,7 @@ pub(super) const fn advice(objection: Objection) -> &'static str {
         Objection::Forgotten => {
             "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
         }
+        Objection::Blocked => "an earlier dead letter of its key was kept (replay or discard that first)",
         _ => "already replayed in this run, so it failed again or is a copy (inspect it, then replay again)",
     }
 }

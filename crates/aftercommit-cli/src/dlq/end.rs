@@ -1,14 +1,18 @@
 //! Describes why a scan of dead letters ended.
 
 use aftercommit::inbox::letters::End;
-use serde_json::Value;
 
+use super::NOT_FOUND;
 use crate::args::{LettersArgs, format_duration};
 
-pub(super) fn note(end: Option<End>, args: &LettersArgs) -> String {
+pub(super) fn note(end: Option<End>, is_complete: bool, args: &LettersArgs) -> String {
     match end {
+        Some(End::Silence) if is_complete => format!(
+            "no more arrived within {} (--wait), and the broker has no others",
+            format_duration(args.wait)
+        ),
         Some(End::Silence) => format!(
-            "no more arrived within {} (--wait); any held by another reader were not seen",
+            "no more arrived within {} (--wait); the broker cannot confirm that there are no others",
             format_duration(args.wait)
         ),
         Some(End::Limit) => "stopped at the limit; there may be more (--limit)".to_owned(),
@@ -19,12 +23,7 @@ pub(super) fn note(end: Option<End>, args: &LettersArgs) -> String {
     }
 }
 
-/// The value of the JSON key `end`.
-pub(super) fn name(end: Option<End>) -> Value {
-    match end {
-        Some(End::Silence) => "silence".into(),
-        Some(End::Limit) => "limit".into(),
-        Some(End::Full) => "lookAt".into(),
-        _ => Value::Null,
-    }
+/// The error for a scan without a match.
+pub(super) const fn missing(is_complete: bool) -> &'static str {
+    if is_complete { NOT_FOUND } else { "no match among the dead letters that were read" }
 }

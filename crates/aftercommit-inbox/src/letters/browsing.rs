@@ -4,7 +4,7 @@ use aftercommit_core::Message;
 
 use super::error::LettersError;
 use super::letter::Letter;
-use super::reader::{End, Reader};
+use super::reader::{End, Entry, Reader};
 
 /// A read-only scan of dead letters.
 pub struct Browsing {
@@ -34,7 +34,7 @@ impl Browsing {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Seen>, LettersError> {
-        while let Some(delivery) = self.reader.next().await? {
+        while let Some(Entry { delivery, .. }) = self.reader.next().await? {
             // The delivery is left unsettled, so closing the source releases it.
             if let Some(letter) = self.reader.select(&delivery) {
                 return Ok(Some(Seen { letter, message: Arc::clone(&delivery.message) }));
@@ -47,6 +47,12 @@ impl Browsing {
     #[must_use]
     pub const fn end(&self) -> Option<End> {
         self.reader.end()
+    }
+
+    /// Whether the broker has confirmed that the scan read every dead letter.
+    #[must_use]
+    pub const fn is_complete(&self) -> bool {
+        self.reader.is_complete()
     }
 
     /// Ends the scan and releases all dead letters.

@@ -33,7 +33,9 @@ pub enum LettersError {
     #[error("failed to publish the replayed message; the dead letter remains queued")]
     NotSent(#[source] PublishError),
     /// The broker stores only an offset, and an earlier, skipped dead letter could not be moved to the end.
-    #[error("failed to move an earlier, skipped dead letter to the end of the queue; this one is unchanged")]
+    #[error(
+        "failed to move an earlier, skipped dead letter to the end of the queue; this one remains queued"
+    )]
     NotMoved(#[source] PublishError),
     /// The dead letter was replayed or discarded, but its acknowledgement failed.
     #[error("failed to acknowledge the dead letter after replay or discard; it remains queued")]

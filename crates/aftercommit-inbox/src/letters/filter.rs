@@ -4,6 +4,7 @@ use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
 use super::letter::Letter;
+use crate::failures::cause;
 
 /// Selects dead letters. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +70,7 @@ impl Filter {
         self
     }
 
-    /// Selects dead letters whose last error contains `text`, ignoring ASCII case.
+    /// Selects dead letters whose last error, or its [`cause()`], contains `text`, ignoring ASCII case.
     #[must_use]
     pub fn error(mut self, text: impl Into<String>) -> Self {
         self.error = Some(text.into());
@@ -100,10 +101,14 @@ impl Filter {
         self.limit.is_some_and(|limit| found >= limit)
     }
 
-    /// Returns the prefetch for a scan: `max`, or the limit if that is lower and every dead letter matches.
-    pub(super) fn prefetch(&self, max: u16) -> u16 {
-        let wanted = self.limit.filter(|_| self.is_all()).and_then(|limit| u16::try_from(limit).ok());
-        wanted.map_or(max, |wanted| wanted.min(max)).max(1)
+    /// How many dead letters a read-only scan sorts at a time. One that ends early should not read them all.
+    pub(super) fn browsing_window(&self) -> usize {
+        const MIN_WINDOW: usize = 2000;
+        match self.limit {
+            _ if self.message_id.is_some() || self.position.is_some() => 0,
+            Some(limit) => limit.max(MIN_WINDOW),
+            None => usize::MAX,
+        }
     }
 
     pub(super) fn matches(&self, letter: &Letter, now: OffsetDateTime) -> bool {
@@ -120,11 +125,15 @@ impl Filter {
                 letter
                     .error
                     .as_ref()
-                    .is_some_and(|error| error.to_ascii_lowercase().contains(&text.to_ascii_lowercase()))
+                    .is_some_and(|error| contains(error, text) || contains(&cause(error), text))
             })
             && self.older_than.is_none_or(|min| age.is_some_and(|age| age > min))
             && self.newer_than.is_none_or(|max| age.is_some_and(|age| age <= max))
     }
+}
+
+fn contains(text: &str, part: &str) -> bool {
+    text.to_ascii_lowercase().contains(&part.to_ascii_lowercase())
 }
 
 #[cfg(test)]
@@ -170,13 +179,5 @@ mod tests {
             !all().older_than(HOUR).matches(&unknown, now) && !all().newer_than(HOUR).matches(&unknown, now)
         );
         assert!(!all().class(FailureClass::Transient).matches(&unknown, now));
-    }
-
-    #[test]
-    fn a_limit_without_conditions_bounds_the_prefetch() {
-        assert_eq!(Filter::new().limit(3).prefetch(2000), 3);
-        assert_eq!(Filter::new().limit(0).prefetch(2000), 1);
-        assert_eq!(Filter::new().limit(usize::MAX).prefetch(2000), 2000);
-        assert_eq!(Filter::new().message_id("evt-1").limit(1).prefetch(2000), 2000);
     }
 }

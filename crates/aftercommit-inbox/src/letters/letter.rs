@@ -43,7 +43,7 @@ pub struct Letter {
     pub size: Option<usize>,
 }
 
-const CLASSES: [FailureClass; 5] = [
+pub(crate) const CLASSES: [FailureClass; 5] = [
     FailureClass::Transient,
     FailureClass::Poison,
     FailureClass::Invariant,

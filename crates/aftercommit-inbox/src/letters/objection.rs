@@ -15,6 +15,8 @@ pub enum Objection {
     Forgotten,
     /// The same [`Taking`](super::Taking) has already replayed this message: it failed again, or this is a copy.
     Again,
+    /// A [bulk replay](super::DeadLetters::run) kept an earlier dead letter of the same key, which this one would overtake.
+    Blocked,
 }
 
 impl Objection {
@@ -25,12 +27,13 @@ impl Objection {
             Self::Applied => "applied",
             Self::Forgotten => "forgotten",
             Self::Again => "again",
+            Self::Blocked => "blocked",
         }
     }
 }
 
 /// Whether the message's inbox record, if it ever had one, may have been pruned.
-pub(super) fn is_forgotten(
+pub(crate) fn is_forgotten(
     letter: &Letter,
     retention: Duration,
     pruned_through: Option<OffsetDateTime>,

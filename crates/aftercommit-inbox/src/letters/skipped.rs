@@ -1,84 +1,136 @@
 //! Skipped dead letters on a broker that stores only an offset.
 //!
 //! The offset cannot pass a skipped dead letter, so later acknowledgements would not be stored. Before a dead letter is
-//! replayed or discarded, the skipped ones ahead of it are therefore republished at the end and acknowledged. A crash
-//! in between duplicates a dead letter and loses none.
+//! removed, the skipped ones ahead of it are therefore republished at the end and acknowledged. Closing the scan republishes the
+//! rest behind them. If that does not happen, the next scan [restores](super::order) the order that each copy records.
+//!
+//! A list of removed offsets in the commit's metadata would need no copies. But Kafka drops it with the idle group's offset
+//! after a week, and discarded dead letters would return.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::BTreeMap;
 
-use aftercommit_core::{Delivery, Destination, Message, Outgoing, Publisher};
+use aftercommit_core::dead_letter::order;
+use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Receipt};
+use futures_util::future::join_all;
 
 use super::error::LettersError;
+use super::reader::{Entry, Reader};
 use crate::evidence::{Evidence, settle};
 
-/// The maximum total size of the bodies held for republishing.
+/// The maximum total size of the dead letters held for republishing.
 const MAX_BYTES: usize = 256 << 20;
+/// How many copies are in flight. A crash can duplicate that many dead letters, and loses none.
+const GROUP: usize = 200;
+const GROUP_BYTES: usize = 8 << 20;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Skipped {
-    letters: VecDeque<Delivery>,
+    to: Destination,
+    by_rank: BTreeMap<u64, Entry>,
     bytes: usize,
-    /// The positions of the republished copies.
-    copies: HashSet<String>,
-    /// The partitions in which the scan has reached a copy.
-    ended: HashSet<String>,
+    has_moved: bool,
+    /// A copy has failed or was cancelled, so the offset may not advance, and further copies would be duplicates.
+    is_stuck: bool,
+    /// The highest arrival number of a removed dead letter.
+    pub(super) last_removed: u64,
 }
 
 impl Skipped {
-    /// Whether a dead letter is one of this scan's copies or follows one. It is left for a later scan, so that this one
-    /// ends.
-    pub(super) fn is_after_copies(&mut self, message: &Message) -> bool {
-        let Some(position) = &message.origin.position else { return false };
-        let partition = partition(position);
-        if self.copies.contains(position) {
-            self.ended.insert(partition.to_owned());
-        }
-        self.ended.contains(partition)
+    pub(super) const fn new(to: Destination) -> Self {
+        Self { to, by_rank: BTreeMap::new(), bytes: 0, has_moved: false, is_stuck: false, last_removed: 0 }
     }
 
-    pub(super) fn push(&mut self, delivery: Delivery) {
-        self.bytes += size(&delivery);
-        self.letters.push_back(delivery);
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.bytes += entry.delivery.message.size();
+        self.by_rank.insert(entry.rank, entry);
     }
 
     pub(super) const fn is_full(&self) -> bool {
         self.bytes > MAX_BYTES
     }
 
-    /// Moves the first skipped dead letter to the end. Returns `false` if there is none.
-    pub(super) async fn requeue_one(
+    /// Moves the skipped dead letters before `rank` to the end.
+    pub(super) async fn move_before(
+        &mut self,
+        rank: u64,
+        publisher: &dyn Publisher,
+        reader: &mut Reader,
+    ) -> Result<(), LettersError> {
+        loop {
+            let mut bytes = 0;
+            let group = self.by_rank.range(..rank).take(GROUP).take_while(|(_, entry)| {
+                let before = bytes;
+                bytes += entry.delivery.message.size();
+                before < GROUP_BYTES
+            });
+            let copies: Vec<_> = group.map(|(_, entry)| copy(entry, &self.to, publisher)).collect();
+            if copies.is_empty() {
+                return Ok(());
+            }
+            (self.has_moved, self.is_stuck) = (true, true);
+            let (mut acks, mut failure) = (Vec::new(), None);
+            for copied in join_all(copies).await {
+                match copied {
+                    Ok((rank, receipt)) => {
+                        let Some(Entry { delivery, .. }) = self.by_rank.remove(&rank) else { continue };
+                        self.bytes -= delivery.message.size();
+                        reader.settled();
+                        let Some(receipt) = receipt else { continue };
+                        reader.copied(receipt.position.clone());
+                        let evidence = Evidence::parked(&delivery, receipt);
+                        acks.push(settle(delivery, evidence));
+                    }
+                    Err(error) => failure = failure.or(Some(LettersError::NotMoved(error))),
+                }
+            }
+            let unsettled = join_all(acks).await.into_iter().find_map(Result::err);
+            failure.or(unsettled.map(LettersError::NotSettled)).map_or(Ok(()), Err)?;
+            self.is_stuck = false;
+        }
+    }
+
+    /// Moves all remaining dead letters to the end, if they now precede a copy or a removed dead letter.
+    pub(super) async fn finish(
         &mut self,
         publisher: &dyn Publisher,
-        to: &Destination,
-    ) -> Result<bool, LettersError> {
-        let Some(letter) = self.letters.front() else { return Ok(false) };
-        // The broker redelivers a lost delivery by itself.
-        if !letter.is_lost() {
-            let copy = Outgoing::new(to.clone(), (*letter.message).clone());
-            let receipt = publisher.publish(copy).await.map_err(LettersError::NotMoved)?;
-            self.copies.extend(receipt.position.clone());
-            if let Some(letter) = self.take_first() {
-                let evidence = Evidence::parked(&letter, receipt);
-                settle(letter, evidence).await.map_err(LettersError::NotSettled)?;
-            }
-        } else {
-            self.take_first();
+        reader: &mut Reader,
+    ) -> Result<(), LettersError> {
+        let blocks_offset =
+            self.by_rank.values().chain(reader.waiting()).any(|entry| entry.arrival < self.last_removed);
+        if self.is_stuck || !(self.has_moved || blocks_offset) {
+            return Ok(());
         }
-        Ok(true)
-    }
-
-    fn take_first(&mut self) -> Option<Delivery> {
-        let letter = self.letters.pop_front()?;
-        self.bytes -= size(&letter);
-        Some(letter)
+        reader.resume();
+        loop {
+            self.move_before(u64::MAX, publisher, reader).await?;
+            let Some(next) = reader.next().await? else { return Ok(()) };
+            self.push(next);
+            while let Some(next) = reader.next_received() {
+                self.push(next);
+            }
+        }
     }
 }
 
-fn size(delivery: &Delivery) -> usize {
-    delivery.message.body.as_ref().map_or(0, |body| body.len())
-}
-
-/// Returns the partition of a position: the text before its last `/`. Each has its own order and end.
-fn partition(position: &str) -> &str {
-    position.rsplit_once('/').map_or("", |(partition, _)| partition)
+/// Publishes a copy. Its order is recorded by this call, not when the future is polled.
+fn copy<'a>(
+    entry: &Entry,
+    to: &Destination,
+    publisher: &'a dyn Publisher,
+) -> impl Future<Output = Result<(u64, Option<Receipt>), PublishError>> + use<'a> {
+    let (rank, is_lost) = (entry.rank, entry.delivery.is_lost());
+    let plain = Outgoing::new(to.clone(), Message::clone(&entry.delivery.message));
+    let mut ordered = plain.clone();
+    order::record(&mut ordered.message.headers);
+    async move {
+        // The broker redelivers a lost delivery by itself.
+        if is_lost {
+            return Ok((rank, None));
+        }
+        let published = match publisher.publish(ordered).await {
+            Err(PublishError::TooLarge { .. }) => publisher.publish(plain).await,
+            published => published,
+        };
+        Ok((rank, Some(published?)))
+    }
 }

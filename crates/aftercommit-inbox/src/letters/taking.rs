@@ -4,27 +4,42 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::remove_diagnostics;
-use aftercommit_core::{Delivery, Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
+use aftercommit_core::{Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
+use futures_util::future::join_all;
 
 use super::DeadLetters;
+use super::browsing::Seen;
 use super::error::LettersError;
 use super::letter::Letter;
 use super::objection::{Objection, is_forgotten};
-use super::reader::{End, Reader};
+use super::reader::{End, Entry, Reader};
 use super::skipped::Skipped;
 use crate::evidence::{Evidence, settle};
 
+/// The maximum number of dead letters in a batch.
+pub(super) const MAX_BATCH: usize = 500;
+/// No further dead letter is added to a batch of this size.
+const BATCH_BYTES: usize = 8 << 20;
+
 /// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
 pub struct Taking {
-    dead_letters: DeadLetters,
-    publisher: Box<dyn Publisher>,
+    pub(super) dead_letters: DeadLetters,
+    pub(super) publisher: Box<dyn Publisher>,
     reader: Reader,
-    /// The delivery behind the latest [`Taken`].
-    current: Option<Delivery>,
+    /// The deliveries behind the latest [`Taken`] or batch.
+    current: Vec<Entry>,
     /// Only on brokers that store an offset.
     skipped: Option<Skipped>,
     /// The [`fingerprint`] of each replayed message.
-    replayed: HashSet<u64>,
+    pub(super) replayed: HashSet<u64>,
+}
+
+/// Why a dead letter may be acknowledged.
+#[derive(Clone)]
+pub(super) enum Removal {
+    Replayed(Receipt),
+    Discarded,
+    Stored,
 }
 
 /// The current dead letter of a [`Taking`]. Dropping it leaves the dead letter queued.
@@ -47,8 +62,9 @@ pub enum Replayed {
 
 impl Taking {
     pub(super) fn new(dead_letters: DeadLetters, publisher: Box<dyn Publisher>, reader: Reader) -> Self {
-        let skipped = (reader.capabilities().settlement == Settlement::UpTo).then(Skipped::default);
-        Self { dead_letters, publisher, reader, current: None, skipped, replayed: HashSet::new() }
+        let skipped = (reader.capabilities().settlement == Settlement::UpTo)
+            .then(|| Skipped::new(dead_letters.broker.dead_letter(&dead_letters.subscription)));
+        Self { dead_letters, publisher, reader, current: Vec::new(), skipped, replayed: HashSet::new() }
     }
 
     /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
@@ -59,21 +75,70 @@ impl Taking {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Taken<'_>>, LettersError> {
-        if let Some(before) = self.current.take() {
-            self.skip(before);
-        }
-        while let Some(delivery) = self.reader.next().await? {
-            if self.skipped.as_mut().is_some_and(|skipped| skipped.is_after_copies(&delivery.message)) {
-                continue;
+        let next = self.next_batch(1).await?.pop();
+        Ok(next.map(|Seen { letter, message }| Taken { taking: self, letter, message }))
+    }
+
+    /// Passes all remaining matches to `store` in batches, in order, and returns their number. A batch is removed from the
+    /// broker once `store` returns `Ok`, which must mean that it is committed elsewhere.
+    ///
+    /// # Errors
+    /// The error of `store`, those of [`next`](Self::next), [`LettersError::NotMoved`] or [`LettersError::NotSettled`]. The last
+    /// batch may be both stored and queued, so storing must be idempotent.
+    ///
+    /// # Cancel safety
+    /// Cancelling has the same effect as an error.
+    pub async fn transfer<E: From<LettersError>, F: Future<Output = Result<(), E>>>(
+        &mut self,
+        mut store: impl FnMut(Vec<Seen>) -> F,
+    ) -> Result<u64, E> {
+        let mut total = 0;
+        loop {
+            let batch = self.next_batch(MAX_BATCH).await?;
+            let count = batch.len();
+            if count == 0 {
+                return Ok(total);
             }
-            if let Some(letter) = self.reader.select(&delivery) {
-                let message = Arc::clone(&delivery.message);
-                self.current = Some(delivery);
-                return Ok(Some(Taken { taking: self, letter, message }));
-            }
-            self.skip(delivery);
+            self.check_held()?;
+            store(batch).await?;
+            self.remove(vec![Some(Removal::Stored); count]).await.into_iter().collect::<Result<(), _>>()?;
+            total += count as u64;
         }
-        Ok(None)
+    }
+
+    /// Waits for a match, and returns it with those that have already arrived. Empty at the end. Cancel safe.
+    pub(super) async fn next_batch(&mut self, max: usize) -> Result<Vec<Seen>, LettersError> {
+        self.skip_current();
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < max && bytes < BATCH_BYTES {
+            let next = if batch.is_empty() {
+                if self.skipped.as_ref().is_some_and(Skipped::is_full) {
+                    self.reader.mark_full();
+                }
+                self.reader.next().await?
+            } else {
+                self.reader.next_received()
+            };
+            let Some(entry) = next else { break };
+            match self.reader.select(&entry.delivery) {
+                Some(letter) => {
+                    bytes += entry.delivery.message.size();
+                    batch.push(Seen { letter, message: Arc::clone(&entry.delivery.message) });
+                    self.current.push(entry);
+                }
+                None => self.skip(entry),
+            }
+        }
+        Ok(batch)
+    }
+
+    /// Fails if the broker has taken back part of the batch, which another reader may now have.
+    pub(super) fn check_held(&self) -> Result<(), LettersError> {
+        if self.current.iter().any(|entry| entry.delivery.is_lost()) {
+            let reason = "the subscription was lost, and the broker took back the dead letters".to_owned();
+            return Err(LettersError::Away { reason });
+        }
+        Ok(())
     }
 
     /// The reason that the scan ended, or `None` if it has not.
@@ -82,42 +147,82 @@ impl Taking {
         self.reader.end()
     }
 
+    /// Whether the broker has confirmed that the scan read every dead letter.
+    #[must_use]
+    pub const fn is_complete(&self) -> bool {
+        self.reader.is_complete()
+    }
+
     /// Ends the scan and releases the skipped dead letters.
     ///
     /// # Errors
-    /// [`LettersError::Source`]: some replayed or discarded dead letters may remain queued.
+    /// [`LettersError::Source`] or, on Kafka, any error of a scan: some replayed or discarded dead letters may remain queued.
     ///
     /// # Cancel safety
     /// If cancelled, some replayed or discarded dead letters may remain queued.
-    pub async fn close(self) -> Result<(), LettersError> {
-        self.reader.close().await
+    pub async fn close(mut self) -> Result<(), LettersError> {
+        self.skip_current();
+        let finished = match &mut self.skipped {
+            Some(skipped) => skipped.finish(&*self.publisher, &mut self.reader).await,
+            None => Ok(()),
+        };
+        finished.and(self.reader.close().await)
     }
 
-    fn skip(&mut self, delivery: Delivery) {
-        let Some(skipped) = &mut self.skipped else { return };
-        skipped.push(delivery);
-        if skipped.is_full() {
-            self.reader.mark_full();
+    fn skip(&mut self, entry: Entry) {
+        if let Some(skipped) = &mut self.skipped {
+            skipped.push(entry);
         }
     }
 
-    async fn requeue_skipped(&mut self) -> Result<(), LettersError> {
+    fn skip_current(&mut self) {
+        for entry in std::mem::take(&mut self.current) {
+            self.skip(entry);
+        }
+    }
+
+    /// Moves the skipped dead letters that precede the current ones.
+    pub(super) async fn requeue_skipped(&mut self) -> Result<(), LettersError> {
+        self.move_before(self.current.first().map_or(0, |entry| entry.rank)).await
+    }
+
+    async fn move_before(&mut self, rank: u64) -> Result<(), LettersError> {
         let Some(skipped) = &mut self.skipped else { return Ok(()) };
-        let to = self.dead_letters.broker.dead_letter(&self.dead_letters.subscription);
-        while skipped.requeue_one(&*self.publisher, &to).await? {
-            self.reader.settled();
-        }
-        Ok(())
+        skipped.move_before(rank, &*self.publisher, &mut self.reader).await
     }
 
-    async fn settle(&mut self, evidence: impl FnOnce(&Delivery) -> Evidence) -> Result<(), LettersError> {
-        // Always present: settling consumes the `Taken`.
-        if let Some(delivery) = self.current.take() {
-            let evidence = evidence(&delivery);
-            settle(delivery, evidence).await.map_err(LettersError::NotSettled)?;
-            self.reader.settled();
+    /// Acknowledges each current dead letter that has a removal, and skips the others. Returns a result for each that has one, or
+    /// one error for all.
+    pub(super) async fn remove(&mut self, removals: Vec<Option<Removal>>) -> Vec<Result<(), LettersError>> {
+        for (entry, removal) in std::mem::take(&mut self.current).into_iter().zip(&removals) {
+            match removal {
+                Some(_) => self.current.push(entry),
+                None => self.skip(entry),
+            }
         }
-        Ok(())
+        if let Err(error) = self.move_before(self.current.last().map_or(0, |entry| entry.rank)).await {
+            return vec![Err(error)];
+        }
+        let mut acks = Vec::new();
+        for (Entry { delivery, arrival, .. }, removal) in
+            self.current.drain(..).zip(removals.into_iter().flatten())
+        {
+            let evidence = match removal {
+                Removal::Replayed(receipt) => Evidence::parked(&delivery, receipt),
+                Removal::Discarded => Evidence::discarded(&delivery),
+                Removal::Stored => Evidence::stored(&delivery),
+            };
+            if let Some(skipped) = &mut self.skipped {
+                skipped.last_removed = skipped.last_removed.max(arrival);
+            }
+            self.reader.settled();
+            acks.push(settle(delivery, evidence));
+        }
+        join_all(acks)
+            .await
+            .into_iter()
+            .map(|acked| acked.map(drop).map_err(LettersError::NotSettled))
+            .collect()
     }
 }
 
@@ -137,7 +242,7 @@ impl Taken<'_> {
         let (Some(inbox), Some(id)) = (&self.taking.dead_letters.inbox, &self.letter.message_id) else {
             return Ok(None);
         };
-        if inbox.has_record(id).await? {
+        if inbox.handled(&[id]).await?.contains(id) {
             return Ok(Some(Objection::Applied));
         }
         // Read after the record, so that a prune in between is seen.
@@ -177,16 +282,19 @@ impl Taken<'_> {
         if self.was_replayed() { Ok(Replayed::Kept(Objection::Again)) } else { self.send().await }
     }
 
-    /// Deletes the dead letter without replaying its message.
+    /// Deletes the dead letter without replaying its message. With an inbox, also deletes its attempts and lease.
     ///
     /// # Errors
-    /// [`LettersError::NotMoved`] or [`LettersError::NotSettled`]. The dead letter remains queued.
+    /// [`LettersError::Store`], [`LettersError::NotMoved`] or [`LettersError::NotSettled`]. The dead letter remains queued.
     ///
     /// # Cancel safety
     /// If cancelled, the dead letter may or may not have been deleted.
     pub async fn discard(self) -> Result<(), LettersError> {
         self.taking.requeue_skipped().await?;
-        self.taking.settle(Evidence::discarded).await
+        if let (Some(inbox), Some(id)) = (&self.taking.dead_letters.inbox, &self.letter.message_id) {
+            inbox.forget(&[id]).await?;
+        }
+        self.taking.remove(vec![Some(Removal::Discarded)]).await.into_iter().collect()
     }
 
     fn was_replayed(&self) -> bool {
@@ -198,20 +306,23 @@ impl Taken<'_> {
         taking.requeue_skipped().await?;
         // Reset before publishing, or the replayed message would be dead-lettered at its first failure.
         if let (Some(inbox), Some(id)) = (&taking.dead_letters.inbox, &letter.message_id) {
-            inbox.reset_attempts(id).await?;
+            inbox.reset_attempts(&[id]).await?;
         }
         taking.replayed.insert(fingerprint(&letter, &message));
         let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
         let receipt = sent.map_err(LettersError::NotSent)?;
-        let evidence = receipt.clone();
-        taking.settle(|delivery| Evidence::parked(delivery, evidence)).await?;
+        taking
+            .remove(vec![Some(Removal::Replayed(receipt.clone()))])
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
         Ok(Replayed::Sent(receipt))
     }
 }
 
 impl DeadLetters {
     /// Builds the message to replay, without the dead-letter headers.
-    fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
+    pub(super) fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();
         remove_diagnostics(&mut message.headers);
         if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
@@ -227,7 +338,7 @@ impl DeadLetters {
 }
 
 /// Identifies a message within one scan. After a hash collision, the second message only waits for a later scan.
-fn fingerprint(letter: &Letter, message: &Message) -> u64 {
+pub(super) fn fingerprint(letter: &Letter, message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &letter.message_id {
         Some(id) => id.hash(&mut hasher),

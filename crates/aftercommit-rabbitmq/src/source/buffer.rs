@@ -12,6 +12,7 @@ use lapin::options::BasicAckOptions;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep_until};
 
+use super::delivery_limit::Kept;
 use crate::acker::RabbitAcker;
 
 /// One generation of the subscription: the channel that deliveries arrived on. Once ended, it is never reused.
@@ -24,7 +25,7 @@ pub(crate) struct Generation {
     /// Acknowledgements wait while this is locked for writing.
     pub(super) ack_gate: RwLock<()>,
     /// Received and not acknowledged, by delivery tag. Only dead letters are kept here, for their rotation.
-    unacked: Mutex<BTreeMap<u64, Option<Arc<Message>>>>,
+    unacked: Mutex<BTreeMap<u64, Option<Arc<Kept>>>>,
 }
 
 impl Generation {
@@ -58,7 +59,7 @@ impl Generation {
         self.has_acked.load(Ordering::Acquire)
     }
 
-    pub(super) fn unacked(&self) -> MutexGuard<'_, BTreeMap<u64, Option<Arc<Message>>>> {
+    pub(super) fn unacked(&self) -> MutexGuard<'_, BTreeMap<u64, Option<Arc<Kept>>>> {
         self.unacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -9,4 +9,4 @@ mod republisher;
 mod rotation;
 
 pub(super) use republisher::Republisher;
-pub(super) use rotation::Rotation;
+pub(super) use rotation::{Kept, Rotation};

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::buffer::{DeliveryBuffer, Generation, Item};
-use super::delivery_limit::{Republisher, Rotation};
-use super::{PREFETCH, depth, flush};
+use super::delivery_limit::{Kept, Republisher, Rotation};
+use super::{PREFETCH, depth, flush, reader_lock};
 use crate::client::Client;
 use crate::config::Config;
 use crate::error::{self, PRODUCT};
@@ -36,7 +36,7 @@ pub(crate) struct SubscriptionSpec {
     pub(super) config: Arc<Config>,
     pub(super) queue: ShortString,
     pub(super) prefetch: u16,
-    is_dead_letters: bool,
+    pub(super) is_dead_letters: bool,
     pub(super) is_ordered: bool,
     pub(super) settings: QueueSettings,
 }
@@ -88,7 +88,7 @@ pub(super) struct Session {
     pub(super) consumer: Consumer,
     generation: Arc<Generation>,
     pub(super) republisher: Republisher,
-    rotation: Option<Rotation>,
+    rotation: Option<Arc<Rotation>>,
     budget: Budget,
 }
 
@@ -108,7 +108,10 @@ impl Session {
         let SubscriptionSpec { config, queue, prefetch, .. } = spec;
         client.captured().set_budget(budget);
         let rotation = match spec.is_dead_letters {
-            true => Rotation::open(spec, client.captured().server_major()).await?,
+            true => {
+                reader_lock::acquire(&client, spec).await?;
+                Rotation::open(spec, client.captured().server_major()).await?
+            }
             false => None,
         };
         let republisher = Republisher::new(!spec.is_dead_letters && !config.assume_no_delivery_limit);
@@ -131,7 +134,7 @@ impl Session {
             consumer,
             generation: Arc::new(Generation::new(channel)),
             republisher,
-            rotation,
+            rotation: rotation.map(Arc::new),
             budget: budget.clone(),
         })
     }
@@ -231,21 +234,32 @@ impl Session {
             delivery.redelivered || headers.is_some_and(|table| table.contains_key(own::REDELIVERED));
         let mut message = incoming(delivery, raw.id);
         replacement::restore(&mut message, &self.spec.config.user);
+        let kept = match self.rotation {
+            Some(_) => Some(Arc::new(Kept::new(&message, raw.body.as_ref(), &self.budget)?)),
+            None => None,
+        };
         let message = match raw.body {
             None => self.budget.buffer(message),
             body => self.budget.buffer_parts(message, body),
         };
-        let mut item = Item::new(message, redelivered, tag, Arc::clone(&self.generation));
-        if self.spec.is_dead_letters {
-            self.generation.unacked().insert(tag, Some(item.load()?));
+        let item = Item::new(message, redelivered, tag, Arc::clone(&self.generation));
+        if kept.is_some() {
+            self.generation.unacked().insert(tag, kept);
         }
         Ok(item)
     }
 
     /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
     pub(super) async fn finish(&mut self) {
+        if self.spec.is_dead_letters && (self.rotation.is_some() || self.generation.has_acked()) {
+            // A scan's prefetch can take longer to arrive than the timeouts below allow.
+            let mut received = None;
+            while received.replace(self.generation.received()) != received
+                && timeout(self.spec.config.connect_timeout, flush::fill(self)).await.is_err()
+            {}
+        }
         self.flush().await;
-        if let Some(rotation) = self.rotation.take() {
+        if let Some(rotation) = self.rotation.clone() {
             rotation.rotate(self).await;
         }
     }

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use aftercommit_core::dead_letter::order;
 use aftercommit_core::{HeaderValue, Message};
 use sha1::{Digest as _, Sha1};
 
@@ -83,7 +84,9 @@ fn digest(prefix: &str, system: &proto::SystemProperties, message: &Message) -> 
     }
     add(message.key.as_deref());
     add(message.body.as_deref());
-    for (name, value) in message.headers.iter().filter(|(name, _)| !TRACING.contains(name)) {
+    for (name, value) in
+        message.headers.iter().filter(|(name, _)| !TRACING.contains(name) && *name != order::HEADER)
+    {
         add(Some(name.as_bytes()));
         add(HeaderValue::as_bytes(value).as_deref());
     }

@@ -48,7 +48,7 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, positions: &mut Positions, wire:
         }
         message.native.append(native::DECOMPRESSED, HeaderValue::Bool(unreadable.is_none()));
         if let Some(reason) = &unreadable {
-            message.native.append(native::UNREADABLE, reason.as_str());
+            message.native.append(aftercommit_core::message::UNREADABLE, reason.as_str());
         }
     }
     message.body = match message.headers.remove(own::BODY).as_ref().and_then(HeaderValue::as_str) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use aftercommit_core::dead_letter::order;
 use aftercommit_core::{Diagnostics, FailureClass, Outgoing};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -40,7 +41,7 @@ pub(super) struct Feed {
 impl Feed {
     /// Polls until the session fails, or until the source is closing and no poll is in flight.
     pub(super) async fn run(self: &Arc<Self>, session: &Session) -> Result<(), ClientError> {
-        let Shared { buffer, closing, health, reads_dead_letters, .. } = &*self.shared;
+        let Shared { buffer, closing, health, names, .. } = &*self.shared;
         let mut ended = pin!(session.keep_alive());
         // An orderly queue redelivers a whole batch if one of its messages is not acknowledged.
         let batch = if session.is_orderly { 1 } else { MAX_BATCH };
@@ -59,8 +60,8 @@ impl Feed {
                 Some(polled) = polls.next() => {
                     let (received, took): (Vec<_>, Duration) = polled?;
                     health.set_up(&self.place);
-                    // Concurrent polls would reorder dead letters.
-                    has_backlog = received.len() == MAX_BATCH && !reads_dead_letters;
+                    // Concurrent polls would reorder replays and dead letters.
+                    has_backlog = received.len() == MAX_BATCH && self.name == names.source.name;
                     self.acks.has_backlog.store(has_backlog, Ordering::Relaxed);
                     // An early empty response means only that the proxy filtered out what it found.
                     if received.is_empty() && took > LONG_POLL / 2 {
@@ -95,7 +96,11 @@ impl Feed {
         let copy = self.dead_letter_if_unreadable(&received);
         let Incoming { message, receipt, is_redelivery, .. } = received;
         let (commands, inbox) = mpsc::unbounded_channel();
-        let dead_letter = shared.reads_dead_letters.then(|| Box::new(message.clone()));
+        let dead_letter = shared.reads_dead_letters.then(|| {
+            let mut copy = message.clone();
+            order::record(&mut copy.headers);
+            Box::new(shared.buffer.budget.buffer(copy))
+        });
         let message = shared.buffer.budget.buffer(message);
         let leased = Leased { message, is_redelivery, lease: LeaseHandle(commands.clone()) };
         let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot);

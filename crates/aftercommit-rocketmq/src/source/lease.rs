@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::budget::Buffered;
 use aftercommit_core::{Message, Outgoing, Publisher as _, SettleError, Settled, inert};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -69,7 +70,7 @@ pub(super) async fn release(commands: Commands) -> Result<(), ClientError> {
 pub(super) struct Lease {
     feed: Arc<Feed>,
     /// The message, if it is a dead letter, which is released by copying.
-    dead_letter: Option<Box<Message>>,
+    dead_letter: Option<Box<Buffered>>,
     receipt: proto::AckMessageEntry,
     commands: mpsc::UnboundedReceiver<Command>,
     slot: Slot,
@@ -81,7 +82,7 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn new(
         feed: Arc<Feed>,
-        dead_letter: Option<Box<Message>>,
+        dead_letter: Option<Box<Buffered>>,
         receipt: proto::AckMessageEntry,
         commands: mpsc::UnboundedReceiver<Command>,
         slot: Slot,
@@ -123,6 +124,8 @@ impl Lease {
                     return drop(reply.send(result));
                 }
                 Some(Command::Release(reply)) => return Box::pin(self.release(reply)).await,
+                // A scan drops the dead letters that it skips, and must not receive them again.
+                Some(Command::Abandon) if self.dead_letter.is_some() => {}
                 Some(Command::Abandon) => renewal = self.expires,
             }
         }
@@ -176,8 +179,13 @@ impl Lease {
         self.commands.close();
         // Nothing reads the buffer of a closing source.
         self.slot.may_be_buffered = false;
-        if let Some(message) = self.dead_letter.take()
-            && self.copy(Outgoing::new(topology::dead_letter(&self.feed.shared.subscription), *message)).await
+        if let Some(Ok(message)) = self.dead_letter.take().map(|mut copy| copy.load())
+            && self
+                .copy(Outgoing::new(
+                    topology::dead_letter(&self.feed.shared.subscription),
+                    Message::clone(&message),
+                ))
+                .await
         {
             let _ = reply.send(Ok(()));
             return self.ack_original().await;

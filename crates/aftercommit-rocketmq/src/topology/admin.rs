@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::remoting::{Response, request};
 use super::{Names, Subscribed, mqadmin, quoted, type_name};
@@ -19,6 +19,8 @@ mod op {
     pub(super) const GET_BROKER_RUNTIME_INFO: i32 = 28;
     pub(super) const GET_MAX_OFFSET: i32 = 30;
     pub(super) const GET_MIN_OFFSET: i32 = 31;
+    pub(super) const LOCK_QUEUES: i32 = 41;
+    pub(super) const UNLOCK_QUEUES: i32 = 42;
     pub(super) const GET_ROUTE: i32 = 105;
     pub(super) const CREATE_GROUP: i32 = 200;
     pub(super) const GET_ALL_GROUPS: i32 = 201;
@@ -245,6 +247,37 @@ impl Admin {
             ("commitOffset", &offset),
         ];
         self.call(&at.address, op::UPDATE_CONSUMER_OFFSET, &fields).await.map(drop)
+    }
+
+    /// Takes or renews the group's lock on the topic, which lasts a minute. Returns `false` if another owner has it.
+    pub(crate) async fn lock(&self, of: &Subscribed, owner: &str) -> Result<bool, ClientError> {
+        for master in self.masters(&of.topic).await? {
+            let response = self.change_lock(op::LOCK_QUEUES, &master, of, owner).await?;
+            if serde_json::from_slice::<Value>(&response.body).unwrap_or_default()["lockOKMQSet"][0].is_null()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(crate) async fn unlock(&self, of: &Subscribed, owner: &str) -> Result<(), ClientError> {
+        for master in self.masters(&of.topic).await? {
+            self.change_lock(op::UNLOCK_QUEUES, &master, of, owner).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_lock(
+        &self,
+        code: i32,
+        on: &Master,
+        of: &Subscribed,
+        owner: &str,
+    ) -> Result<Response, ClientError> {
+        let queue = json!({"topic": of.topic, "brokerName": on.name, "queueId": 0});
+        let body = json!({"consumerGroup": of.group, "clientId": owner, "mqSet": [queue]});
+        request(&self.0, &on.address, code, &[], &body.to_string()).await
     }
 
     /// The number of messages after the group's offsets. Only for an orderly group does this include messages in

@@ -150,7 +150,7 @@ async fn reserve_positions(admin: &Admin, source: &Subscribed) -> Result<(), Cli
 /// Starts a new group at the oldest stored message, and reports messages that the broker deleted unread.
 ///
 /// By itself, the broker starts a group at the newest message unless the first one is still in its page cache.
-async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), ClientError> {
+pub(crate) async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), ClientError> {
     let Subscribed { topic, group, .. } = subscribed;
     // Registered at zero, so that an alert sees its first increase.
     let counter = metrics::counter!(DELETED_UNREAD, "product" => PRODUCT, "group" => group.clone(), "topic" => topic.clone());
@@ -161,7 +161,7 @@ async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), Cli
                 topic,
                 group,
                 deleted,
-                "the broker deleted messages before they were read; raise its fileReservedTime"
+                "the broker deleted {deleted} messages before they were read; raise its fileReservedTime"
             );
             counter.increment(deleted);
         }

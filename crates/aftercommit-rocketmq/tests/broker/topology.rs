@@ -48,7 +48,7 @@ async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_i
     for text in ["1", "2", "3"] {
         assert_eq!(body(&*consume(&mut letters).await), text);
     }
-    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Unknown, "another reader cannot be ruled out");
 }
 
 #[tokio::test(flavor = "multi_thread")]

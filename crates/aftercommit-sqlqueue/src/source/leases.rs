@@ -38,15 +38,17 @@ struct InFlight {
 pub(crate) struct Leases {
     prefetch: usize,
     visibility: Duration,
+    /// A scan of dead letters drops the deliveries that it skips, and must not receive them again.
+    renews_abandoned: bool,
     in_flight: Mutex<HashMap<i64, InFlight>>,
     free_slots: Notify,
     closed: AtomicBool,
 }
 
 impl Leases {
-    pub(super) fn new(prefetch: usize, visibility: Duration) -> Self {
+    pub(super) fn new(prefetch: usize, visibility: Duration, renews_abandoned: bool) -> Self {
         let (in_flight, free_slots) = (Mutex::default(), Notify::new());
-        Self { prefetch, visibility, in_flight, free_slots, closed: AtomicBool::new(false) }
+        Self { prefetch, visibility, renews_abandoned, in_flight, free_slots, closed: AtomicBool::new(false) }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<i64, InFlight>> {
@@ -117,7 +119,7 @@ impl Leases {
     pub(crate) fn abandon(&self, lease: Lease) {
         let mut in_flight = self.lock();
         if let Some(entry) = in_flight.get_mut(&lease.position).filter(|entry| entry.token == lease.token) {
-            entry.ends = Some(Instant::now() + self.visibility);
+            entry.ends = (!self.renews_abandoned).then(|| Instant::now() + self.visibility);
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit::inbox::letters::{Filter, Objection, Replayed};
+use aftercommit::inbox::letters::{Bulk, Filter, Objection, Outcome, Replayed};
 use aftercommit::inbox::{InboxStore, Session};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::sql::sqlx;
@@ -139,4 +139,21 @@ async fn a_replay_begins_with_no_attempt_spent() {
     letter.replay().await.unwrap();
     taking.close().await.unwrap();
     assert_eq!(session.record_failure(&consumer, &id, "away").await.unwrap().count, 1);
+}
+
+#[tokio::test]
+async fn a_kept_dead_letter_blocks_only_the_later_ones_of_its_key() {
+    let shop = Shop::new().await;
+    let publisher = shop.broker.publisher().await.unwrap();
+    for (id, age) in [("a1", 3600), ("a2", 0), ("b1", 0)] {
+        let message = Message::new("{}").with_id(id).with_key(&id[..1]);
+        publisher.publish(parked(&message, FailureClass::Crash, Duration::from_secs(age))).await.unwrap();
+    }
+    let (letters, mut outcomes) = (shop.letters().retention(Duration::from_secs(600)), Vec::new());
+    letters.run(&Filter::new(), &Bulk::replay(), |_, outcome, _| outcomes.push(outcome)).await.unwrap();
+    let is_expected = matches!(
+        outcomes[..],
+        [Outcome::Kept(Objection::Forgotten), Outcome::Kept(Objection::Blocked), Outcome::Replayed]
+    );
+    assert!(is_expected, "{outcomes:?}");
 }

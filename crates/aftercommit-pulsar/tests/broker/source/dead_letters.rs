@@ -27,10 +27,13 @@ async fn letters_that_the_broker_has_not_delivered_remain() {
     let (topic, broker) = with_dead_letters("remaining", 3).await;
     let mut holder = broker.dead_letters(&topic.subscription(50)).await.unwrap();
     let _held = many(&mut holder, 3).await;
-    // A throttled broker looks idle to this reader.
-    let mut letters = broker.dead_letters(&topic.subscription(50)).await.unwrap();
-    assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
+    let subscription = topic.subscription(50);
+    let mut opening = broker.dead_letters(&subscription);
+    let early = tokio::time::timeout(std::time::Duration::from_secs(1), &mut opening).await;
+    assert!(early.is_err(), "a second reader did not wait for the first");
     holder.close().await.unwrap();
+    let mut letters = opening.await.unwrap();
+    assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
     let mut read = many(&mut letters, 2).await;
     assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
     read.extend(many(&mut letters, 1).await);

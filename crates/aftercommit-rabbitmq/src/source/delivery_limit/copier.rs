@@ -17,7 +17,7 @@ pub(super) const GROUP: usize = 16;
 
 pub(in crate::source) struct Copier {
     pub(super) spec: SubscriptionSpec,
-    publisher: RabbitPublisher,
+    pub(super) publisher: RabbitPublisher,
     accepts_user: OnceCell<bool>,
 }
 

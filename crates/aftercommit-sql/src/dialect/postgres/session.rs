@@ -386,7 +386,15 @@ impl Session for PgSession {
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.update(consumer, Update::Forget(id)).await.map(drop)
+        self.forget_attempts_of(consumer, &[id]).await
+    }
+
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.update(consumer, Update::Forget(ids)).await.map(drop)
     }
 
     fn expires_at(&self) -> Option<Instant> {

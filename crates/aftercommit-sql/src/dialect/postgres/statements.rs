@@ -45,7 +45,7 @@ const FORGET_STARTS: &str = "WITH gone AS (DELETE FROM {attempts} \
     WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures = 0) \
     UPDATE {attempts} SET starts = 0 WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures > 0";
 
-const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = $1 AND message_id = $2";
+const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = $1 AND message_id = ANY ($2::text[])";
 
 impl Statements {
     pub(super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {

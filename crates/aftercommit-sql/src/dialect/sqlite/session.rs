@@ -290,7 +290,15 @@ impl Session for SqliteSession {
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.update(consumer, Update::Forget(id)).await.map(drop)
+        self.forget_attempts_of(consumer, &[id]).await
+    }
+
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.update(consumer, Update::Forget(ids)).await.map(drop)
     }
 
     fn failures(&mut self) -> Option<&mut dyn FailureSession> {

@@ -57,7 +57,8 @@ const DELETE_STARTS: &str = "DELETE FROM {attempts} \
 const FORGET_STARTS: &str = "UPDATE {attempts} SET starts = 0 \
     WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2))";
 
-const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = ?1 AND message_id = ?2";
+const FORGET: &str =
+    "DELETE FROM {attempts} WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2))";
 
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {

@@ -16,6 +16,8 @@ use crate::message::decode;
 pub(crate) struct Claim {
     pub(crate) queue: i64,
     pub(crate) token: Token,
+    /// If set, nothing is claimed while the queue is leased with a token that starts differently.
+    pub(crate) reader: Option<[u8; 8]>,
     pub(crate) limit: i64,
     /// No further message is claimed once the bodies have this many bytes.
     pub(crate) bytes: Option<usize>,
@@ -57,12 +59,23 @@ pub(super) const SIZES: &str = "SELECT coalesce(length(c.body), 0) FROM aftercom
     JOIN aftercommit_queue_contents AS c ON c.position = m.position \
     WHERE m.queue = ?1 AND m.visible_at = 0 ORDER BY m.position LIMIT ?2";
 
+/// Expired leases count too, until [`DUE`] has ended them all.
+const ANY_TOKEN: &str = "SELECT token FROM aftercommit_queue_messages \
+    WHERE queue = ?1 AND visible_at > 0 AND token IS NOT NULL LIMIT 1";
+
 const CONTENTS: &str = "SELECT c.* FROM json_each(?1) AS claimed \
     JOIN aftercommit_queue_contents AS c ON c.position = claimed.value ORDER BY c.position";
 
 impl Claim {
     /// How many of the ready messages to claim.
     async fn count(&self, conn: &mut SqliteConnection) -> Result<i64, sqlx::Error> {
+        if let Some(reader) = &self.reader {
+            let holder: Option<Vec<u8>> =
+                sqlx::query_scalar(ANY_TOKEN).bind(self.queue).fetch_optional(&mut *conn).await?;
+            if holder.is_some_and(|token| !token.starts_with(reader)) {
+                return Ok(0);
+            }
+        }
         let Some(mut room) = self.bytes else { return Ok(self.limit) };
         let sizes: Vec<u32> =
             sqlx::query_scalar(SIZES).bind(self.queue).bind(self.limit).fetch_all(conn).await?;

@@ -1,0 +1,128 @@
+//! Bulk operations keep the order of each key.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit::inbox::letters::{Bulk, End, Filter, LettersError, Seen, Summary};
+use aftercommit::memory::{MemoryBroker, Time};
+use aftercommit::{Broker, DeadLetters, FailureClass, Message};
+use aftercommit_conformance::faults::{Fault, FaultyBroker, Script};
+use tokio::time::Instant;
+
+use crate::position::Positions;
+use crate::stage::{DEAD, QUEUE, broker, content, ids, letters, park, subscription};
+
+const ALL: [&str; 7] = ["a1", "c1", "a2", "b1", "a3", "c2", "a4"];
+
+/// The first character of each id is its key.
+async fn server() -> MemoryBroker {
+    let server = broker(Time::Virtual).await;
+    for id in ALL {
+        park(&server, &Message::new("").with_id(id).with_key(&id[..1]), FailureClass::Poison).await;
+    }
+    server
+}
+
+fn connect(process: MemoryBroker, has_offsets: bool) -> Arc<dyn Broker> {
+    if has_offsets { Arc::new(Positions(Arc::new(process))) } else { Arc::new(process) }
+}
+
+async fn replay(broker: Arc<dyn Broker>, filter: &Filter) -> Option<Summary> {
+    DeadLetters::new(broker, subscription()).run(filter, &Bulk::replay(), |_, _, _| {}).await.ok()
+}
+
+/// The ids in a queue, in order, without the duplicates that an inbox skips.
+async fn distinct(server: &MemoryBroker, queue: &str) -> Vec<String> {
+    let (messages, mut seen) = (content(server, queue).await, BTreeSet::new());
+    let ids =
+        messages.iter().map(|message| String::from_utf8_lossy(message.id.as_deref().unwrap()).into_owned());
+    ids.filter(|id| seen.insert(id.clone())).collect()
+}
+
+async fn assert_replayed_in_order(server: &MemoryBroker, case: &str) {
+    let mut replayed = distinct(server, QUEUE).await;
+    replayed.sort_by_key(|id| id.as_bytes()[0]);
+    assert_eq!(replayed, ["a1", "a2", "a3", "a4", "b1", "c1", "c2"], "{case}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fault_at_any_step_keeps_the_order_of_each_key() {
+    for has_offsets in [false, true] {
+        for filter in [Filter::new(), Filter::new().message_id("b1"), Filter::new().key("c").limit(1)] {
+            let faulty = |process, script: &Script| {
+                Arc::new(FaultyBroker::new(connect(process, has_offsets), script.clone()))
+            };
+            let recorded = Script::record();
+            replay(faulty(server().await, &recorded), &filter).await.unwrap();
+            for point in recorded.trace() {
+                for fault in [Fault::Crash, Fault::Fail, Fault::LoseAnswer] {
+                    let server = server().await;
+                    let (process, script) = (server.connect(), Script::record().with(point.number, fault));
+                    tokio::select! {
+                        _ = replay(faulty(process.clone(), &script), &filter) => {}
+                        _ = script.crashed() => {}
+                    }
+                    assert!(script.has_struck());
+                    process.abandon();
+                    replay(connect(server.connect(), has_offsets), &Filter::new()).await.unwrap();
+                    assert_replayed_in_order(
+                        &server,
+                        &format!("{has_offsets} {filter:?} {point:?} {fault:?}"),
+                    )
+                    .await;
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_one_from_a_log_leaves_the_others_in_order() {
+    let server = server().await;
+    replay(connect(server.connect(), true), &Filter::new().message_id("b1").limit(1)).await.unwrap();
+    assert_eq!(distinct(&server, DEAD).await, ["a1", "c1", "a2", "a3", "c2", "a4"]);
+    assert_eq!(server.depth(DEAD).unwrap().total(), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_does_not_pass_dead_letters_that_another_reader_holds() {
+    let server = server().await;
+    let mut other = letters(&server).look_at(1).browse(&Filter::new()).await.unwrap();
+    other.next().await.unwrap();
+    let failed = letters(&server).run(&Filter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
+    assert!(matches!(failed.error, LettersError::Stalled { .. }), "{failed:?}");
+    assert_eq!((failed.summary.replayed, failed.summary.complete), (0, false));
+    other.close().await.unwrap();
+    assert!(replay(Arc::new(server.connect()), &Filter::new()).await.unwrap().complete);
+    assert_replayed_in_order(&server, "").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rate_spaces_the_replays_and_a_limited_run_is_not_complete() {
+    let (server, began, mut times) = (server().await, Instant::now(), Vec::new());
+    let bulk = Bulk::replay().rate(NonZeroU32::new(2).unwrap());
+    let progress = |_: &_, _, summary: &Summary| times.push((summary.replayed, began.elapsed()));
+    let summary = letters(&server).run(&Filter::new().limit(3), &bulk, progress).await.unwrap();
+    assert_eq!(times, [(1, 0), (2, 500), (3, 1000)].map(|(count, at)| (count, Duration::from_millis(at))));
+    assert_eq!((summary.end, summary.complete), (Some(End::Limit), false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_removes_only_the_batches_that_were_stored() {
+    let (server, mut stored) = (server().await, Vec::new());
+    let mut taking = letters(&server).look_at(3).take(&Filter::new()).await.unwrap();
+    let store = |batch: Vec<Seen>| {
+        std::future::ready(if stored.is_empty() {
+            stored.extend(batch.into_iter().map(|seen| seen.letter.message_id.unwrap().to_string()));
+            Ok(())
+        } else {
+            Err(aftercommit::core::BoxError::from("the commit failed"))
+        })
+    };
+    taking.transfer(store).await.unwrap_err();
+    taking.close().await.unwrap();
+    assert_eq!(stored, ALL[..3]);
+    assert_eq!(ids(&server, DEAD).await, ["a3", "a4", "b1", "c2"]);
+}
