@@ -1,5 +1,7 @@
 //! Creates dead letters on any broker and runs the `dlq` commands on them.
 
+mod scans;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
