@@ -15,8 +15,8 @@ use std::fmt::{self, Display};
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::core::{Binding, FailureStorage};
 use aftercommit::core::body::json_text;
+use aftercommit::core::{Binding, FailureStorage};
 use aftercommit::{IdPolicy, Subscription};
 use aftercommit_diagnostics::{UrlError, check_broker_url, check_database_url};
 

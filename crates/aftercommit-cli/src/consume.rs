@@ -116,7 +116,11 @@ impl Job<'_> {
         let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
         if config.declare {
             let declared = broker.declare(&config.subscription).await;
-            let others = if config.subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
+            let others = if config.subscription.has_failures_at_broker() {
+                ", retry tiers or dead letters"
+            } else {
+                ""
+            };
             declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
         }
         let mut consumer = Consumer::new(store.clone(), handler)

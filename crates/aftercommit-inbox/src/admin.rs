@@ -106,6 +106,14 @@ pub struct Entry {
     pub last_error: Option<String>,
 }
 
+impl Entry {
+    /// Whether its last failure made it a dead letter, which resets the counters and keeps the error.
+    #[must_use]
+    pub fn is_dead_lettered(&self) -> bool {
+        self.state == State::Unfinished && self.failures == 0 && self.last_error.is_some()
+    }
+}
+
 /// The counts and the retention state of one consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

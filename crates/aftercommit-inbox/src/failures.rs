@@ -9,6 +9,7 @@
 //! Every row belongs to a [key](KeyId). Instances lease keys instead of rows, which keeps a key's rows in order. The lease only
 //! distributes the work: the claim and the removal of the row make the effect happen once.
 
+pub mod admin;
 mod blocked_keys;
 mod cause;
 mod delivery;
@@ -21,7 +22,8 @@ mod store;
 
 use std::sync::Arc;
 
-pub use cause::cause;
+pub use admin::{FailureAdmin, Query, StoredFailures};
+pub use cause::{cause, may_contain};
 pub(crate) use delivery::{StoredRow, stored_rows};
 pub(crate) use gauges::monitor_totals;
 pub(crate) use poller::{Poller, Schedule};

@@ -9,7 +9,7 @@ mod disposition;
 mod execute;
 mod failure;
 mod former_ids;
-mod generated_id;
+pub(crate) mod generated_id;
 pub(crate) mod identify;
 pub(crate) mod job;
 mod plan;

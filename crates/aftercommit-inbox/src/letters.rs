@@ -63,7 +63,7 @@ const MEMORY_BUDGET: usize = 1 << 30;
 #[derive(Clone)]
 pub struct DeadLetters {
     broker: Arc<dyn Broker>,
-    subscription: Subscription,
+    pub(crate) subscription: Subscription,
     inbox: Option<Arc<dyn AnyInbox>>,
     retention: Duration,
     idle_timeout: Duration,

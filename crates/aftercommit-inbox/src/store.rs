@@ -9,7 +9,7 @@ pub use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use crate::failures::{FailureSession, FailureStore};
+use crate::failures::{FailureAdmin, FailureSession, FailureStore};
 
 /// How long a handler may wait for a lock in a transaction of several messages. Batches can deadlock where single
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
@@ -66,6 +66,11 @@ pub trait InboxStore: Send + Sync + 'static {
 
     /// Returns the store of [failures in the database](crate::failures). Default: `None`, and such a consumer refuses to start.
     fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
+        None
+    }
+
+    /// Returns the calls behind [`StoredFailures`](crate::failures::StoredFailures). Default: `None`.
+    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
         None
     }
 
@@ -304,6 +309,19 @@ pub trait Session: Send {
             self.forget_attempts(consumer, id).await?;
         }
         Ok(())
+    }
+
+    /// Resets the counters of a message that was dead-lettered, and keeps its last error for operators. Default:
+    /// [`forget_attempts`](Self::forget_attempts).
+    ///
+    /// # Errors
+    /// [`StoreError`]: the counters may or may not have been reset.
+    async fn record_dead_letter(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+    ) -> Result<(), StoreError> {
+        self.forget_attempts(consumer, id).await
     }
 
     /// Returns the session's calls for stored failures, if its store has a [`failure_store`](InboxStore::failure_store).

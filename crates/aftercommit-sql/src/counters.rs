@@ -17,6 +17,7 @@ pub(crate) enum Update<'a> {
     /// Returns the ids that had no start yet.
     FirstStarts(&'a [&'a MessageId]),
     ForgetStarts(&'a [&'a MessageId]),
+    DeadLetter(&'a MessageId),
     Forget(&'a [&'a MessageId]),
 }
 
@@ -28,7 +29,7 @@ impl Update<'_> {
             Self::Start(_) => "counting a start",
             Self::FirstStarts(_) => "recording starts",
             Self::ForgetStarts(_) => "clearing start counters",
-            Self::Forget(_) => "clearing attempt counters",
+            Self::DeadLetter(_) | Self::Forget(_) => "clearing attempt counters",
         }
     }
 }

@@ -4,6 +4,7 @@
 //! rescheduled only under that lock, so no row is left without one. Writers only make a key due earlier; the instance that leases it
 //! knows the retry policy, and sets the exact time.
 
+pub(crate) mod admin;
 mod leasing;
 mod selection;
 pub(crate) mod storing;

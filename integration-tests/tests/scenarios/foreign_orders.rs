@@ -58,9 +58,9 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
     warehouse::has_each_once(&db, &wanted).await;
     node.empties(ORDERS).await;
     until_true("the consumer is ready", PATIENCE, || running.health().is_ready()).await;
-    // Attempt records are deleted after the settlement.
-    until("attempts of dead letters are deleted", PATIENCE, || async {
-        match db.number("SELECT count(*) FROM inbox_attempts").await {
+    // Attempts are reset after the settlement.
+    until("attempts of dead letters are reset", PATIENCE, || async {
+        match db.number("SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0").await {
             0 => Ok(()),
             left => Err(format!("{left} remain")),
         }

@@ -98,13 +98,18 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Waits until the message is dead-lettered and its attempt record is deleted.
+/// Waits until the message is dead-lettered and its attempts are reset.
 async fn parked(database: &Database, is_parked: impl Fn() -> bool) {
     until_true("the message is dead-lettered", PATIENCE, is_parked).await;
-    until("its attempts are deleted", PATIENCE, || async {
-        match database.number("SELECT count(*) FROM inbox_attempts WHERE message_id = 'fails'").await {
+    until("its attempts are reset", PATIENCE, || async {
+        match database
+            .number(
+                "SELECT count(*) FROM inbox_attempts WHERE message_id = 'fails' AND failures + starts > 0",
+            )
+            .await
+        {
             0 => Ok(()),
-            _ => Err("not deleted yet".to_owned()),
+            _ => Err("not reset yet".to_owned()),
         }
     })
     .await;

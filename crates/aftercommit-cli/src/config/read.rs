@@ -104,12 +104,18 @@ fn retry_policy(entry: &Entry<'_>) -> Result<RetryPolicy, CliError> {
     RetryPolicy::new(delays?).map_err(|error| entry.at.error(error))
 }
 
-fn with_blocking(subscription: &Subscription, keys: Option<Entry<'_>>, dead_letters: Option<Entry<'_>>) -> Result<RetryPolicy, CliError> {
+fn with_blocking(
+    subscription: &Subscription,
+    keys: Option<Entry<'_>>,
+    dead_letters: Option<Entry<'_>>,
+) -> Result<RetryPolicy, CliError> {
     let (retry, keys) = (subscription.retry.clone(), keys.map(|entry| entry.boolean()).transpose()?);
     match dead_letters {
         Some(entry) if entry.boolean()? => {
             if subscription.has_failures_at_broker() {
-                return Err(entry.at.error("only a dead letter in the database can block its key; set failures = \"database\""));
+                return Err(entry.at.error(
+                    "only a dead letter in the database can block its key; set failures = \"database\"",
+                ));
             }
             if keys == Some(false) {
                 return Err(entry.at.error("it contradicts blocking_keys = false; remove one of the two"));

@@ -45,7 +45,11 @@ fn failures_stay_at_the_broker_unless_the_file_specifies_the_database() {
         ("failures = 'database'\nblocking_dead_letters = true", (false, true, true)),
     ] {
         let read = parsed(format!("{lines}\n{FILE}").as_bytes()).subscription;
-        assert_eq!((read.has_failures_at_broker(), read.retry.blocks_keys(), read.retry.dead_letters_block()), expected, "{lines}");
+        assert_eq!(
+            (read.has_failures_at_broker(), read.retry.blocks_keys(), read.retry.dead_letters_block()),
+            expected,
+            "{lines}"
+        );
     }
 }
 
@@ -72,9 +76,21 @@ fn an_error_names_file_line_and_key() {
             "\"1m\"",
             "stock.toml:5: retention: the inbox retention is not valid: 60s does not exceed",
         ),
-        ("retention = \"7d\"", "failures = 'db'", "stock.toml:5: failures: expected \"database\" or \"broker\""),
-        ("retention = \"7d\"", "blocking_dead_letters = true", "stock.toml:5: blocking_dead_letters: only a dead letter in the database"),
-        ("retention = \"7d\"", "blocking_dead_letters = true\nblocking_keys = false\nfailures = 'database'", "stock.toml:5: blocking_dead_letters: it contradicts"),
+        (
+            "retention = \"7d\"",
+            "failures = 'db'",
+            "stock.toml:5: failures: expected \"database\" or \"broker\"",
+        ),
+        (
+            "retention = \"7d\"",
+            "blocking_dead_letters = true",
+            "stock.toml:5: blocking_dead_letters: only a dead letter in the database",
+        ),
+        (
+            "retention = \"7d\"",
+            "blocking_dead_letters = true\nblocking_keys = false\nfailures = 'database'",
+            "stock.toml:5: blocking_dead_letters: it contradicts",
+        ),
         ("retention = \"7d\"", "lanes = 0", "stock.toml:5: lanes: expected 1 to 64"),
         (
             "\"order.created\"",

@@ -346,7 +346,7 @@ fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Reset
         Box::pin(async move {
             let _guard = lock.lock().await;
             let result = match store.open().await {
-                Ok(mut session) => session.forget_attempts(&consumer, &id).await,
+                Ok(mut session) => session.record_dead_letter(&consumer, &id).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = result {

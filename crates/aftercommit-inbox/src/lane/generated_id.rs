@@ -9,7 +9,7 @@ use aftercommit_core::{HeaderValue, Message, MessageId, Redelivered};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-const PREFIX: &str = "made-up-";
+pub(crate) const PREFIX: &str = "made-up-";
 
 pub(crate) fn random_id() -> Result<MessageId, IdError> {
     MessageId::new(format!("{PREFIX}{}", Uuid::new_v4()))

@@ -61,7 +61,9 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
     }
 
     async fn forget(&self, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.reset_attempts(ids).await
+        self.reset_attempts(ids).await?;
+        let Some(admin) = self.store.failure_admin() else { return Ok(()) };
+        query(ids, || admin.forget_leases(&self.consumer, ids)).await
     }
 }
 

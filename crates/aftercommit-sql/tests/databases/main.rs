@@ -17,4 +17,5 @@ mod sqlite_files;
 mod stage;
 mod stored_failures;
 mod switches;
+mod triage;
 mod upgrade;

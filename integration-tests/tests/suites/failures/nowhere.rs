@@ -49,7 +49,8 @@ pub(crate) async fn tier(product: Product) -> Done {
     setup.remove(&copy.destination).await?;
     is_held_until_repaired(&setup, &running, "tiers").await;
     let parked = || async {
-        let waits = setup.database.number("SELECT count(*) FROM inbox_attempts").await;
+        let waits =
+            setup.database.number("SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0").await;
         if waits == 0 { Ok(()) } else { Err("not dead-lettered yet".to_owned()) }
     };
     until("the message is retried and dead-lettered", PATIENCE, parked).await;

@@ -1,11 +1,15 @@
-//! `InboxAdmin` for PostgreSQL.
+//! The operator's queries for PostgreSQL.
 
+use aftercommit_core::ConsumerName;
 use aftercommit_inbox::admin::{Entry, Filter, Summary};
 use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
+use time::OffsetDateTime;
 
 use super::store::PgInbox;
 use crate::clock::Clock;
+use crate::executor::Database as _;
+use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
 
 #[async_trait]
@@ -22,5 +26,35 @@ impl InboxAdmin for PgInbox {
         let sql = inbox_admin::stats(&Clock::POSTGRES, consumer);
         let rows = self.fetch("counting the inbox", &sql, |query| query.bind(consumer)).await?;
         Ok(rows.into_iter().map(inbox_admin::summary).collect())
+    }
+}
+
+const SYNTAX: Syntax = Syntax {
+    character: "chr",
+    bytes: |bytes| format!("decode('{}', 'hex')", hex::encode(bytes)),
+    contains: |column, text| format!("strpos(lower({column} COLLATE \"C\"), {text}) > 0"),
+};
+
+#[async_trait]
+impl AdminDatabase for PgInbox {
+    fn syntax(&self) -> &'static Syntax {
+        &SYNTAX
+    }
+
+    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
+        let table = (self.dialect().text)(&self.installation().await?.tables.fill(table));
+        let held = Vec::from_iter(
+            privileges.iter().map(|name| format!("has_table_privilege(to_regclass({table}), '{name}')")),
+        );
+        let found =
+            self.select("checking privileges", &format!("SELECT {}", held.join(" AND ")), &[]).await?;
+        Ok(found.iter().any(|row| row.is_true(0)))
+    }
+
+    async fn newest_pruned_record(
+        &self,
+        consumer: &ConsumerName,
+    ) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.newest_pruned(consumer).await
     }
 }

@@ -24,6 +24,7 @@ impl Counters for PgSession {
         let (begin, query) = match update {
             Update::Failure(id, error) => (durable, query(&sql.record_failure).bind(id.as_str()).bind(error)),
             Update::Start(id) => (durable, query(&sql.record_start).bind(id.as_str())),
+            Update::DeadLetter(id) => (durable, query(&sql.record_dead_letter).bind(id.as_str())),
             Update::Forget(ids) => (durable, query(&sql.forget).bind(texts(ids))),
             // These two must survive a crash of the consumer, but not of the server.
             Update::FirstStarts(ids) => (unsynced, query(&sql.record_first_starts).bind(texts(ids))),

@@ -385,6 +385,14 @@ impl Session for PgSession {
         self.update(consumer, Update::ForgetStarts(ids)).await.map(drop)
     }
 
+    async fn record_dead_letter(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+    ) -> Result<(), StoreError> {
+        self.update(consumer, Update::DeadLetter(id)).await.map(drop)
+    }
+
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
         self.forget_attempts_of(consumer, &[id]).await
     }

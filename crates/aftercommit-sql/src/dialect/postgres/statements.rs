@@ -14,6 +14,7 @@ pub(super) struct Statements {
     pub(super) record_start: SqlStr,
     pub(super) record_first_starts: SqlStr,
     pub(super) forget_starts: SqlStr,
+    pub(super) record_dead_letter: SqlStr,
     pub(super) forget: SqlStr,
 }
 
@@ -26,7 +27,7 @@ const RECORD_FAILURE: &str = "INSERT INTO {attempts} AS a \
     VALUES ($1, $2, 1, now(), now(), $3) \
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET \
     failures = least(a.failures, 2147483646) + 1, \
-    first_failed_at = coalesce(a.first_failed_at, excluded.first_failed_at), \
+    first_failed_at = coalesce(CASE WHEN a.failures > 0 THEN a.first_failed_at END, excluded.first_failed_at), \
     last_failed_at = excluded.last_failed_at, last_error = excluded.last_error \
     RETURNING failures, first_failed_at, last_failed_at";
 
@@ -40,10 +41,13 @@ const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, m
     SELECT $1, unnest($2::text[]), 1 \
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
 
-/// A row without failures is deleted instead of reset.
+/// A row that records no failure is deleted instead of reset.
 const FORGET_STARTS: &str = "WITH gone AS (DELETE FROM {attempts} \
-    WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures = 0) \
-    UPDATE {attempts} SET starts = 0 WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND failures > 0";
+    WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND last_error IS NULL) \
+    UPDATE {attempts} SET starts = 0 WHERE consumer_name = $1 AND message_id = ANY ($2::text[]) AND last_error IS NOT NULL";
+
+const RECORD_DEAD_LETTER: &str =
+    "UPDATE {attempts} SET failures = 0, starts = 0 WHERE consumer_name = $1 AND message_id = $2";
 
 const FORGET: &str = "DELETE FROM {attempts} WHERE consumer_name = $1 AND message_id = ANY ($2::text[])";
 
@@ -58,6 +62,7 @@ impl Statements {
             record_start: tables.sql(RECORD_START),
             record_first_starts: tables.sql(RECORD_FIRST_STARTS),
             forget_starts: tables.sql(FORGET_STARTS),
+            record_dead_letter: tables.sql(RECORD_DEAD_LETTER),
             forget: tables.sql(FORGET),
         }
     }

@@ -2,7 +2,7 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{ConfigError, ConsumerName, Finding};
-use aftercommit_inbox::failures::FailureStore;
+use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -21,6 +21,7 @@ use super::servers::{Servers, address};
 use super::session::PgSession;
 use super::{check, fault, migrate, pooler};
 use crate::failures::FailureTables;
+use crate::failures::admin::Admin;
 use crate::fault::classify_chain;
 use crate::url::PgUrl;
 
@@ -333,6 +334,10 @@ impl InboxStore for PgInbox {
 
     fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
         Some(Arc::new(FailureTables(Box::new(self.clone()))))
+    }
+
+    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
+        Some(Arc::new(Admin(Box::new(self.clone()))))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

@@ -1,11 +1,14 @@
-//! `InboxAdmin` for SQLite.
+//! The operator's queries for SQLite.
 
+use aftercommit_core::ConsumerName;
 use aftercommit_inbox::admin::{Entry, Filter, Summary};
 use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
+use time::OffsetDateTime;
 
 use super::store::SqliteInbox;
 use crate::clock::Clock;
+use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
 
 #[async_trait]
@@ -21,5 +24,30 @@ impl InboxAdmin for SqliteInbox {
         self.check_additions().await?;
         let query = self.query(&inbox_admin::stats(&Clock::SQLITE, consumer)).bind(consumer);
         Ok(self.read("counting the inbox", query).await?.into_iter().map(inbox_admin::summary).collect())
+    }
+}
+
+const SYNTAX: Syntax = Syntax {
+    character: "char",
+    bytes: |bytes| format!("x'{}'", hex::encode(bytes)),
+    contains: |column, text| format!("instr(lower({column}), {text}) > 0"),
+};
+
+#[async_trait]
+impl AdminDatabase for SqliteInbox {
+    fn syntax(&self) -> &'static Syntax {
+        &SYNTAX
+    }
+
+    async fn allows(&self, table: &str, _: &[&str]) -> Result<bool, StoreError> {
+        let found = super::migrate::exists(&mut *self.acquire().await?, &self.tables().fill(table)).await;
+        found.map_err(|source| self.error("checking the tables", source))
+    }
+
+    async fn newest_pruned_record(
+        &self,
+        consumer: &ConsumerName,
+    ) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.newest_pruned(consumer).await
     }
 }

@@ -26,6 +26,7 @@ impl Counters for SqliteSession {
         let query = match update {
             Update::Failure(id, error) => query(&sql.record_failure).bind(id.as_str()).bind(error),
             Update::Start(id) => query(&sql.record_start).bind(id.as_str()),
+            Update::DeadLetter(id) => query(&sql.record_dead_letter).bind(id.as_str()),
             Update::Forget(ids) => query(&sql.forget).bind(json(ids)),
             Update::FirstStarts(ids) => query(&sql.record_first_starts).bind(json(ids)),
             Update::ForgetStarts(ids) => {

@@ -13,6 +13,7 @@ pub(super) struct Statements {
     pub(super) record_first_starts: SqlStr,
     pub(super) delete_starts: SqlStr,
     pub(super) forget_starts: SqlStr,
+    pub(super) record_dead_letter: SqlStr,
     pub(super) forget: SqlStr,
 }
 
@@ -36,7 +37,7 @@ pub(super) const RECORD_FAILURE: &str = "INSERT INTO {attempts} AS a \
     VALUES (?1, ?2, 1, strftime('%Y-%m-%dT%H:%M:%fZ', 'now'), strftime('%Y-%m-%dT%H:%M:%fZ', 'now'), ?3) \
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET \
     failures = min(a.failures, 2147483646) + 1, \
-    first_failed_at = coalesce(a.first_failed_at, excluded.first_failed_at), \
+    first_failed_at = coalesce(CASE WHEN a.failures > 0 THEN a.first_failed_at END, excluded.first_failed_at), \
     last_failed_at = excluded.last_failed_at, last_error = excluded.last_error \
     RETURNING failures, first_failed_at, last_failed_at";
 
@@ -50,12 +51,15 @@ const RECORD_FIRST_STARTS: &str = "INSERT INTO {attempts} AS a (consumer_name, m
     SELECT ?1, value, 1 FROM json_each(?2) WHERE true \
     ON CONFLICT (consumer_name, message_id) DO UPDATE SET starts = 1 WHERE a.starts = 0 RETURNING message_id";
 
-/// A row without failures is deleted instead of reset.
+/// A row that records no failure is deleted instead of reset.
 const DELETE_STARTS: &str = "DELETE FROM {attempts} \
-    WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2)) AND failures = 0 RETURNING 1";
+    WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2)) AND last_error IS NULL RETURNING 1";
 
 const FORGET_STARTS: &str = "UPDATE {attempts} SET starts = 0 \
     WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2))";
+
+const RECORD_DEAD_LETTER: &str =
+    "UPDATE {attempts} SET failures = 0, starts = 0 WHERE consumer_name = ?1 AND message_id = ?2";
 
 const FORGET: &str =
     "DELETE FROM {attempts} WHERE consumer_name = ?1 AND message_id IN (SELECT value FROM json_each(?2))";
@@ -72,6 +76,7 @@ impl Statements {
             record_first_starts: tables.sql(RECORD_FIRST_STARTS),
             delete_starts: tables.sql(DELETE_STARTS),
             forget_starts: tables.sql(FORGET_STARTS),
+            record_dead_letter: tables.sql(RECORD_DEAD_LETTER),
             forget: tables.sql(FORGET),
         }
     }

@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::failures::FailureStore;
+use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -23,6 +23,7 @@ use super::statements::Statements;
 use super::{check, fault, migrate, sequences};
 use crate::clock::Clock;
 use crate::failures::FailureTables;
+use crate::failures::admin::Admin;
 use crate::fault::classify_chain;
 use crate::lease;
 use crate::migration::missing_table;
@@ -288,6 +289,10 @@ impl InboxStore for SqliteInbox {
 
     fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
         Some(Arc::new(FailureTables(Box::new(self.clone()))))
+    }
+
+    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
+        Some(Arc::new(Admin(Box::new(self.clone()))))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

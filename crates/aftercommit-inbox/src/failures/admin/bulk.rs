@@ -1,0 +1,176 @@
+//! Replays or discards stored messages in batches.
+
+use std::collections::{HashMap, HashSet};
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, Fault, StoreError, backoff};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{BATCH_ROWS, Entry, Query, Span, StoredFailures};
+use crate::failures::State;
+use crate::letters::objection::is_forgotten;
+use crate::letters::{Bulk, End, IfHandled, Incomplete, Letter, Objection, Outcome, Summary};
+
+/// With a rate, a batch is at most this fraction of a second's messages.
+const BATCHES_PER_SECOND: usize = 10;
+
+/// How often a conflict is retried; the backoff totals about 10 s.
+const MAX_CONFLICTS: u32 = 16;
+
+impl StoredFailures {
+    /// Replays or discards the matches that exist at its start, in their order of arrival. `progress` receives each one, its outcome
+    /// and the totals so far. Of simultaneous runs, only one changes and reports a row.
+    ///
+    /// A replayed dead letter gets all its attempts, and waits for an instance of its consumer. For a message in another state, a
+    /// replay only ends its delay.
+    ///
+    /// # Errors
+    /// [`Incomplete`] if the database fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe. [`Bulk::stop_on`] also returns the totals.
+    pub async fn run(
+        &self,
+        query: &Query,
+        bulk: &Bulk,
+        progress: impl FnMut(&Letter, Outcome, &Summary),
+    ) -> Result<Summary, Incomplete> {
+        let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
+        let mut run = Run { failures: self, query, bulk, summary, blocked: HashSet::new() };
+        match run.process(progress).await {
+            Ok(end) => Ok(Summary { end, complete: end == Some(End::Silence), ..run.summary }),
+            Err(error) => Err(Incomplete { summary: run.summary, error: error.into() }),
+        }
+    }
+}
+
+struct Run<'a> {
+    failures: &'a StoredFailures,
+    query: &'a Query,
+    bulk: &'a Bulk,
+    summary: Summary,
+    /// The consumers, sources and keys of which an unhandled dead letter was kept.
+    blocked: HashSet<(Option<String>, String, Vec<u8>)>,
+}
+
+impl Run<'_> {
+    /// Returns `None` if it was stopped.
+    async fn process(
+        &mut self,
+        mut progress: impl FnMut(&Letter, Outcome, &Summary),
+    ) -> Result<Option<End>, StoreError> {
+        let (store, query, bulk) = (&self.failures.store, self.query, self.bulk);
+        let Some(matches) = bulk.stop.run_until_cancelled(store.matches(query)).await else {
+            return Ok(None);
+        };
+        let Some(mut span) = matches?.span else { return Ok(Some(End::Silence)) };
+        let rate = bulk.rate.filter(|_| !bulk.dry_run).map(NonZeroU32::get);
+        let size = rate.map_or(BATCH_ROWS, |rate| (rate as usize / BATCHES_PER_SECOND).clamp(1, BATCH_ROWS));
+        let (mut left, mut due) = (query.limit.unwrap_or(usize::MAX), Instant::now());
+        while span.first <= span.last {
+            if left == 0 {
+                return Ok(Some(End::Limit));
+            }
+            let next = async move {
+                sleep_until(due).await;
+                (Instant::now(), store.scan(query, span, size.min(left)).await)
+            };
+            let Some((began, batch)) = bulk.stop.run_until_cancelled(next).await else { return Ok(None) };
+            let batch = batch?;
+            let Some(last) = batch.last() else { break };
+            due = began;
+            for (entry, outcome) in self.apply(&batch, span).await? {
+                if let (Some(rate), Outcome::Replayed | Outcome::Discarded) = (rate, &outcome) {
+                    due += Duration::from_secs(1) / rate;
+                }
+                self.summary.count(&outcome);
+                progress(&entry.letter, outcome, &self.summary);
+            }
+            (span.first, left) = (last.row + 1, left - batch.len());
+        }
+        Ok(Some(End::Silence))
+    }
+
+    /// Omits the rows that another process has changed meanwhile.
+    async fn apply<'b>(
+        &mut self,
+        batch: &'b [Entry],
+        span: Span,
+    ) -> Result<Vec<(&'b Entry, Outcome)>, StoreError> {
+        let plan = self.plan(batch).await?;
+        let mut planned = Vec::from_iter(batch.iter().zip(plan));
+        let (mut replay, mut discard) = (Vec::new(), Vec::new());
+        for (entry, outcome) in &planned {
+            match outcome {
+                Outcome::Replayed => replay.push(entry.row),
+                Outcome::Discarded => discard.push(entry.row),
+                _ => {}
+            }
+        }
+        if !self.bulk.dry_run && replay.len() + discard.len() > 0 {
+            let changed =
+                retry_conflicts(|| self.failures.store.apply(self.query.state, span, &replay, &discard))
+                    .await?;
+            let changed: HashSet<_> = changed.into_iter().collect();
+            planned.retain(|(entry, outcome)| {
+                matches!(outcome, Outcome::Kept(_)) || changed.contains(&entry.row)
+            });
+        }
+        Ok(planned)
+    }
+
+    async fn plan(&mut self, batch: &[Entry]) -> Result<Vec<Outcome>, StoreError> {
+        if self.bulk.is_discard {
+            return Ok(batch.iter().map(|_| Outcome::Discarded).collect());
+        }
+        if self.bulk.if_handled == IfHandled::Replay || self.query.state != State::Dead {
+            return Ok(batch.iter().map(|_| Outcome::Replayed).collect());
+        }
+        let StoredFailures { store, retention } = self.failures;
+        // In this order, so that a prune in between is seen.
+        let rows = Vec::from_iter(batch.iter().map(|entry| entry.row));
+        let handled: HashSet<_> = store.handled(&rows).await?.into_iter().collect();
+        let mut pruned: HashMap<_, _> =
+            batch.iter().map(|entry| (entry.letter.consumer.as_deref(), None)).collect();
+        for (consumer, through) in &mut pruned {
+            if let Some(Ok(consumer)) = consumer.map(ConsumerName::new) {
+                *through = store.pruned_through(&consumer).await?;
+            }
+        }
+        let plan = batch.iter().map(|Entry { row, letter, source, .. }| {
+            let key = letter.key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
+            if handled.contains(row) {
+                if self.bulk.if_handled == IfHandled::Discard {
+                    Outcome::Discarded
+                } else {
+                    Outcome::Kept(Objection::Applied)
+                }
+            } else if letter.message_id.is_some()
+                && is_forgotten(letter, *retention, pruned[&letter.consumer.as_deref()])
+            {
+                self.blocked.extend(key);
+                Outcome::Kept(Objection::Forgotten)
+            } else if key.is_some_and(|key| self.blocked.contains(&key)) {
+                Outcome::Kept(Objection::Blocked)
+            } else {
+                Outcome::Replayed
+            }
+        });
+        Ok(plan.collect())
+    }
+}
+
+/// A running consumer may be using the same rows or SQLite file.
+pub(super) async fn retry_conflicts<T, F: Future<Output = Result<T, StoreError>>>(
+    call: impl Fn() -> F,
+) -> Result<T, StoreError> {
+    for conflicts in 0..MAX_CONFLICTS {
+        match call().await {
+            Err(error) if error.fault() == Fault::Conflict => {}
+            result => return result,
+        }
+        sleep(backoff::delay(conflicts, Duration::from_millis(10), Duration::from_secs(1))).await;
+    }
+    call().await
+}

@@ -1,0 +1,114 @@
+//! Moves dead letters from a broker to the database.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use aftercommit_core::dead_letter::{header, remove_diagnostics};
+use aftercommit_core::{Message, MessageId, origin};
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::StoredFailures;
+use super::bulk::retry_conflicts;
+use crate::failures::{Record, Scope};
+use crate::lane::generated_id;
+use crate::letters::{DeadLetters, End, Filter, Letter, LettersError, Seen};
+
+/// The totals of an import.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Imported {
+    /// The number of new rows.
+    pub imported: u64,
+    /// The number of dead letters that already had a row.
+    pub duplicates: u64,
+    /// Why the scan ended. `None` while it runs, and if it was stopped.
+    pub end: Option<End>,
+    /// Whether the broker confirmed that every dead letter was read.
+    pub complete: bool,
+}
+
+impl StoredFailures {
+    /// Moves the matching dead letters from a broker, until `stop` is cancelled. Each is acknowledged after its row has committed, and
+    /// `progress` receives the totals after each commit. They are replayed before the dead letters that the consumer has stored.
+    ///
+    /// # Errors
+    /// [`LettersError`] if the broker or the database fails, or if commits are not durable. Nothing is lost.
+    ///
+    /// # Cancel safety
+    /// Cancel safe. A dead letter that was stored and not acknowledged gets no second row, unless it has no id, failure time or position.
+    pub async fn import(
+        &self,
+        letters: &DeadLetters,
+        filter: &Filter,
+        stop: &CancellationToken,
+        progress: impl Fn(&Imported),
+    ) -> Result<Imported, LettersError> {
+        self.store.check().await?;
+        let Some(mut taking) = stop.run_until_cancelled(letters.take(filter)).await.transpose()? else {
+            return Ok(Imported::default());
+        };
+        let (scope, progress) = (&Scope::of(&letters.subscription), &progress);
+        let (imported, duplicates) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        let totals = &|| Imported {
+            imported: imported.load(Ordering::Relaxed),
+            duplicates: duplicates.load(Ordering::Relaxed),
+            ..Imported::default()
+        };
+        let transferred = taking.transfer(|batch| async move {
+            let batch = Vec::from_iter(batch.into_iter().map(|seen| (record(scope, &seen), seen.letter)));
+            let new = retry_conflicts(|| self.store.import(scope, &batch)).await?;
+            imported.fetch_add(new, Ordering::Relaxed);
+            duplicates.fetch_add(batch.len() as u64 - new, Ordering::Relaxed);
+            progress(&totals());
+            Ok::<_, LettersError>(())
+        });
+        let transferred = stop.run_until_cancelled(transferred).await.transpose();
+        let finished = Imported { end: taking.end(), complete: taking.is_complete(), ..totals() };
+        let closed = taking.close().await;
+        let is_finished = transferred?.is_some();
+        closed.map(|()| if is_finished { finished } else { totals() })
+    }
+}
+
+/// Restores the message as a replay through the broker would deliver it.
+fn record(scope: &Scope, Seen { letter, message: dead_letter }: &Seen) -> Record {
+    let mut message = Message::clone(dead_letter);
+    remove_diagnostics(&mut message.headers);
+    // The only diagnostic that has no column.
+    if let Some(commands) = &letter.commands {
+        message.headers.set(header::COMMANDS, commands.as_str());
+    }
+    if let Some(first) = origin::recorded(&dead_letter.headers) {
+        // Its delivery then also restores the origin from which a position id is derived.
+        origin::carry(&first, &mut message.headers);
+        message.origin = first;
+    }
+    // Different messages can share a generated id.
+    let own_id = letter.message_id.clone().filter(|id| !id.as_str().starts_with(generated_id::PREFIX));
+    let identity = own_id.or_else(|| failure_id(letter, &message));
+    Record {
+        message_id: letter.message_id.clone(),
+        event_type: letter.event_type.clone(),
+        ..Record::new(scope, Arc::new(message), identity)
+    }
+}
+
+/// Identifies a dead letter without an id by where and when it failed. Returns `None` if neither is known, because equal messages
+/// must not share a row.
+fn failure_id(letter: &Letter, message: &Message) -> Option<MessageId> {
+    let (failed_at, origin) = (letter.last_failed_at.or(letter.first_failed_at), &message.origin);
+    if failed_at.is_none() && origin.position.is_none() {
+        return None;
+    }
+    let at =
+        failed_at.or(message.published_at).map(OffsetDateTime::unix_timestamp_nanos).map(|at| at.to_string());
+    let id = letter.message_id.as_ref().map(MessageId::as_str);
+    let hash = Sha256::digest(
+        serde_json::json!([id, at, letter.attempts, origin.destination, origin.position]).to_string(),
+    );
+    MessageId::new(Uuid::from_bytes(std::array::from_fn(|index| hash[index])).to_string()).ok()
+}

@@ -1,0 +1,131 @@
+//! Selects stored messages.
+
+use std::time::Duration;
+
+use aftercommit_core::FailureClass;
+use time::OffsetDateTime;
+
+use crate::failures::State;
+use crate::letters::Filter;
+
+/// Selects stored messages. The default selects the dead letters of all consumers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Query {
+    /// Selects this consumer.
+    pub consumer: Option<String>,
+    /// Selects this queue or topic.
+    pub source: Option<String>,
+    /// Selects this state.
+    pub state: State,
+    /// See [`Filter::class`].
+    pub class: Option<FailureClass>,
+    /// See [`Filter::event_type`].
+    pub event_type: Option<String>,
+    /// See [`Filter::message_id`].
+    pub message_id: Option<String>,
+    /// Selects the row with this id.
+    pub position: Option<String>,
+    /// See [`Filter::older_than`].
+    pub older_than: Option<Duration>,
+    /// See [`Filter::newer_than`].
+    pub newer_than: Option<Duration>,
+    /// See [`Filter::error`].
+    pub error: Option<String>,
+    /// See [`Filter::key`].
+    pub key: Option<Vec<u8>>,
+    /// The maximum number of results.
+    pub limit: Option<usize>,
+}
+
+impl Query {
+    /// Selects the dead letters that match a filter.
+    #[must_use]
+    pub fn new(filter: Filter) -> Self {
+        let Filter { class, event_type, message_id, position, older_than, newer_than, error, key, limit } =
+            filter;
+        Self {
+            consumer: None,
+            source: None,
+            state: State::Dead,
+            class,
+            event_type,
+            message_id,
+            position,
+            older_than,
+            newer_than,
+            error,
+            key,
+            limit,
+        }
+    }
+
+    /// Selects this consumer.
+    #[must_use]
+    pub fn consumer(mut self, consumer: impl Into<String>) -> Self {
+        self.consumer = Some(consumer.into());
+        self
+    }
+
+    /// Selects this queue or topic.
+    #[must_use]
+    pub fn source(mut self, source: impl Into<String>) -> Self {
+        self.source = Some(source.into());
+        self
+    }
+
+    /// Selects messages in this state instead of dead letters.
+    #[must_use]
+    pub const fn state(mut self, state: State) -> Self {
+        self.state = state;
+        self
+    }
+}
+
+impl Default for Query {
+    fn default() -> Self {
+        Self::new(Filter::new())
+    }
+}
+
+/// A place in a list, which stays valid when rows are removed. It is serialised as the text that it displays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Cursor {
+    /// The time of the row's last failure or, without one, of its arrival.
+    pub at: OffsetDateTime,
+    /// The row's id.
+    pub row: i64,
+}
+
+impl Cursor {
+    pub(super) const START: Self = Self::new(OffsetDateTime::UNIX_EPOCH, 0);
+
+    /// Creates a cursor.
+    #[must_use]
+    pub const fn new(at: OffsetDateTime, row: i64) -> Self {
+        Self { at, row }
+    }
+
+    /// Parses the displayed form.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (nanos, row) = text.split_once('_')?;
+        Some(Self::new(
+            OffsetDateTime::from_unix_timestamp_nanos(nanos.parse().ok()?).ok()?,
+            row.parse().ok()?,
+        ))
+    }
+}
+
+impl std::fmt::Display for Cursor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}_{}", self.at.unix_timestamp_nanos(), self.row)
+    }
+}
+
+impl serde::Serialize for Cursor {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}

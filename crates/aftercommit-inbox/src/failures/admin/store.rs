@@ -1,0 +1,104 @@
+//! The database interface of the operator's calls.
+
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use super::{Backlog, Cursor, Detail, Entry, Query, Stats};
+use crate::failures::{Record, Scope, State};
+use crate::letters::Letter;
+
+/// What [`StoredFailures`](super::StoredFailures) needs from a store. The methods ignore [`Query::limit`].
+///
+/// # Errors
+/// Every method returns [`StoreError`] if a statement fails. A change may then have committed, and can be repeated.
+///
+/// # Cancel safety
+/// Each call is atomic.
+#[async_trait]
+pub trait FailureAdmin: Send + Sync {
+    /// Whether the failure table exists and the role may read it.
+    async fn is_readable(&self) -> Result<bool, StoreError>;
+
+    /// As [`FailureStore::check`](crate::failures::FailureStore::check).
+    async fn check(&self) -> Result<(), StoreError>;
+
+    /// Returns the first matches after a cursor, sorted.
+    async fn search(
+        &self,
+        query: &Query,
+        after: Option<Cursor>,
+        limit: usize,
+    ) -> Result<Vec<Cursor>, StoreError>;
+
+    /// Reads those of the rows that exist, in the given order.
+    async fn entries(&self, rows: &[i64]) -> Result<Vec<Entry>, StoreError>;
+
+    /// Reads those of the rows that exist with their messages, in the order of their ids.
+    async fn details(&self, rows: &[i64]) -> Result<Vec<Detail>, StoreError>;
+
+    /// Counts the matches.
+    async fn matches(&self, query: &Query) -> Result<Matches, StoreError>;
+
+    /// Returns the first matches within a span, in the order of their ids.
+    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError>;
+
+    /// Groups the matches by cause, and leaves [`Stats::backlogs`] empty.
+    async fn causes(&self, query: &Query, limit: usize) -> Result<Stats, StoreError>;
+
+    /// See [`StoredFailures::backlogs`](super::StoredFailures::backlogs).
+    async fn backlogs(&self, query: &Query) -> Result<Vec<Backlog>, StoreError>;
+
+    /// Returns those of the rows that are dead and whose message has an inbox record.
+    async fn handled(&self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
+
+    /// As [`InboxStore::pruned_through`](crate::InboxStore::pruned_through).
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError>;
+
+    /// Replays and discards those of the rows that are still in the state and the span, durably, and returns them. It waits for a
+    /// concurrent change of the same rows.
+    async fn apply(
+        &self,
+        state: State,
+        span: Span,
+        replay: &[i64],
+        discard: &[i64],
+    ) -> Result<Vec<i64>, StoreError>;
+
+    /// Stores dead letters durably, behind earlier imports and ahead of all other rows. Returns how many had no row yet.
+    async fn import(&self, scope: &Scope, letters: &[(Record, Letter)]) -> Result<u64, StoreError>;
+
+    /// Deletes the ended leases of messages that were discarded at a broker. It needs no failure table, and does nothing without
+    /// access to the lease table.
+    async fn forget_leases(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError>;
+}
+
+/// The result of [`FailureAdmin::matches`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Matches {
+    /// Each consumer that has matches and their number, sorted by name.
+    pub consumers: Vec<(String, u64)>,
+    /// The span that contains them, if there are any.
+    pub span: Option<Span>,
+}
+
+/// Limits a run to the rows that matched when it began, so that it ends although replayed messages fail again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Span {
+    /// The lowest row id.
+    pub first: i64,
+    /// The highest row id.
+    pub last: i64,
+    /// The latest due time. That of a dead letter is when it became one.
+    pub due_by: OffsetDateTime,
+}
+
+impl Span {
+    /// Creates a span.
+    #[must_use]
+    pub const fn new(first: i64, last: i64, due_by: OffsetDateTime) -> Self {
+        Self { first, last, due_by }
+    }
+}

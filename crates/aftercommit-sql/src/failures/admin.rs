@@ -1,0 +1,152 @@
+//! The SQL of `FailureAdmin`.
+
+mod changes;
+mod conditions;
+mod rows;
+mod search;
+mod stats;
+
+use std::collections::HashMap;
+
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::failures::admin::{
+    Backlog, Cursor, Detail, Entry, FailureAdmin, Matches, Query, Span, Stats,
+};
+use aftercommit_inbox::failures::{Record, Scope, State};
+use aftercommit_inbox::letters::Letter;
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use crate::executor::{Database, Row, list};
+
+/// The SQL for searches in which the databases differ.
+pub(crate) struct Syntax {
+    /// The function that returns the character of a code point.
+    pub(crate) character: &'static str,
+    /// An expression for any bytes.
+    pub(crate) bytes: fn(&[u8]) -> String,
+    /// Whether a column contains a lower-case expression, ignoring ASCII case.
+    pub(crate) contains: fn(&str, &str) -> String,
+}
+
+#[async_trait]
+pub(crate) trait AdminDatabase: Database {
+    fn syntax(&self) -> &'static Syntax;
+
+    /// Whether the table of this placeholder exists, and the role has all of the privileges on it.
+    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError>;
+
+    async fn newest_pruned_record(
+        &self,
+        consumer: &ConsumerName,
+    ) -> Result<Option<OffsetDateTime>, StoreError>;
+}
+
+pub(crate) struct Admin(pub(crate) Box<dyn AdminDatabase>);
+
+impl Admin {
+    async fn read(&self, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.0.select("reading stored messages", sql, &[]).await
+    }
+}
+
+#[async_trait]
+impl FailureAdmin for Admin {
+    async fn is_readable(&self) -> Result<bool, StoreError> {
+        self.0.allows("{failures}", &["SELECT"]).await
+    }
+
+    async fn check(&self) -> Result<(), StoreError> {
+        self.0.check_failure_tables().await
+    }
+
+    async fn search(
+        &self,
+        query: &Query,
+        after: Option<Cursor>,
+        limit: usize,
+    ) -> Result<Vec<Cursor>, StoreError> {
+        search::search(self, query, after, bounded(limit)).await
+    }
+
+    async fn entries(&self, ids: &[i64]) -> Result<Vec<Entry>, StoreError> {
+        let sql = format!(
+            "SELECT {} FROM {{failures}} WHERE id IN ({})",
+            rows::columns(self.0.dialect()),
+            list(ids)
+        );
+        let mut found: HashMap<_, _> =
+            self.read(&sql).await?.iter().map(rows::entry).map(|entry| (entry.row, entry)).collect();
+        Ok(ids.iter().filter_map(|id| found.remove(id)).collect())
+    }
+
+    async fn details(&self, ids: &[i64]) -> Result<Vec<Detail>, StoreError> {
+        let columns = rows::columns(self.0.dialect());
+        let sql = format!(
+            "SELECT {columns}, body, history FROM {{failures}} WHERE id IN ({}) ORDER BY id",
+            list(ids)
+        );
+        Ok(self.read(&sql).await?.iter().map(rows::detail).collect())
+    }
+
+    async fn matches(&self, query: &Query) -> Result<Matches, StoreError> {
+        stats::matches(self, query).await
+    }
+
+    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError> {
+        let sql = format!(
+            "SELECT {} FROM {{failures}} WHERE id BETWEEN {} AND {} AND {} AND {} ORDER BY id LIMIT {}",
+            rows::columns(self.0.dialect()),
+            span.first,
+            span.last,
+            conditions::is_unchanged(self.0.dialect(), query.state, span),
+            conditions::filters(&*self.0, query),
+            bounded(limit),
+        );
+        Ok(self.read(&sql).await?.iter().map(rows::entry).collect())
+    }
+
+    async fn causes(&self, query: &Query, limit: usize) -> Result<Stats, StoreError> {
+        stats::causes(self, query, bounded(limit)).await
+    }
+
+    async fn backlogs(&self, query: &Query) -> Result<Vec<Backlog>, StoreError> {
+        stats::backlogs(self, query).await
+    }
+
+    async fn handled(&self, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
+        let sql = format!(
+            "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND state || '' = 'dead' AND (SELECT 1 FROM {{messages}} AS m \
+             WHERE m.consumer_name = f.consumer_name AND m.message_id = f.message_id) IS NOT NULL",
+            list(ids)
+        );
+        Ok(rows::ids(&self.read(&sql).await?))
+    }
+
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.0.newest_pruned_record(consumer).await
+    }
+
+    async fn apply(
+        &self,
+        state: State,
+        span: Span,
+        replay: &[i64],
+        discard: &[i64],
+    ) -> Result<Vec<i64>, StoreError> {
+        changes::apply(&*self.0, state, span, replay, discard).await
+    }
+
+    async fn import(&self, scope: &Scope, letters: &[(Record, Letter)]) -> Result<u64, StoreError> {
+        changes::import(&mut *self.0.executor().await?, scope, letters).await
+    }
+
+    async fn forget_leases(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+        changes::forget_leases(&*self.0, consumer, ids).await
+    }
+}
+
+/// LIMIT takes a signed number.
+fn bounded(limit: usize) -> usize {
+    limit.min(isize::MAX.unsigned_abs())
+}

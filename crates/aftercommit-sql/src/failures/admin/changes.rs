@@ -1,0 +1,198 @@
+//! Replays, discards and imports rows, keeping the [invariant of key rows](crate::failures).
+
+use std::collections::BTreeMap;
+
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::failures::admin::{HistoryItem, Span};
+use aftercommit_inbox::failures::{Record, Scope, State, cause};
+use aftercommit_inbox::letters::Letter;
+
+use super::{AdminDatabase, conditions, rows};
+use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
+use crate::failures::storing::Columns;
+
+/// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
+const IMPORT_OFFSET: i64 = 1_000_000_000_000;
+
+const MAX_INSERT_ROWS: usize = 50;
+
+const RETURNING: &str = "RETURNING id, consumer_name, message_id";
+
+pub(super) async fn apply(
+    database: &dyn AdminDatabase,
+    state: State,
+    span: Span,
+    replay: &[i64],
+    discard: &[i64],
+) -> Result<Vec<i64>, StoreError> {
+    const CALL: &str = "changing stored messages";
+    let has_leases = !discard.is_empty() && may_delete_leases(database).await?;
+    let (dialect, mut db) = (database.dialect(), database.executor().await?);
+    let selected =
+        |ids: &[i64]| format!("id IN ({}) AND {}", list(ids), conditions::is_unchanged(dialect, state, span));
+    let keys = db.write(CALL, &lock_keys(dialect, &selected(&[replay, discard].concat())), &[]).await?;
+    let keys = list(keys.iter().filter_map(|row| row.text(0)).map(dialect.text));
+    let locked = |ids: &[i64]| format!("{} AND key_id || '' IN ({keys})", selected(ids));
+    let (mut changed, mut cleanup) = (Vec::new(), Vec::new());
+    if !replay.is_empty() {
+        let sql = format!(
+            "UPDATE {{failures}} SET {} WHERE {} {RETURNING}",
+            replayed(dialect, state),
+            locked(replay)
+        );
+        let replayed = db.write(CALL, &sql, &[]).await?;
+        if state == State::Dead {
+            cleanup.extend(messages(dialect, &replayed).iter().map(|of| delete_attempts(of)));
+        }
+        changed.extend(rows::ids(&replayed));
+    }
+    if !discard.is_empty() {
+        let discarded = db
+            .write(CALL, &format!("DELETE FROM {{failures}} WHERE {} {RETURNING}", locked(discard)), &[])
+            .await?;
+        for of in messages(dialect, &discarded) {
+            cleanup.push(delete_attempts(&of));
+            cleanup.extend(has_leases.then(|| delete_leases(dialect, &of)));
+        }
+        changed.extend(rows::ids(&discarded));
+    }
+    // Without a running consumer, a key without rows would stay overdue.
+    cleanup.push(format!(
+        "DELETE FROM {{failure_keys}} AS k WHERE key_id IN ({keys}) AND owner IS NULL \
+         AND (SELECT id FROM {{failures}} WHERE key_id = k.key_id AND state <> 'dead' ORDER BY sequence, id LIMIT 1) IS NULL"
+    ));
+    db.write(CALL, &cleanup.join("; "), &[]).await?;
+    db.commit(CALL, Durability::Full).await.map(|()| changed)
+}
+
+/// Creates or locks the rows' keys, sorted to avoid deadlocks, and makes them due. An owner reschedules its key when it releases it.
+fn lock_keys(dialect: &Dialect, rows: &str) -> String {
+    let is_later = "k.owner IS NULL AND (k.due_at, k.first_id) > (excluded.due_at, excluded.first_id)";
+    format!(
+        "INSERT INTO {{failure_keys}} AS k (key_id, consumer_name, source, due_at, first_id) \
+         SELECT key_id, min(consumer_name), min(source), {}, min(id) FROM {{failures}} WHERE {rows} GROUP BY key_id ORDER BY key_id \
+         ON CONFLICT (key_id) DO UPDATE SET {} RETURNING key_id",
+        dialect.clock.now,
+        list(["due_at", "first_id"].map(|column| format!(
+            "{column} = CASE WHEN {is_later} THEN excluded.{column} ELSE k.{column} END"
+        ))),
+    )
+}
+
+/// The SET list of a replay.
+fn replayed(dialect: &Dialect, state: State) -> String {
+    let now = dialect.clock.now;
+    if state != State::Dead {
+        return format!("due_at = CASE WHEN due_at > {now} THEN {now} ELSE due_at END");
+    }
+    let note = (dialect.text)(&history([HistoryItem::action("replayed")]));
+    format!(
+        "state = 'waiting', due_at = {now}, attempts = 0, sequence = 0, last_applied = NULL, history = history || {note}"
+    )
+}
+
+fn history(items: impl IntoIterator<Item = HistoryItem>) -> String {
+    items.into_iter().map(|item| serde_json::json!(item).to_string() + "\n").collect()
+}
+
+/// For each consumer of the [returned](RETURNING) rows, a condition that selects their messages.
+fn messages(dialect: &Dialect, rows: &[Row]) -> Vec<String> {
+    let mut consumers = BTreeMap::<_, Vec<_>>::new();
+    for (consumer, id) in rows.iter().filter_map(|row| row.text(1).zip(row.text(2))) {
+        consumers.entry(consumer).or_default().push(id);
+    }
+    consumers.into_iter().map(|(consumer, ids)| messages_of(dialect, consumer, ids)).collect()
+}
+
+fn messages_of<'a>(dialect: &Dialect, consumer: &str, ids: impl IntoIterator<Item = &'a str>) -> String {
+    format!(
+        "consumer_name = {} AND message_id IN ({})",
+        (dialect.text)(consumer),
+        list(ids.into_iter().map(dialect.text))
+    )
+}
+
+fn delete_attempts(messages: &str) -> String {
+    format!("DELETE FROM {{attempts}} WHERE {messages}")
+}
+
+/// A live lease belongs to a handler that is running another copy of the message.
+fn delete_leases(dialect: &Dialect, messages: &str) -> String {
+    format!(
+        "DELETE FROM {{leases}} WHERE {messages} AND (token IS NULL OR expires_at <= {})",
+        dialect.clock.now
+    )
+}
+
+/// The role of a transactional consumer needs no access to the lease table.
+async fn may_delete_leases(database: &dyn AdminDatabase) -> Result<bool, StoreError> {
+    database.allows("{leases}", &["SELECT", "DELETE"]).await
+}
+
+pub(super) async fn forget_leases(
+    database: &dyn AdminDatabase,
+    consumer: &ConsumerName,
+    ids: &[&MessageId],
+) -> Result<(), StoreError> {
+    const CALL: &str = "deleting the leases of discarded messages";
+    if !may_delete_leases(database).await? {
+        return Ok(());
+    }
+    let (dialect, mut db) = (database.dialect(), database.executor().await?);
+    let messages = messages_of(dialect, consumer.as_str(), ids.iter().map(|id| id.as_str()));
+    db.write(CALL, &delete_leases(dialect, &messages), &[]).await?;
+    db.commit(CALL, Durability::Full).await
+}
+
+pub(super) async fn import(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    letters: &[(Record, Letter)],
+) -> Result<u64, StoreError> {
+    const CALL: &str = "importing dead letters";
+    let mut new = Vec::new();
+    for chunk in letters.chunks(MAX_INSERT_ROWS) {
+        let (sql, values) = insert_dead(db.dialect(), scope, chunk);
+        new.extend(rows::ids(&db.write(CALL, &sql, &values).await?));
+    }
+    db.write(
+        CALL,
+        &format!("UPDATE {{failures}} SET id = id - {IMPORT_OFFSET} WHERE id IN ({})", list(&new)),
+        &[],
+    )
+    .await?;
+    db.commit(CALL, Durability::Full).await.map(|()| new.len() as u64)
+}
+
+fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, Letter)]) -> (String, Vec<Value>) {
+    let (mut columns, mut names) = (Columns::default(), String::new());
+    let rows = list(letters.iter().map(|(record, letter)| {
+        columns.identity(record, record.key_id);
+        columns.message(scope, record);
+        columns.set("state", "'dead'");
+        columns.set("attempts", letter.attempts.unwrap_or(0));
+        for (column, time) in
+            [("first_failed_at", letter.first_failed_at), ("last_failed_at", letter.last_failed_at)]
+        {
+            columns.set(column, time.map_or_else(|| "NULL".to_owned(), |time| dialect.clock.at(time)));
+        }
+        columns.bind("failure_class", Value::Text(letter.class.map(|class| class.to_string())));
+        columns.bind("cause", Value::Text(letter.error.as_deref().map(cause)));
+        columns.bind("last_error", Value::Text(letter.error.clone()));
+        columns.bind(
+            "history",
+            Value::text(history(
+                HistoryItem::last_failure(letter).into_iter().chain([HistoryItem::action("imported")]),
+            )),
+        );
+        let row;
+        (names, row) = columns.take_row();
+        row
+    }));
+    (
+        format!(
+            "INSERT INTO {{failures}} {names} VALUES {rows} ON CONFLICT (fingerprint) DO NOTHING RETURNING id"
+        ),
+        columns.values,
+    )
+}

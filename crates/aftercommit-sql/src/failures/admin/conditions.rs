@@ -1,0 +1,85 @@
+//! The WHERE clauses of a query. `column || ''` keeps a planner without statistics from choosing that column's index.
+
+use aftercommit_inbox::failures::State;
+use aftercommit_inbox::failures::admin::{Query, Span};
+
+use super::AdminDatabase;
+use crate::executor::Dialect;
+
+/// The time by which lists are sorted, as the indexes have it.
+pub(super) const TIME: &str = "coalesce(last_failed_at, stored_at)";
+
+/// The number of bytes of a key that its index has.
+const KEY_PREFIX: usize = 128;
+
+pub(super) fn all(conditions: impl IntoIterator<Item = Option<String>>) -> String {
+    let conditions = Vec::from_iter(conditions.into_iter().flatten());
+    if conditions.is_empty() { "true".to_owned() } else { conditions.join(" AND ") }
+}
+
+/// No stored text contains NUL, and PostgreSQL rejects it.
+pub(super) fn text(dialect: &Dialect, text: &str) -> String {
+    if text.contains('\0') { "NULL".to_owned() } else { (dialect.text)(text) }
+}
+
+fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> Option<String> {
+    value.map(|value| format!("{column} = {}", text(dialect, value)))
+}
+
+/// Every condition of a query, in the form that the partial indexes need.
+pub(super) fn matching(db: &dyn AdminDatabase, query: &Query) -> String {
+    match (query.state, filters(db, query)) {
+        (State::Dead, filters) => format!("state = 'dead' AND {filters}"),
+        (state, filters) => {
+            format!("key_id >= '' AND state <> 'dead' AND state || '' = '{}' AND {filters}", state.as_str())
+        }
+    }
+}
+
+/// Whether a row that is found by its id has kept its state since a run began.
+pub(super) fn is_unchanged(dialect: &Dialect, state: State, span: Span) -> String {
+    format!("state || '' = '{}' AND due_at <= {}", state.as_str(), dialect.clock.at(span.due_by))
+}
+
+/// Every condition but the state.
+pub(super) fn filters(db: &dyn AdminDatabase, query: &Query) -> String {
+    let (dialect, bytes) = (db.dialect(), db.syntax().bytes);
+    // An id is more selective, and SQLite has no substring of an empty blob.
+    let indexed_key = query.key.as_deref().filter(|key| query.message_id.is_none() && !key.is_empty());
+    all([
+        Some(scope(dialect, query)),
+        equals(dialect, "failure_class", query.class.map(|class| class.as_str())),
+        equals(dialect, "event_type", query.event_type.as_deref()),
+        equals(dialect, "message_id", query.message_id.as_deref()),
+        query
+            .position
+            .as_ref()
+            .map(|id| id.parse::<i64>().map_or_else(|_| "false".to_owned(), |id| format!("id = {id}"))),
+        query.key.as_ref().map(|key| format!("message_key = {}", bytes(key))),
+        indexed_key.map(|key| {
+            format!("substr(message_key, 1, {KEY_PREFIX}) = {}", bytes(&key[..key.len().min(KEY_PREFIX)]))
+        }),
+        Some(age_and_error(db, query)),
+    ])
+}
+
+pub(super) fn scope(dialect: &Dialect, query: &Query) -> String {
+    all([
+        equals(dialect, "consumer_name || ''", query.consumer.as_deref()),
+        equals(dialect, "source", query.source.as_deref()),
+    ])
+}
+
+pub(super) fn age_and_error(db: &dyn AdminDatabase, query: &Query) -> String {
+    let (dialect, contains) = (db.dialect(), db.syntax().contains);
+    let error = query.error.as_ref().map(|error| text(dialect, &error.to_ascii_lowercase()));
+    all([
+        query.older_than.map(|age| format!("{TIME} < {}", dialect.clock.ago(age))),
+        query.newer_than.map(|age| format!("{TIME} >= {}", dialect.clock.ago(age))),
+        query.older_than.or(query.newer_than).map(|_| "last_failed_at IS NOT NULL".to_owned()),
+        // As a subquery, the text is decoded once instead of for each row.
+        error
+            .map(|error| format!("(SELECT {error})"))
+            .map(|error| format!("({} OR {})", contains("last_error", &error), contains("cause", &error))),
+    ])
+}

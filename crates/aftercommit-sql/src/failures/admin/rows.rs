@@ -1,0 +1,77 @@
+//! Decodes rows of the failure table.
+
+use std::sync::Arc;
+
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, HeaderValue, Message, MessageId, message};
+use aftercommit_inbox::failures::State;
+use aftercommit_inbox::failures::admin::{Detail, Entry};
+use aftercommit_inbox::letters::Letter;
+use time::OffsetDateTime;
+
+use crate::executor::{Dialect, Row, list};
+
+/// The columns of an [`entry`]. A [`detail`] has the body and the history after them.
+pub(super) fn columns(dialect: &Dialect) -> String {
+    format!(
+        "id, consumer_name, source, state, message_id, event_type, failure_class, last_error, attempts, message_key, envelope, length(body), {}",
+        list(["first_failed_at", "last_failed_at", "stored_at", "due_at"].map(dialect.clock.micros_of))
+    )
+}
+
+pub(super) fn entry(row: &Row) -> Entry {
+    let (id, mut letter) = (row.int(0).unwrap_or_default(), diagnostics(row));
+    (letter.position, letter.consumer) = (Some(id.to_string()), text(row, 1));
+    letter.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
+    (letter.event_type, letter.error, letter.attempts) = (text(row, 5), text(row, 7), row.int(8));
+    letter.size = row.int(11).and_then(|size| size.try_into().ok());
+    (letter.first_failed_at, letter.last_failed_at) = (time(row, 12), time(row, 13));
+    let mut entry = Entry::new(letter, row.text(2).unwrap_or_default());
+    (entry.row, entry.state) = (id, row.text(3).and_then(State::parse).unwrap_or(State::Dead));
+    (entry.stored_at, entry.due_at) = (time(row, 14), time(row, 15).filter(|_| entry.state != State::Dead));
+    entry
+}
+
+/// Derives the origin and the broker commands as for a dead letter at a broker, so that both storages show the same.
+fn diagnostics(row: &Row) -> Letter {
+    let stored = envelope(row);
+    let Some(Ok(consumer)) = row.text(1).map(ConsumerName::new) else { return Letter::of(&stored) };
+    let mut marked = Diagnostics::new(consumer, FailureClass::Transient, "").mark(&stored);
+    marked.headers.set(header::CLASS, row.text(6).unwrap_or_default());
+    if let Some(commands) = stored.headers.get(header::COMMANDS).and_then(HeaderValue::as_str) {
+        marked.headers.set(header::COMMANDS, commands);
+    }
+    Letter::of(&marked)
+}
+
+pub(super) fn detail(row: &Row) -> Detail {
+    let mut message = envelope(row);
+    message.body = row.bytes(16);
+    // The first line of a truncated history is incomplete.
+    let history = row.text(17).unwrap_or_default().lines().filter_map(|line| serde_json::from_str(line).ok());
+    Detail::new(entry(row), Arc::new(message), history.collect())
+}
+
+/// A row with a corrupt envelope must remain visible, so that an operator can discard it.
+fn envelope(row: &Row) -> Message {
+    let mut message = row.text(10).and_then(message::json::decode).unwrap_or_default();
+    message.key = row.bytes(9);
+    message
+}
+
+pub(super) fn ids(rows: &[Row]) -> Vec<i64> {
+    rows.iter().filter_map(|row| row.int(0)).collect()
+}
+
+pub(super) fn text(row: &Row, column: usize) -> Option<String> {
+    row.text(column).map(str::to_owned)
+}
+
+pub(super) fn time(row: &Row, column: usize) -> Option<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp_nanos(i128::from(row.int(column)?) * 1000).ok()
+}
+
+/// NULL and negative numbers become 0.
+pub(super) fn count(row: &Row, column: usize) -> u64 {
+    row.int(column).and_then(|count| count.try_into().ok()).unwrap_or(0)
+}

@@ -1,0 +1,152 @@
+//! Finds a page of dead letters in a time that does not depend on their number.
+//!
+//! An id or a key has its own index. For the other filters, an index sorts the rows by group and then by time, where a group is one
+//! combination of consumer, source, class, type and, in a second index, cause. A skip scan lists the groups, the filter selects among
+//! them, and their first rows are merged. So a combination of filters costs no more than one, and an age is an index range.
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::admin::{Cursor, Query};
+use aftercommit_inbox::failures::{State, may_contain};
+
+use super::conditions::{self, TIME};
+use super::{Admin, rows};
+use crate::executor::{Row, list};
+
+/// The columns of a group's name, which tabs separate. The migration has the same expressions.
+const GROUP: [&str; 5] = [
+    "consumer_name",
+    "source",
+    "coalesce(failure_class, '')",
+    "coalesce(event_type, '')",
+    "coalesce(cause, '')",
+];
+
+/// Errors that quote free text have a group for each row, and then reading the rows is faster than listing the groups.
+const MAX_GROUPS: usize = 5000;
+
+pub(super) async fn search(
+    admin: &Admin,
+    query: &Query,
+    after: Option<Cursor>,
+    limit: usize,
+) -> Result<Vec<Cursor>, StoreError> {
+    let (db, clock) = (&*admin.0, &admin.0.dialect().clock);
+    // SQLite seeks in an expression index only with the first condition.
+    let after = after
+        .map(|after| format!("{TIME} >= {0} AND ({TIME}, id) > ({0}, {1})", clock.at(after.at), after.row));
+    if query.state == State::Dead
+        && query.message_id.is_none()
+        && query.key.is_none()
+        && query.position.is_none()
+    {
+        let separator = format!(" || {}(9) || ", db.syntax().character);
+        for columns in query.error.is_some().then_some(&GROUP[..]).into_iter().chain([&GROUP[..4]]) {
+            let name = format!("({})", columns.join(&separator));
+            if let Some(groups) = groups(admin, query, &name, columns.len()).await? {
+                let conditions = conditions::all([Some(conditions::age_and_error(db, query)), after]);
+                return merge(admin, &name, groups, &conditions, limit).await;
+            }
+        }
+    }
+    let conditions = conditions::all([Some(conditions::matching(db, query)), after]);
+    let sql = format!(
+        "SELECT {}, id FROM {{failures}} WHERE {conditions} ORDER BY {TIME}, id LIMIT {limit}",
+        (clock.micros_of)(TIME)
+    );
+    Ok(admin.read(&sql).await?.iter().filter_map(cursor).collect())
+}
+
+/// Returns the names of the groups that can have matches, or `None` if there are too many groups.
+async fn groups(
+    admin: &Admin,
+    query: &Query,
+    name: &str,
+    columns: usize,
+) -> Result<Option<Vec<String>>, StoreError> {
+    // A newline sorts directly after the separator.
+    let [from, to] = ['\t', '\n'].map(|end| {
+        query
+            .consumer
+            .as_ref()
+            .map(|consumer| conditions::text(admin.0.dialect(), &format!("{consumer}{end}")))
+    });
+    // The concatenations remove SQLite's text affinity, with which it would not use the index.
+    let below = conditions::all([to.map(|to| format!("{name} < ({to} || '')"))]);
+    let next = |previous: &str| {
+        format!(
+            "(SELECT {name} FROM {{failures}} WHERE state = 'dead' AND {name} > ({previous} || '') AND {below} ORDER BY {name} LIMIT 1)"
+        )
+    };
+    let sql = format!(
+        "WITH RECURSIVE g (name, n) AS (SELECT {}, 0 UNION ALL SELECT {}, n + 1 FROM g WHERE name IS NOT NULL AND n < {MAX_GROUPS}) \
+         SELECT name FROM g WHERE name IS NOT NULL",
+        next(from.as_deref().unwrap_or("''")),
+        next("g.name"),
+    );
+    let found = admin.read(&sql).await?;
+    let selected = found.iter().filter_map(|row| row.text(0)).filter(|name| may_match(query, name, columns));
+    Ok((found.len() <= MAX_GROUPS).then(|| selected.map(str::to_owned).collect()))
+}
+
+fn may_match(query: &Query, name: &str, columns: usize) -> bool {
+    // Only the source can contain a tab.
+    let mut values = name.split_once('\t').map_or("", |(_consumer, rest)| rest).rsplitn(columns - 1, '\t');
+    let cause = if columns == GROUP.len() { values.next() } else { None };
+    let wanted =
+        [query.event_type.as_deref(), query.class.map(|class| class.as_str()), query.source.as_deref()];
+    wanted.into_iter().zip(values).all(|(wanted, value)| wanted.is_none_or(|wanted| wanted == value))
+        && cause
+            .zip(query.error.as_ref())
+            .is_none_or(|(cause, text)| cause.is_empty() || may_contain(cause, text))
+}
+
+/// Reads each group's share of the page, and then more of those whose rows are all on it. A whole page of each group would be
+/// mostly wasted.
+async fn merge(
+    admin: &Admin,
+    name: &str,
+    mut groups: Vec<String>,
+    conditions: &str,
+    limit: usize,
+) -> Result<Vec<Cursor>, StoreError> {
+    let (dialect, mut page, mut share) = (admin.0.dialect(), Vec::new(), 0_usize);
+    while !groups.is_empty() && share < limit {
+        share = (limit / groups.len() + 2).max(share.saturating_mul(2)).min(limit);
+        let first = format!(
+            "SELECT id FROM {{failures}} WHERE state = 'dead' AND {name} = (g.name || '') AND {conditions} ORDER BY {TIME}, id LIMIT {share}"
+        );
+        let sql = format!(
+            "WITH g (n, name) AS (VALUES {}) SELECT {}, id, n FROM g CROSS JOIN {{failures}} AS f WHERE f.id {}",
+            list(groups.iter().enumerate().map(|(n, name)| format!("({n}, {})", (dialect.text)(name)))),
+            (dialect.clock.micros_of)(TIME),
+            (dialect.any_of)(&first),
+        );
+        let found = Vec::from_iter(
+            admin
+                .read(&sql)
+                .await?
+                .iter()
+                .filter_map(|row| Some((usize::try_from(row.int(2)?).ok()?, cursor(row)?))),
+        );
+        page.extend(found.iter().map(|(_, cursor)| *cursor));
+        page.sort_unstable();
+        page.dedup();
+        page.truncate(limit);
+        let mut on_page = vec![0; groups.len()];
+        for (group, _) in found.iter().filter(|(_, cursor)| page.len() < limit || Some(cursor) < page.last())
+        {
+            on_page[*group] += 1;
+        }
+        groups = groups
+            .into_iter()
+            .zip(on_page)
+            .filter(|(_, rows)| *rows == share)
+            .map(|(group, _)| group)
+            .collect();
+    }
+    Ok(page)
+}
+
+fn cursor(row: &Row) -> Option<Cursor> {
+    Some(Cursor::new(rows::time(row, 0)?, row.int(1)?))
+}

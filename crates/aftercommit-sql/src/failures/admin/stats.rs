@@ -1,0 +1,64 @@
+//! Counts stored messages.
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::admin::{Backlog, Cause, Matches, Query, Span, Stats};
+
+use super::rows::{count, text, time};
+use super::{Admin, conditions};
+use crate::executor::{Row, list};
+
+pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, StoreError> {
+    let sql = format!(
+        "SELECT consumer_name || '', count(*), min(id), max(id), {} FROM {{failures}} WHERE {} GROUP BY 1 ORDER BY 1",
+        (admin.0.dialect().clock.micros_of)("max(due_at)"),
+        conditions::matching(&*admin.0, query),
+    );
+    let (rows, mut matches) = (admin.read(&sql).await?, Matches::default());
+    matches.consumers = rows.iter().filter_map(|row| Some((text(row, 0)?, count(row, 1)))).collect();
+    let spans = rows.iter().filter_map(|row| Some(Span::new(row.int(2)?, row.int(3)?, time(row, 4)?)));
+    matches.span =
+        spans.reduce(|a, b| Span::new(a.first.min(b.first), a.last.max(b.last), a.due_by.max(b.due_by)));
+    Ok(matches)
+}
+
+pub(super) async fn causes(admin: &Admin, query: &Query, limit: usize) -> Result<Stats, StoreError> {
+    let sql = format!(
+        "SELECT consumer_name || '', failure_class, cause, count(*), min(last_error), {}, CAST(sum(count(*)) OVER () AS bigint) \
+         FROM {{failures}} WHERE {} GROUP BY 1, 2, 3 ORDER BY 4 DESC, 1, 2, 3 LIMIT {limit}",
+        list(["min(last_failed_at)", "max(last_failed_at)"].map(admin.0.dialect().clock.micros_of)),
+        conditions::matching(&*admin.0, query),
+    );
+    let mut stats = Stats::default();
+    for row in &admin.read(&sql).await? {
+        let mut cause = Cause::default();
+        (cause.consumer, cause.count, stats.total) =
+            (text(row, 0).unwrap_or_default(), count(row, 3), count(row, 7));
+        [cause.failure_class, cause.cause, cause.example] = [1, 2, 4].map(|column| text(row, column));
+        (cause.oldest, cause.newest) = (time(row, 5), time(row, 6));
+        stats.causes.push(cause);
+    }
+    Ok(stats)
+}
+
+pub(super) async fn backlogs(admin: &Admin, query: &Query) -> Result<Vec<Backlog>, StoreError> {
+    let dialect = admin.0.dialect();
+    let sql = format!(
+        "SELECT b.*, (SELECT {} FROM {{failure_keys}} AS k WHERE k.consumer_name = b.consumer AND k.source = b.source) \
+         FROM (SELECT consumer_name || '' AS consumer, source, {} FROM {{failures}} \
+         WHERE key_id >= '' AND state <> 'dead' AND {} GROUP BY 1, 2) AS b ORDER BY 1, 2",
+        dialect.clock.micros_between("min(due_at)", dialect.clock.now),
+        list(
+            ["waiting", "retrying", "early"]
+                .map(|state| format!("count(*) FILTER (WHERE state = '{state}') AS {state}"))
+        ),
+        conditions::scope(dialect, query),
+    );
+    let backlog = |row: &Row| {
+        let mut backlog = Backlog::default();
+        [backlog.consumer, backlog.source] = [0, 1].map(|column| text(row, column).unwrap_or_default());
+        [backlog.waiting, backlog.retrying, backlog.early] = [2, 3, 4].map(|column| count(row, column));
+        backlog.overdue_seconds = count(row, 5) / 1_000_000;
+        backlog
+    };
+    Ok(admin.read(&sql).await?.iter().map(backlog).collect())
+}

@@ -1,0 +1,354 @@
+//! The operator's calls for stored failures.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::identity::position;
+use aftercommit_core::{
+    Broker as _, Diagnostics, Failure, FailureClass, Message, MessageId, RetryPolicy, Subscription,
+};
+use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::failures::admin::{Cursor, Detail};
+use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
+use aftercommit_inbox::letters::{
+    Bulk, DeadLetters, End, Filter, IfHandled, Letter, Objection, Outcome, Summary,
+};
+use futures_util::TryStreamExt as _;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::json;
+use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
+
+use crate::database::{Database, HOUR, Store, billing};
+use crate::harness::{Harness, Mode, eventually, message, stop};
+
+on_both!(
+    pages_have_exactly_the_matches_of_any_filter,
+    a_search_is_complete_when_every_error_differs,
+    simultaneous_replays_have_one_effect_and_keep_the_order,
+    a_run_skips_what_became_dead_after_its_start,
+    a_replay_keeps_handled_and_possibly_pruned_messages,
+    a_run_obeys_its_limit_rate_and_stop,
+    a_discard_unblocks_the_key_and_removes_leases_and_attempts,
+    a_retry_can_run_now_and_a_waiting_message_can_be_discarded,
+    an_import_is_idempotent_lossless_and_replayed_first,
+    a_dead_letter_at_the_broker_keeps_its_error_in_the_inbox_until_it_is_discarded,
+);
+
+fn orders() -> Subscription {
+    Subscription::new("billing", "orders")
+        .unwrap()
+        .with_retry(RetryPolicy::new([HOUR]).unwrap().blocking_keys())
+}
+
+fn failures<S: Store>(database: &Database<S>) -> StoredFailures {
+    StoredFailures::new(&database.store).unwrap()
+}
+
+async fn run<S: Store>(database: &Database<S>, query: &Query, bulk: Bulk) -> Summary {
+    failures(database).run(query, &bulk, |_, _, _| {}).await.unwrap()
+}
+
+fn with_id(id: &str) -> Query {
+    Query::new(Filter::new().message_id(id))
+}
+
+fn id_of(letter: &Letter) -> String {
+    letter.message_id.as_ref().unwrap().to_string()
+}
+
+/// Stores dead letters of `billing` without running a consumer.
+async fn fill<S: Store>(database: &Database<S>, messages: impl Iterator<Item = Message>) {
+    let letters = messages.map(|message| {
+        let mut letter = Letter::of(&message);
+        (letter.error, letter.last_failed_at) = (message.trace_id.clone(), Some(OffsetDateTime::now_utc()));
+        (message, letter)
+    });
+    store(database, &orders(), letters).await;
+}
+
+async fn store<S: Store>(
+    database: &Database<S>,
+    subscription: &Subscription,
+    letters: impl Iterator<Item = (Message, Letter)>,
+) {
+    let scope = Scope::of(subscription);
+    let rows = Vec::from_iter(letters.map(|(message, letter)| {
+        (Record::new(&scope, Arc::new(message), letter.message_id.clone()), letter)
+    }));
+    database.store.failure_admin().unwrap().import(&scope, &rows).await.unwrap();
+}
+
+async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Database<S>) {
+    const SCOPES: [(&str, &str); 3] =
+        [("billing", "orders"), ("billing", "refunds"), ("billing-eu", "orders")];
+    const CLASSES: [FailureClass; 2] = [FailureClass::Poison, FailureClass::Transient];
+    const TYPES: [&str; 2] = ["order", "it's {failures}"];
+    const TEXTS: [&str; 7] = ["ORDER 1", "timed out", "7", "% o", "Ü", "none", "\0"];
+    let keys = [Vec::new(), vec![0, 255], vec![b'k'; 3000], vec![b'k'; 3001]];
+    let mut random = StdRng::seed_from_u64(1);
+    let mut below = |end: usize| random.random_range(0..end);
+    let (now, mut all) = (OffsetDateTime::now_utc(), Vec::new());
+    for (consumer, source) in SCOPES {
+        let letters = Vec::from_iter((0..70).map(|n| {
+            let mut message = Message::new("").with_id(format!("m-{n}"));
+            message.key = keys.get(below(5)).cloned().map(Into::into);
+            message.event_type = TYPES.get(below(3)).map(|name| (*name).to_owned());
+            let mut letter = Letter::of(&message);
+            letter.error = [format!("Order {n} is missing"), format!("Über {n}% of calls timed out")]
+                .get(below(3))
+                .cloned();
+            letter.class = Some(CLASSES[below(2)]);
+            letter.last_failed_at = Some(now - HOUR * [1, 3, 5][below(3)]);
+            (message, letter)
+        }));
+        all.extend(letters.iter().map(|(_, letter)| (consumer, source, letter.clone())));
+        store(database, &Subscription::new(consumer, source).unwrap(), letters.into_iter()).await;
+    }
+    all.sort_by_key(|(.., letter)| letter.last_failed_at);
+    for _ in 0..80 {
+        let mut query = Query::new(Filter::new().limit([3, 20, usize::MAX][below(3)]));
+        query.consumer = SCOPES.get(below(8)).map(|scope| scope.0.to_owned());
+        query.source = SCOPES.get(below(12)).map(|scope| scope.1.to_owned());
+        query.class = CLASSES.get(below(6)).copied();
+        query.event_type = TYPES.get(below(8)).map(|name| (*name).to_owned());
+        query.error = TEXTS.get(below(14)).map(|text| (*text).to_owned());
+        query.key = keys.get(below(16)).cloned();
+        query.message_id = (below(10) == 0).then(|| "m-7".to_owned());
+        (query.older_than, query.newer_than) =
+            ((below(4) == 0).then_some(2 * HOUR), (below(4) == 0).then_some(4 * HOUR));
+        let expected = all.iter().filter(|(consumer, source, letter)| {
+            let is =
+                |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
+            let (age, error) =
+                (now - letter.last_failed_at.unwrap(), letter.error.clone().unwrap_or_default());
+            is(&query.consumer, Some(consumer))
+                && is(&query.source, Some(source))
+                && is(&query.event_type, letter.event_type.as_deref())
+                && is(&query.message_id, Some(&id_of(letter)))
+                && (query.class.is_none() || query.class == letter.class)
+                && (query.key.is_none() || query.key == letter.key)
+                && query
+                    .error
+                    .as_ref()
+                    .is_none_or(|text| error.to_ascii_lowercase().contains(&text.to_ascii_lowercase()))
+                && query.older_than.is_none_or(|min| age > min)
+                && query.newer_than.is_none_or(|max| age < max)
+        });
+        let expected = Vec::from_iter(expected.map(|(.., letter)| id_of(letter)));
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let page = failures(database).list(&query, after).await.unwrap();
+            found.extend(page.letters.iter().map(|entry| id_of(&entry.letter)));
+            let Some(next) = page.next else { break };
+            after = Some(Cursor::parse(&next.to_string()).unwrap());
+        }
+        assert_eq!(found, expected, "{query:?}");
+        assert_eq!(failures(database).stats(&query).await.unwrap().total, expected.len() as u64, "{query:?}");
+    }
+    let by_cause =
+        Query::new(Filter::new().error("Order # is missing").class(CLASSES[0])).consumer("billing");
+    let [cause] = &failures(database).stats(&by_cause).await.unwrap().causes[..] else {
+        panic!("not one cause")
+    };
+    assert_eq!(failures(database).list(&by_cause, None).await.unwrap().letters.len() as u64, cause.count);
+}
+
+async fn a_search_is_complete_when_every_error_differs<S: Store>(database: &Database<S>) {
+    let with_error = |n: u32| {
+        let mut message = message("a", n.into());
+        message.trace_id = char::from_u32(0x4e00 + n).map(String::from);
+        message
+    };
+    fill(database, (0..5010).map(with_error)).await;
+    let query = Query::new(Filter::new().error(with_error(5009).trace_id.unwrap()));
+    assert_eq!(id_of(&failures(database).show(&query).await.unwrap().unwrap().entry.letter), "a-5009");
+    let first: Vec<Detail> =
+        failures(database).export(&Query::new(Filter::new().limit(1100))).try_collect().await.unwrap();
+    assert!(first.iter().map(|detail| id_of(&detail.entry.letter)).eq((0..1100).map(|n| format!("a-{n}"))));
+}
+
+async fn simultaneous_replays_have_one_effect_and_keep_the_order<S: Store>(database: &Database<S>) {
+    const KEYS: [&str; 3] = ["a", "b", "c"];
+    for retry in [RetryPolicy::default(), RetryPolicy::default().blocking_dead_letters()] {
+        let harness = Harness::new(database, orders().failures_in_database().with_retry(retry)).await;
+        fill(database, (0..40).flat_map(|n| KEYS.map(|key| message(key, n)))).await;
+        let running = harness.start(harness.consumer(Mode::Single).await).await;
+        // The rates give them batches of different sizes.
+        let replay = async |rate| {
+            run(database, &Query::default(), Bulk::replay().rate(NonZeroU32::new(rate).unwrap())).await
+        };
+        let (first, second) = tokio::join!(replay(130), replay(170));
+        assert_eq!((first.replayed + second.replayed, first.left + second.left), (120, 0));
+        harness.expect(120, &[]).await;
+        assert_eq!(harness.recorder.succeeded().len(), 120);
+        assert_eq!(KEYS.map(|key| harness.recorder.order_of(key)), KEYS.map(|_| Vec::from_iter(0..40)));
+        stop(running).await;
+    }
+}
+
+async fn a_run_skips_what_became_dead_after_its_start<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders().failures_in_database()).await;
+    harness.recorder.fail("a-0", 2, Failure::poison);
+    harness.send([message("a", 0)]).await;
+    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    harness.expect(0, &[(Dead, 1)]).await;
+    let (admin, all) = (database.store.failure_admin().unwrap(), Query::default());
+    let slow_run = admin.matches(&all).await.unwrap().span.unwrap();
+    assert_eq!(run(database, &all, Bulk::replay()).await.replayed, 1);
+    harness.expect(0, &[(Dead, 1)]).await;
+    assert!(admin.apply(Dead, slow_run, &[slow_run.first], &[]).await.unwrap().is_empty());
+    let history = failures(database).show(&all).await.unwrap().unwrap().history;
+    let history = Vec::from_iter(history.iter().map(|item| (item.attempt, item.action.as_deref())));
+    assert_eq!(history, [(Some(1), None), (None, Some("replayed")), (Some(1), None)]);
+    stop(running).await;
+}
+
+async fn a_replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {
+    fill(database, [message("a", 0), message("a", 1), message("b", 0), message("b", 1)].into_iter()).await;
+    let [failed, pruned] = [7200, 3600].map(|seconds| S::earlier("stored_at", seconds));
+    let sql = format!(
+        "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('billing', 'a-0'); \
+         UPDATE {{s}}.inbox_failures SET first_failed_at = {failed} WHERE message_id = 'b-0'; \
+         INSERT INTO {{s}}.inbox_retention (consumer_name, pruned_through) SELECT 'billing', max({pruned}) FROM {{s}}.inbox_failures"
+    );
+    database.store.execute(&sql).await;
+    let (all, mut kept) = (Query::default(), Vec::new());
+    let note = |_: &Letter, outcome, _: &Summary| {
+        kept.push(if let Outcome::Kept(objection) = outcome { Some(objection) } else { None })
+    };
+    failures(database).run(&all, &Bulk::replay(), note).await.unwrap();
+    assert_eq!(kept, [Some(Objection::Applied), None, Some(Objection::Forgotten), Some(Objection::Blocked)]);
+    let summary = run(database, &all, Bulk::replay().if_handled(IfHandled::Discard)).await;
+    assert_eq!((summary.replayed, summary.discarded, summary.left), (0, 1, 2));
+    assert_eq!(run(database, &all, Bulk::replay().if_handled(IfHandled::Replay)).await.replayed, 2);
+}
+
+async fn a_run_obeys_its_limit_rate_and_stop<S: Store>(database: &Database<S>) {
+    fill(database, (0..9).map(|n| message("a", n))).await;
+    let (all, slow) = (Query::default(), Bulk::replay().rate(NonZeroU32::new(10).unwrap()));
+    assert_eq!(run(database, &all, Bulk::discard().dry_run(true)).await.discarded, 9);
+    let began = Instant::now();
+    let limited = run(database, &Query::new(Filter::new().limit(3)), slow.clone()).await;
+    assert!(began.elapsed() >= Duration::from_millis(200));
+    assert_eq!((limited.replayed, limited.end, limited.complete), (3, Some(End::Limit), false));
+    let token = CancellationToken::new();
+    let stopped =
+        failures(database).run(&all, &slow.stop_on(token.clone()), |_, _, _| token.cancel()).await.unwrap();
+    assert_eq!((stopped.replayed, stopped.end), (1, None));
+    let stats = failures(database).stats(&all).await.unwrap();
+    assert_eq!((stats.total, stats.backlogs[0].waiting), (5, 4));
+    assert_eq!(run(database, &all.state(Waiting), Bulk::discard()).await.discarded, 4);
+    let pending = database.store.failure_store().unwrap().pending(&Scope::of(&orders())).await.unwrap();
+    assert_eq!(pending.next_due, None, "no key row is left");
+}
+
+async fn a_discard_unblocks_the_key_and_removes_leases_and_attempts<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(
+        database,
+        orders().failures_in_database().with_retry(RetryPolicy::default().blocking_dead_letters()),
+    )
+    .await;
+    harness.recorder.fail("a-0", 1, Failure::poison);
+    harness.send((0..3).map(|n| message("a", n))).await;
+    let running = harness.start(harness.consumer(Mode::Lease).await).await;
+    harness.expect(0, &[(Dead, 1), (Waiting, 2)]).await;
+    assert_eq!(database.entries(|_| {}).await[0].leases, Some(1));
+    assert_eq!(run(database, &with_id("a-0"), Bulk::discard()).await.discarded, 1);
+    harness.expect(2, &[]).await;
+    assert_eq!(database.entries(|filter| filter.id = Some("a-0".to_owned())).await, []);
+    stop(running).await;
+}
+
+async fn a_retry_can_run_now_and_a_waiting_message_can_be_discarded<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders().failures_in_database()).await;
+    harness.recorder.fail("a-0", 1, Failure::transient);
+    harness.send((0..3).map(|n| message("a", n))).await;
+    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    harness.expect(0, &[(Retrying, 1), (Waiting, 2)]).await;
+    assert_eq!(run(database, &Query::default(), Bulk::discard()).await.discarded, 0);
+    assert_eq!(run(database, &with_id("a-1").state(Waiting), Bulk::discard()).await.discarded, 1);
+    assert_eq!(run(database, &Query::default().state(Retrying), Bulk::replay()).await.replayed, 1);
+    harness.expect(2, &[]).await;
+    assert_eq!(harness.recorder.succeeded(), ["a-0", "a-2"]);
+    stop(running).await;
+}
+
+fn at_broker<S: Store>(harness: &Harness<'_, S>) -> DeadLetters {
+    DeadLetters::new(Arc::new(harness.broker.connect()), orders()).silence(Duration::from_millis(20))
+}
+
+async fn an_import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders().failures_in_database()).await;
+    harness.broker.declare(&orders()).await.unwrap();
+    harness.recorder.fail("a-2", 1, Failure::poison);
+    harness.send([message("a", 2)]).await;
+    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    harness.expect(0, &[(Dead, 1)]).await;
+    let binary = Message::new(vec![0, 255]).with_key(vec![254]);
+    let dead_letters = [message("a", 0), message("a", 1), binary.clone(), binary].map(|mut message| {
+        let mut diagnostics = Diagnostics::new(billing(), FailureClass::Invariant, "no order 7");
+        (diagnostics.attempts, diagnostics.last_failed_at) = (4, Some(OffsetDateTime::now_utc()));
+        diagnostics.message_id = message.resolved_id().map(|id| id.to_string());
+        diagnostics.position_id = MessageId::new("position:1").ok();
+        "orders.events".clone_into(&mut message.origin.destination);
+        diagnostics.park(&message, harness.broker.dead_letter(&orders()))
+    });
+    let import = async || {
+        failures(database)
+            .import(&at_broker(&harness), &Filter::new(), &CancellationToken::new(), |_| {})
+            .await
+    };
+    let rename = async |from, to| {
+        database
+            .store
+            .execute(&format!("ALTER TABLE {{s}}.inbox_failures RENAME COLUMN {from} TO {to}"))
+            .await
+    };
+    // The second time, it is as if the acknowledgements had been lost.
+    for expected in [(4, 0), (0, 4)] {
+        for dead_letter in dead_letters.clone() {
+            harness.broker.publisher().await.unwrap().publish(dead_letter).await.unwrap();
+        }
+        rename("history", "broken").await;
+        import().await.unwrap_err();
+        rename("broken", "history").await;
+        let totals = import().await.unwrap();
+        assert_eq!((totals.imported, totals.duplicates), expected);
+    }
+    let exported: Vec<Detail> = failures(database).export(&Query::default()).try_collect().await.unwrap();
+    let fields = ["body", "bodyForm", "key", "attempts", "failureClass", "lastError", "originalDestination"];
+    assert_eq!(
+        json!(fields.map(|name| json!(exported[2])[name].take())),
+        json!(["AP8=", "base64", "/g==", 4, "invariant", "no order 7", "orders.events"])
+    );
+    assert_eq!(
+        Vec::from_iter(exported[0].message.headers.iter().map(|(name, _)| name)),
+        [position::HEADER, aftercommit_core::origin::header::DESTINATION]
+    );
+    run(database, &Query::new(Filter::new().key("a")), Bulk::replay()).await;
+    harness.expect(3, &[(Dead, 2)]).await;
+    assert_eq!(harness.recorder.order_of("a"), [0, 1, 2]);
+    stop(running).await;
+}
+
+async fn a_dead_letter_at_the_broker_keeps_its_error_in_the_inbox_until_it_is_discarded<S: Store>(
+    database: &Database<S>,
+) {
+    for mode in [Mode::Single, Mode::Lease] {
+        let harness = Harness::new(database, orders()).await;
+        harness.recorder.fail("a-0", 1, Failure::poison);
+        harness.send([message("a", 0)]).await;
+        let running = harness.start(harness.consumer(mode).await).await;
+        let entry = async || {
+            database.entries(|_| {}).await.pop().map(|entry| (entry.is_dead_lettered(), entry.last_error))
+        };
+        eventually(entry, Some((true, Some("planned".to_owned())))).await;
+        stop(running).await;
+        let letters = at_broker(&harness).inbox(harness.store().await);
+        letters.run(&Filter::new(), &Bulk::discard(), |_, _, _| {}).await.unwrap();
+        assert_eq!(entry().await, None, "{mode:?}");
+    }
+}
