@@ -18,7 +18,9 @@ use clap::{Parser, Subcommand};
 
 use crate::error::CliError;
 pub(crate) use consume::ConsumeArgs;
-pub(crate) use dlq::{ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs};
+pub(crate) use dlq::{
+    ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs, StatsArgs, TransferArgs,
+};
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use duration::{format_age, format_duration, parse_duration};
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
@@ -63,7 +65,7 @@ pub(crate) enum Command {
     Doctor(DoctorArgs),
     /// Publish outbox events to a broker until stopped
     Relay(RelayArgs),
-    /// Inspect, replay or discard a consumer's dead letters
+    /// Inspect, replay, discard, export or import dead letters
     Dlq(Box<DlqArgs>),
     /// Inspect outbox events, and retry or discard failed ones
     Outbox(Box<OutboxArgs>),

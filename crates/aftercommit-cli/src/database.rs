@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aftercommit::inbox::InboxAdmin;
+use aftercommit::inbox::failures::StoredFailures;
 use aftercommit::outbox::OutboxAdmin;
 #[cfg(feature = "postgres")]
 use aftercommit::sql::PgInbox;
@@ -23,7 +24,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a database is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// `relay` or `consume`. Only this switches an SQLite file to WAL mode and needs durable commits.
+    /// `relay`, `consume` or `dlq import`. Only this switches an SQLite file to WAL mode and needs durable commits.
     Service,
     /// Checking what a service would find.
     Check,
@@ -74,6 +75,17 @@ impl Database {
             Self::Postgres(ref inbox) => inbox,
             #[cfg(feature = "sqlite")]
             Self::Sqlite(ref inbox) => inbox,
+        }
+    }
+
+    pub(crate) fn failures(&self) -> Result<StoredFailures, CliError> {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref inbox) => {
+                StoredFailures::new(inbox).map_err(|error| CliError::new(error, None))
+            }
+            #[cfg(feature = "sqlite")]
+            Self::Sqlite(ref inbox) => StoredFailures::new(inbox).map_err(|error| CliError::new(error, None)),
         }
     }
 

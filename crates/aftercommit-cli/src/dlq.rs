@@ -2,55 +2,49 @@
 
 mod action;
 mod end;
-mod format;
+pub(crate) mod format;
 mod inbox;
 mod inspect;
 mod report;
+mod stats;
+mod target;
+mod transfer;
 
-use aftercommit::core::BrokerError;
-use aftercommit::inbox::letters::{DeadLetters, LettersError};
-use aftercommit::{RetryPolicy, Subscription};
-use tokio_util::sync::CancellationToken;
+use std::time::Duration;
 
-use crate::args::{DlqCommand, LettersArgs};
-use crate::database::require_queue_file;
+use aftercommit::core::{BrokerError, Fault, StoreError};
+use aftercommit::inbox::letters::LettersError;
+
+use self::target::Target;
+use crate::args::DlqCommand;
 use crate::error::CliError;
-use crate::interrupt::{self, stoppable};
+use crate::interrupt::stoppable;
+use crate::relay::UNSAFE_ADVICE;
 
-const ON_INTERRUPT: &str = "finishing the current dead letter";
+const ON_INTERRUPT: &str = "finishing the current dead letters";
 const NOT_FOUND: &str = "dead letter not found";
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
-    // Safe to abort at any point: at worst, a dead letter that was already replayed remains queued.
-    let operation = async |stop: &CancellationToken| match &command {
-        DlqCommand::List(args) => inspect::list(args, stop).await,
-        DlqCommand::Show(args) => inspect::show(args, stop).await,
-        DlqCommand::Replay(args) => action::replay(args, stop).await,
-        DlqCommand::Discard(args) => action::discard(args, stop).await,
-    };
-    stoppable(ON_INTERRUPT, operation).await
-}
-
-async fn unless_stopped<T>(
-    stop: &CancellationToken,
-    operation: impl Future<Output = Result<T, CliError>>,
-) -> Result<T, CliError> {
-    interrupt::unless_stopped(stop, "the broker", operation).await
-}
-
-async fn open(args: &LettersArgs) -> Result<DeadLetters, CliError> {
-    let url = args.broker()?;
-    require_queue_file(&url).await?;
-    // An empty policy, because dead letters need no retry tiers.
-    let subscription = Subscription::new(&args.consumer, &args.source)?.with_retry(RetryPolicy::new([])?);
-    let broker =
-        aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))?;
-    Ok(DeadLetters::new(broker, subscription).silence(args.wait).look_at(args.look_at))
+    // Safe to abort at any point: at worst, a dead letter that was already replayed or imported remains queued.
+    stoppable(ON_INTERRUPT, async |stop| {
+        let target = &Target::new(command.letters(), stop)?;
+        match &command {
+            DlqCommand::Stats(args) => stats::run(args, target).await,
+            DlqCommand::List(args) => inspect::list(args, target).await,
+            DlqCommand::Show(args) => inspect::show(args, target).await,
+            DlqCommand::Replay(args) => action::replay(args, target).await,
+            DlqCommand::Discard(args) => action::discard(args, target).await,
+            DlqCommand::Export(args) => transfer::export(args, target).await,
+            DlqCommand::Import(args) => transfer::import(args, target).await,
+        }
+    })
+    .await
 }
 
 const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; its dead-letter queue is \
-    created when the subscription is declared";
-const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME)";
+    created when the subscription is declared, unless it has failures in the database (--failures database)";
+const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
 const STALLED_ADVICE: &str = "nothing is lost; check for a quota on this client, another reader of these dead letters or an \
     open transaction, then run the command again (a --wait above 60s waits longer)";
 const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command again";
@@ -58,9 +52,18 @@ const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command
 fn failed(error: LettersError) -> CliError {
     let advice = match &error {
         LettersError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,
-        LettersError::Store(_) => TABLES_ADVICE,
+        LettersError::Store(error) if error.fault() == Fault::Unsafe => UNSAFE_ADVICE,
+        LettersError::Store(error) if !error.is_retryable() => TABLES_ADVICE,
         LettersError::Stalled { .. } => STALLED_ADVICE,
         _ => RETRY_ADVICE,
     };
+    CliError::new(error, Some(advice))
+}
+
+/// For an error of the failure table.
+fn store_failed(error: StoreError) -> CliError {
+    const ADVICE: &str = "check the database, the schema (--schema NAME) and the role's privileges on inbox_failures, which \
+        `aftercommit migrate` creates; for dead letters at a broker, pass --broker, --source and --consumer";
+    let advice = if error.is_retryable() { RETRY_ADVICE } else { ADVICE };
     CliError::new(error, Some(advice))
 }

@@ -2,6 +2,8 @@
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod database;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod failures;
 mod report;
 
 use std::time::Duration;
@@ -53,7 +55,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
             Some(url) => {
                 let uses = database::Uses {
-                    consumer: subscription.is_some(),
+                    consumer: subscription.as_ref(),
                     retention: retention.is_some(),
                     config: config.as_ref(),
                 };

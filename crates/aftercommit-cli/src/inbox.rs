@@ -2,6 +2,7 @@
 
 mod entries;
 mod prune;
+mod show;
 mod stats;
 
 use aftercommit::core::StoreError;
@@ -25,7 +26,7 @@ pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
         let inbox = database.inbox();
         let done = match command {
             RecordsCommand::List(args) => entries::list(args, inbox, stop).await,
-            RecordsCommand::Show(args) => entries::show(args, inbox, stop).await,
+            RecordsCommand::Show(args) => show::run(args, &database, stop).await,
             RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,
             RecordsCommand::Prune(args) => prune::run(args, inbox, stop).await,
         };

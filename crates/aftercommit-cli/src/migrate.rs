@@ -63,7 +63,7 @@ async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
         if !pending.is_empty() {
             let tables = pending.join(", ");
             output::err(format!(
-                "this role is not allowed to create {tables}; to use lease mode or retention, migrate as the schema's owner"
+                "this role is not allowed to create {tables}; to use lease mode, retention or failures in the database, migrate as the schema's owner"
             ));
             before.1.clear();
         }

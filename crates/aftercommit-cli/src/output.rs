@@ -4,6 +4,7 @@
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit::core::is_terminal_control;
 
@@ -11,6 +12,13 @@ use crate::logging::{STATUS, is_json};
 
 /// The first error writing to stdout, other than a closed pipe.
 static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
+
+static IS_OPEN: AtomicBool = AtomicBool::new(true);
+
+/// Whether every write to stdout has succeeded. A command that only prints can end otherwise.
+pub(crate) fn is_open() -> bool {
+    IS_OPEN.load(Ordering::Relaxed)
+}
 
 /// Prints a line to stdout.
 pub(crate) fn out(text: impl Display) {
@@ -26,6 +34,7 @@ pub(crate) fn raw(bytes: &[u8]) {
 
 /// Records the result of a write to stdout.
 pub(crate) fn record_write(written: std::io::Result<()>) {
+    IS_OPEN.fetch_and(written.is_ok(), Ordering::Relaxed);
     if let (Err(error), Ok(mut write_error)) = (written, WRITE_ERROR.lock())
         && error.kind() != ErrorKind::BrokenPipe
     {

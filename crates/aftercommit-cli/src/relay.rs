@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = report_health_changes(&signals) => {}
+                () = report_health_changes(&signals, args.assumes_failures_at_broker()) => {}
                 () = service.probe("broker", || broker.publisher()) => {}
             }
         };
@@ -101,7 +101,7 @@ fn retry_advice(id: &str, store: &StoreArgs) -> String {
 }
 
 /// Prints when a component becomes unhealthy and when it recovers. Never returns.
-async fn report_health_changes(signals: &[Signal]) {
+async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
     let mut known = vec![None; signals.len()];
     loop {
         for (signal, known) in signals.iter().zip(&mut known) {
@@ -110,7 +110,12 @@ async fn report_health_changes(signals: &[Signal]) {
                 // Report an outage once, although its reason may change with each attempt.
                 Some(_) if known.is_some() => continue,
                 Some(reason) => {
-                    output::warn(format!("publishing paused: {}: {}", signal.part(), inert(reason)))
+                    output::warn(format!("publishing paused: {}: {}", signal.part(), inert(reason)));
+                    if suggests_database && signal.part() == "routes" {
+                        output::err(
+                            "a consumer with failures in the database has no dead-letter queue; for such a consumer, pass --failures database",
+                        );
+                    }
                 }
                 None if known.is_some() => output::err(format!("publishing resumed: {}", signal.part())),
                 None => {}

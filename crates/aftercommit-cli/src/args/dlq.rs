@@ -1,22 +1,31 @@
 //! The arguments of `dlq`.
 
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::FailureClass;
+use aftercommit::core::FailureStorage;
+use aftercommit::inbox::failures::State;
+use aftercommit::inbox::failures::admin::Cursor;
 use aftercommit::inbox::letters::Filter;
-use aftercommit_diagnostics::{check_broker_url, check_database_url};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
 use super::{StoreArgs, url};
+use crate::config::parse_storage;
 use crate::error::CliError;
 
 const DLQ_EXAMPLES: &str = "\
 Examples:
+  aftercommit dlq stats --database postgres://app@localhost/shop
+  aftercommit dlq show --config stock.toml --id evt-17
+  aftercommit dlq replay --config stock.toml --error timeout --rate 100
   aftercommit dlq list --broker amqp://guest:guest@localhost:5672 --source orders --consumer billing --class poison
-  aftercommit dlq show --broker kafka://localhost:9092 --source orders --consumer billing --id evt-17
-  aftercommit dlq replay --broker sqlqueue:orders.db --source orders --consumer billing --all --database sqlite:billing.db
-  aftercommit dlq discard --broker sqlqueue:orders.db --source orders --consumer billing --older-than 30d --dry-run";
+
+With --config, a command uses the storage that the file specifies. With a broker URL, --source and --consumer, it uses the
+broker's dead-letter queue, and otherwise the database. --failures overrides both.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = DLQ_EXAMPLES)]
@@ -27,41 +36,64 @@ pub(crate) struct DlqArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlqCommand {
+    /// Count dead letters by cause, and the messages that wait in the database
+    #[command(after_help = STATS_EXAMPLES)]
+    Stats(StatsArgs),
     /// List dead letters without removing them
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
     /// Show one dead letter with its headers and body, without removing it
     #[command(after_help = SHOW_EXAMPLES)]
     Show(ShowArgs),
-    /// Resend dead letters to this consumer only, removing each once the broker confirms the resend
+    /// Have their consumer handle dead letters again, in their original order
     #[command(after_help = REPLAY_EXAMPLES)]
     Replay(ReplayArgs),
     /// Delete dead letters permanently
     #[command(after_help = DISCARD_EXAMPLES)]
     Discard(ActionArgs),
+    /// Write dead letters with their whole messages to stdout as JSON Lines, without removing them
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export(TransferArgs),
+    /// Move dead letters from the broker to the database
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import(TransferArgs),
 }
 
+const STATS_EXAMPLES: &str = "\
+Examples:
+  aftercommit dlq stats --database sqlite:billing.db
+  aftercommit dlq stats --config stock.toml --newer-than 2h --json";
 const LIST_EXAMPLES: &str = "\
 Examples:
-  aftercommit dlq list --broker sqlqueue:orders.db --source orders --consumer billing
+  aftercommit dlq list --database sqlite:billing.db --error timeout
+  aftercommit dlq list --config stock.toml --state waiting --key customer-7
   aftercommit dlq list --broker sqlqueue:orders.db --source orders --consumer billing --type order.created --newer-than 2h --json";
 const SHOW_EXAMPLES: &str = "\
 Examples:
-  aftercommit dlq show --broker sqlqueue:orders.db --source orders --consumer billing --id evt-17
+  aftercommit dlq show --database sqlite:billing.db --id evt-17
   aftercommit dlq show --broker sqlqueue:orders.db --source orders --consumer billing --id evt-17 --raw > body.json";
 const REPLAY_EXAMPLES: &str = "\
 Examples:
-  aftercommit dlq replay --broker sqlqueue:orders.db --source orders --consumer billing --id evt-17
-  aftercommit dlq replay --broker sqlqueue:orders.db --source orders --consumer billing --class invariant --database sqlite:billing.db
-  aftercommit dlq replay --broker sqlqueue:orders.db --source orders --consumer billing --all --dry-run";
+  aftercommit dlq replay --database sqlite:billing.db --consumer billing --all --rate 100
+  aftercommit dlq replay --config stock.toml --state retrying --all
+  aftercommit dlq replay --broker sqlqueue:orders.db --source orders --consumer billing --class invariant --database sqlite:billing.db";
 const DISCARD_EXAMPLES: &str = "\
 Examples:
-  aftercommit dlq discard --broker sqlqueue:orders.db --source orders --consumer billing --id evt-17
+  aftercommit dlq discard --config stock.toml --id evt-17
   aftercommit dlq discard --broker sqlqueue:orders.db --source orders --consumer billing --class poison --older-than 30d --dry-run";
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  aftercommit dlq export --database sqlite:billing.db --class poison > poison.jsonl";
+const IMPORT_EXAMPLES: &str = "\
+Examples:
+  aftercommit dlq import --config stock.toml
+  aftercommit dlq import --broker sqlqueue:orders.db --source orders --consumer billing --database sqlite:billing.db";
 
 impl DlqCommand {
     pub(crate) const fn letters(&self) -> &LettersArgs {
         match self {
+            Self::Stats(args) => &args.letters,
+            Self::Export(args) | Self::Import(args) => &args.letters,
             Self::List(args) => &args.letters,
             Self::Show(args) => &args.letters,
             Self::Replay(args) => &args.action.letters,
@@ -70,27 +102,47 @@ impl DlqCommand {
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let broker = url::BROKER.note(self.letters().broker.as_deref());
-        let database = match self {
-            Self::Replay(args) => url::DATABASE.note(args.database.as_deref()),
-            _ => None,
-        };
-        broker.into_iter().chain(database).collect()
+        let LettersArgs { config: None, broker, database, .. } = self.letters() else { return Vec::new() };
+        url::BROKER
+            .note(broker.as_deref())
+            .into_iter()
+            .chain(url::DATABASE.note(database.as_deref()))
+            .collect()
     }
 }
 
-/// Selects a consumer's dead letters.
+/// Selects dead letters.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LettersArgs {
+    /// A config file of `consume`, which supplies the consumer, the source, the storage and the URLs
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["source", "consumer"])]
+    pub(crate) config: Option<PathBuf>,
+    /// The consumer's database: `postgres://…` or `sqlite:FILE`. For dead letters at a broker, `replay` uses it to skip
+    /// messages that were already handled [env: AFTERCOMMIT_DATABASE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(crate) database: Option<url::SecretUrl>,
     /// Broker URL, such as `amqp://host:5672` or `sqlqueue:FILE` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
-    broker: Option<url::SecretUrl>,
-    /// The queue or topic that the consumer reads
+    pub(crate) broker: Option<url::SecretUrl>,
+    /// Where the dead letters are: `database` or `broker` (default: as in the config file; else `broker` if its URL,
+    /// --source and --consumer are given)
+    #[arg(long, value_name = "STORAGE", value_parser = parse_storage)]
+    pub(crate) failures: Option<FailureStorage>,
+    /// The queue or topic that the consumer reads (default in a database: all)
     #[arg(long, value_name = "NAME")]
-    pub(crate) source: String,
-    /// The consumer's name
+    pub(crate) source: Option<String>,
+    /// The consumer's name (default in a database: all)
     #[arg(long, value_name = "NAME")]
-    pub(crate) consumer: String,
+    pub(crate) consumer: Option<String>,
+    /// In a database: select `retrying`, `waiting` or `early` messages instead of dead letters
+    #[arg(long, value_parser = parse_state, default_value = "dead")]
+    pub(crate) state: State,
+    /// Only dead letters whose last error, or its cause in `stats`, contains this text, ignoring ASCII case
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    error: Option<String>,
+    /// Only dead letters with this ordering key
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
     /// Only dead letters of this failure class
     #[arg(long, value_enum)]
     class: Option<Class>,
@@ -100,8 +152,8 @@ pub(crate) struct LettersArgs {
     /// Only dead letters with this message id, as the consumer resolved it
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Only the dead letter at this position, from `show` or `list --json`; for messages without an id (not on
-    /// RabbitMQ)
+    /// Only the dead letter at this position, from `show` or `list --json`; for messages without an id (not in a
+    /// RabbitMQ queue)
     #[arg(long, value_name = "POSITION")]
     position: Option<String>,
     /// Only dead letters whose last failure is older than this, such as 2h or 7d
@@ -110,15 +162,17 @@ pub(crate) struct LettersArgs {
     /// Only dead letters whose last failure is newer than this
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     newer_than: Option<Duration>,
-    /// Idle time after which the scan ends, unless the broker reports more dead letters (tripled before the first one)
+    /// At a broker: idle time after which the scan ends, unless the broker reports more dead letters (tripled before the first one)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub(crate) wait: Duration,
-    /// Maximum number of skipped dead letters to hold before the scan stops
-    #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(u16).range(1..))]
+    /// At a broker: maximum number of skipped dead letters to hold before the scan stops
+    #[arg(long, value_name = "N", default_value_t = u16::MAX, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) look_at: u16,
     /// Print one JSON object, also on failure
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -145,10 +199,6 @@ impl From<Class> for FailureClass {
 }
 
 impl LettersArgs {
-    pub(crate) fn broker(&self) -> Result<String, CliError> {
-        url::BROKER.required(self.broker.as_deref(), check_broker_url)
-    }
-
     /// Whether the filter names one dead letter, whose absence is then a failure.
     pub(crate) const fn selects_one(&self) -> bool {
         self.id.is_some() || self.position.is_some()
@@ -164,6 +214,12 @@ impl LettersArgs {
         }
         if let Some(id) = &self.id {
             filter = filter.message_id(id);
+        }
+        if let Some(text) = &self.error {
+            filter = filter.error(text);
+        }
+        if let Some(key) = &self.key {
+            filter = filter.key(key);
         }
         if let Some(position) = &self.position {
             filter = filter.position(position);
@@ -185,6 +241,9 @@ pub(crate) struct ListArgs {
     /// Maximum number of dead letters to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) limit: usize,
+    /// In a database: continue after the page that printed this value
+    #[arg(long, value_name = "CURSOR", value_parser = parse_cursor)]
+    pub(crate) after: Option<Cursor>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -204,6 +263,12 @@ pub(crate) struct ActionArgs {
     /// Select all dead letters; required if no filter is given
     #[arg(long)]
     all: bool,
+    /// In a database: allow the selection to span several consumers
+    #[arg(long, conflicts_with_all = ["consumer", "config"])]
+    pub(crate) all_consumers: bool,
+    /// Maximum number of dead letters per second
+    #[arg(long, value_name = "N")]
+    pub(crate) rate: Option<NonZeroU32>,
     /// Maximum number of dead letters to process
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -217,7 +282,7 @@ impl ActionArgs {
     pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         let filter = self.letters.filter();
         if filter.is_all() && !self.all {
-            let which = "no dead letters selected; pass --id, --class, --type, --position, --older-than, --newer-than or --all";
+            let which = "no dead letters selected; pass --id, --key, --error, --class, --type, --position, --older-than, --newer-than or --all";
             return Err(CliError::Usage(which.to_owned()));
         }
         Ok(match self.limit {
@@ -231,16 +296,11 @@ impl ActionArgs {
 pub(crate) struct ReplayArgs {
     #[command(flatten)]
     pub(crate) action: ActionArgs,
-    /// The consumer's database (`postgres://…` or `sqlite:FILE`), used to skip messages that were already handled [env:
-    /// AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
-    #[command(flatten)]
-    pub(crate) store: StoreArgs,
-    /// How long the inbox keeps its records; older dead letters are replayed only with --force
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "7d")]
-    pub(crate) retention: Duration,
-    /// Discard dead letters whose message was already handled, according to the inbox in --database
+    /// How long the inbox keeps its records; older dead letters are replayed only with --force (default: the config
+    /// file's `retention`, else 7d)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) retention: Option<Duration>,
+    /// Discard dead letters whose message was already handled, according to the inbox
     #[arg(long, conflicts_with = "force")]
     pub(crate) discard_handled: bool,
     /// Replay without checking the inbox. A message whose inbox record was pruned may be handled twice
@@ -248,11 +308,35 @@ pub(crate) struct ReplayArgs {
     pub(crate) force: bool,
 }
 
-impl ReplayArgs {
-    pub(crate) fn database(&self) -> Result<Option<String>, CliError> {
-        url::DATABASE
-            .given(self.database.as_deref())?
-            .map(|given| given.checked(check_database_url))
-            .transpose()
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatsArgs {
+    #[command(flatten)]
+    pub(crate) letters: LettersArgs,
+    /// Maximum number of causes to list
+    #[arg(long, value_name = "N", default_value = "100")]
+    pub(crate) limit: NonZeroUsize,
+}
+
+/// The arguments of `export` and `import`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TransferArgs {
+    #[command(flatten)]
+    pub(crate) letters: LettersArgs,
+    /// Maximum number of dead letters to process
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
+impl TransferArgs {
+    pub(crate) fn filter(&self) -> Filter {
+        self.limit.into_iter().fold(self.letters.filter(), Filter::limit)
     }
+}
+
+fn parse_state(text: &str) -> Result<State, &'static str> {
+    State::parse(text).ok_or("expected dead, retrying, waiting or early")
+}
+
+fn parse_cursor(text: &str) -> Result<Cursor, &'static str> {
+    Cursor::parse(text).ok_or("expected the value that the previous page printed")
 }

@@ -89,6 +89,10 @@ impl RelayArgs {
         Ok(Some(subscription))
     }
 
+    pub(crate) const fn assumes_failures_at_broker(&self) -> bool {
+        self.failures.is_none()
+    }
+
     pub(crate) fn broker(&self) -> Result<String, CliError> {
         url::BROKER.required(self.broker.as_deref(), check_broker_url)
     }

@@ -24,10 +24,10 @@ pub(crate) struct StoreArgs {
     /// Accept settings such as `fsync = off` with a warning. A crash can then lose messages, unless the storage makes them safe
     #[arg(long, help_heading = HEADING)]
     pub(crate) allow_unsafe_commit: bool,
-    /// PostgreSQL: do not name prepared statements, as behind PgBouncer before 1.21. Only `relay`, `consume` and `doctor` name them
+    /// PostgreSQL: do not name prepared statements, as behind PgBouncer before 1.21. Only `relay`, `consume`, `doctor` and `dlq import` name them
     #[arg(long, help_heading = HEADING)]
     no_named_statements: bool,
-    /// PostgreSQL: timeout for a statement (default: 10m for `inbox`, `outbox` and `dlq`, else 30s)
+    /// PostgreSQL: timeout for a statement (default: 10m for `inbox`, `outbox` and `dlq` except `import`, else 30s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     pub(crate) statement_timeout: Option<Duration>,
     /// PostgreSQL: how long a statement may wait for a lock (default: 10s)

@@ -1,13 +1,21 @@
 //! `dlq replay` and `dlq discard`.
 
-use aftercommit::inbox::letters::{Bulk, DeadLetters, IfHandled, Incomplete, Letter, Objection};
-use tokio_util::sync::CancellationToken;
+use std::time::Duration;
+
+use aftercommit::inbox::failures::{Query, StoredFailures};
+use aftercommit::inbox::letters::{
+    Bulk, End, Filter, IfHandled, Incomplete, Letter, Objection, Outcome, Summary,
+};
 
 use super::report::Report;
-use super::{failed, inbox, open, unless_stopped};
+use super::target::Target;
+use super::{failed, inbox, store_failed};
 use crate::args::{ActionArgs, ReplayArgs};
+use crate::database::Purpose;
 use crate::error::CliError;
 use crate::output;
+
+const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -15,56 +23,115 @@ pub(super) enum Action {
     Discard,
 }
 
-pub(super) async fn replay(args: &ReplayArgs, stop: &CancellationToken) -> Result<u8, CliError> {
-    args.action.filter()?;
-    let opened = async {
-        // Validate both URLs before connecting to either.
-        args.database()?;
-        inbox::with(open(&args.action.letters).await?, args).await
-    };
-    let (letters, database) = unless_stopped(stop, opened).await?;
-    if database.is_none() {
-        output::err(
-            "not checking for messages that were already handled; pass --database to check the consumer's inbox",
-        );
-    }
+pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8, CliError> {
     let handled = match (args.force, args.discard_handled) {
         (true, _) => IfHandled::Replay,
         (_, true) => IfHandled::Discard,
         _ => IfHandled::Keep,
     };
-    let done = run(&args.action, &letters, Action::Replay(handled), stop).await;
-    if let Some(database) = database {
-        database.close().await;
-    }
-    done
+    let retention = args.retention.or_else(|| target.retention()).unwrap_or(DEFAULT_RETENTION);
+    Job { args: &args.action, target, action: Action::Replay(handled), retention }.run().await
 }
 
-pub(super) async fn discard(args: &ActionArgs, stop: &CancellationToken) -> Result<u8, CliError> {
-    args.filter()?;
-    let letters = unless_stopped(stop, open(&args.letters)).await?;
-    run(args, &letters, Action::Discard, stop).await
+pub(super) async fn discard(args: &ActionArgs, target: &Target<'_>) -> Result<u8, CliError> {
+    Job { args, target, action: Action::Discard, retention: DEFAULT_RETENTION }.run().await
 }
 
-async fn run(
-    args: &ActionArgs,
-    letters: &DeadLetters,
+struct Job<'a> {
+    args: &'a ActionArgs,
+    target: &'a Target<'a>,
     action: Action,
-    stop: &CancellationToken,
-) -> Result<u8, CliError> {
-    let filter = args.filter()?;
-    let bulk = match action {
-        Action::Replay(if_handled) => Bulk::replay().if_handled(if_handled),
-        Action::Discard => Bulk::discard(),
-    };
-    let bulk = bulk.dry_run(args.dry_run).stop_on(stop.clone());
-    let taking = unless_stopped(stop, async { letters.take(&filter).await.map_err(failed) }).await?;
-    let mut report = Report::new(args, action);
-    let ran = taking.run(&bulk, |letter, outcome, summary| report.record(letter, outcome, summary)).await;
-    Ok(match ran {
-        Ok(summary) => report.finish(&summary, summary.end.is_none().then_some(&CliError::Interrupted)),
-        Err(Incomplete { summary, error, .. }) => report.finish(&summary, Some(&failed(error))),
-    })
+    retention: Duration,
+}
+
+impl Job<'_> {
+    async fn run(&self) -> Result<u8, CliError> {
+        let Self { args, target, action, retention } = *self;
+        let filter = args.filter()?;
+        let bulk = match action {
+            Action::Replay(if_handled) => Bulk::replay().if_handled(if_handled),
+            Action::Discard => Bulk::discard(),
+        };
+        let bulk =
+            args.rate.into_iter().fold(bulk, Bulk::rate).dry_run(args.dry_run).stop_on(target.stop.clone());
+        let mut report = Report::new(args, target, action);
+        let progress = |letter: &Letter, outcome, summary: &Summary| report.record(letter, outcome, summary);
+        let ran = if target.is_database {
+            let ran = target.with_failures(Purpose::Operator, async |failures| {
+                let Some(query) = self.select(&failures, filter).await? else {
+                    return Ok(Ok(self.nothing()));
+                };
+                Ok(failures.retention(retention).run(&query, &bulk, progress).await)
+            });
+            ran.await?
+        } else {
+            self.run_at_broker(&filter, &bulk, progress).await?
+        };
+        Ok(match ran {
+            Ok(summary) => report.finish(&summary, summary.end.is_none().then_some(&CliError::Interrupted)),
+            Err(Incomplete { summary, error, .. }) => report.finish(&summary, Some(&failed(error))),
+        })
+    }
+
+    /// Prints whose messages match, and returns `None` if none does. Consumers share message ids, so changing those of several has
+    /// to be explicit.
+    async fn select(&self, failures: &StoredFailures, filter: Filter) -> Result<Option<Query>, CliError> {
+        let query = self.target.query(filter);
+        let counts = self
+            .target
+            .wait_for_database(async { failures.count(&query).await.map_err(store_failed) })
+            .await?;
+        let each =
+            counts.iter().map(|(consumer, count)| format!("{} of {consumer}", self.target.count(*count)));
+        let found = format!("found {}", Vec::from_iter(each).join(", "));
+        let query = match &counts[..] {
+            [] => return Ok(None),
+            _ if self.args.all_consumers => query,
+            [(consumer, _)] => query.consumer(consumer),
+            _ => return Err(CliError::Usage(format!("{found}; pass --consumer NAME or --all-consumers"))),
+        };
+        output::err(found);
+        Ok(Some(query))
+    }
+
+    fn nothing(&self) -> Summary {
+        let mut summary = Summary::default();
+        (summary.dry_run, summary.end, summary.complete) = (self.args.dry_run, Some(End::Silence), true);
+        summary
+    }
+
+    async fn run_at_broker(
+        &self,
+        filter: &Filter,
+        bulk: &Bulk,
+        progress: impl FnMut(&Letter, Outcome, &Summary),
+    ) -> Result<Result<Summary, Incomplete>, CliError> {
+        let (target, is_replay) = (self.target, self.action != Action::Discard);
+        // Validates both URLs before connecting to either.
+        let is_unchecked = is_replay && target.database_url()?.is_none();
+        let mut letters = target.open_broker().await?.retention(self.retention);
+        if is_unchecked {
+            output::err(
+                "not checking for messages that were already handled; pass --database to check the consumer's inbox",
+            );
+        }
+        let database = match inbox::attach(&mut letters, target).await {
+            // A discard needs no database, and the variable may be set for other commands.
+            Err(error) if !is_replay && target.args.database.is_none() && !target.stop.is_cancelled() => {
+                output::err(format!("not removing attempts and leases from the inbox: {error}"));
+                None
+            }
+            attached => attached?,
+        };
+        let ran = match target.wait_for_broker(async { letters.take(filter).await.map_err(failed) }).await {
+            Ok(taking) => Ok(taking.run(bulk, progress).await),
+            Err(error) => Err(error),
+        };
+        if let Some(database) = database {
+            database.close().await;
+        }
+        ran
+    }
 }
 
 impl Action {

@@ -1,8 +1,8 @@
-//! Formats dead letters as a table, a list of fields or JSON.
+//! Formats dead letters as a table or a list of fields.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
+use aftercommit::inbox::failures::admin::{Detail, Entry, HistoryItem};
 use aftercommit::inbox::letters::Letter;
-use serde_json::{Value, json};
 
 use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 
@@ -12,8 +12,9 @@ pub(super) fn id(letter: &Letter) -> String {
     letter.message_id.as_ref().map_or_else(|| "-".to_owned(), |id| readable(id.as_str(), MAX_FIELD))
 }
 
-pub(super) fn table(letters: &[Letter]) -> Vec<String> {
-    let row = |letter: &Letter| {
+/// With `names_consumers`, the first column is the consumer.
+pub(super) fn table(entries: &[Entry], names_consumers: bool) -> Vec<String> {
+    let row = |Entry { letter, .. }: &Entry| {
         [
             id(letter),
             or_dash(letter.event_type.clone()),
@@ -23,12 +24,20 @@ pub(super) fn table(letters: &[Letter]) -> Vec<String> {
             or_dash(letter.error.as_deref().map(|error| readable(error, MAX_CELL))),
         ]
     };
-    aligned(HEAD, letters.iter().map(row))
+    let lines = aligned(HEAD, entries.iter().map(row));
+    if !names_consumers {
+        return lines;
+    }
+    let rows = entries
+        .iter()
+        .zip(&lines[1..])
+        .map(|(entry, line)| [or_dash(entry.letter.consumer.clone()), line.clone()]);
+    aligned(["CONSUMER", &lines[0]], rows)
 }
 
 /// The labelled fields that have a value.
-pub(super) fn fields(letter: &Letter) -> Vec<(&'static str, String)> {
-    let origin = letter.origin.as_ref();
+pub(super) fn fields(Detail { entry, history, .. }: &Detail) -> Vec<(&'static str, String)> {
+    let (letter, origin) = (&entry.letter, entry.letter.origin.as_ref());
     let found = [
         ("message id", letter.message_id.as_ref().map(|_| id(letter))),
         ("event type", letter.event_type.clone()),
@@ -40,33 +49,31 @@ pub(super) fn fields(letter: &Letter) -> Vec<(&'static str, String)> {
         ("first failed at", at(letter.first_failed_at)),
         ("last failed at", at(letter.last_failed_at)),
         ("consumer", letter.consumer.clone()),
+        ("source", Some(entry.source.clone())),
+        ("state", Some(entry.state.as_str().to_owned())),
+        ("due at", at(entry.due_at)),
         ("published to", origin.map(|origin| origin.destination.clone())),
         ("routing key", origin.and_then(|origin| origin.routing_key.clone())),
         ("first position", origin.and_then(|origin| origin.position.clone())),
         ("broker commands", letter.commands.clone()),
         ("position", letter.position.clone()),
     ];
-    found.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    found
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .chain(history_fields(history))
+        .collect()
 }
 
-pub(super) fn object(letter: &Letter) -> Value {
-    let origin = letter.origin.as_ref();
-    json!({
-        "messageId": letter.message_id.as_ref().map(|id| id.as_str()),
-        "eventType": letter.event_type,
-        "aggregateId": letter.aggregate_id,
-        "occurredAt": at(letter.occurred_at),
-        "failureClass": letter.class.map(|class| class.as_str()),
-        "lastError": letter.error,
-        "attempts": letter.attempts,
-        "firstFailedAt": at(letter.first_failed_at),
-        "lastFailedAt": at(letter.last_failed_at),
-        "consumer": letter.consumer,
-        "originalDestination": origin.map(|origin| &origin.destination),
-        "originalRoutingKey": origin.and_then(|origin| origin.routing_key.as_ref()),
-        "originalPosition": origin.and_then(|origin| origin.position.as_ref()),
-        "brokerCommands": letter.commands,
-        "position": letter.position,
-        "bodyBytes": letter.size,
-    })
+/// One field for each item. Only the first has a label.
+pub(crate) fn history_fields(history: &[HistoryItem]) -> impl Iterator<Item = (&'static str, String)> {
+    let lines = history.iter().cloned().map(|item| {
+        let [at, attempt, class, error] =
+            [item.at, item.attempt.map(|n| n.to_string()), item.class, item.error].map(or_dash);
+        format!(
+            "{at} {}",
+            item.action.unwrap_or_else(|| format!("attempt {attempt} failed ({class}): {error}"))
+        )
+    });
+    std::iter::once("history").chain(std::iter::repeat("")).zip(lines)
 }

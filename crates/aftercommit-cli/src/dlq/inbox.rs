@@ -1,26 +1,37 @@
-//! Attaches the consumer's inbox, which a replay checks for messages that were already handled.
+//! Attaches the consumer's inbox to its dead letters at a broker.
 
+use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::letters::DeadLetters;
 
-use crate::args::ReplayArgs;
-use crate::database::{Database, DatabaseLabel};
+use super::failed;
+use super::target::Target;
+use crate::database::{Database, Purpose};
 use crate::error::CliError;
 
-const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
-
-/// Returns `letters` unchanged if no database is given.
-pub(super) async fn with(
-    letters: DeadLetters,
-    args: &ReplayArgs,
-) -> Result<(DeadLetters, Option<Database>), CliError> {
-    let Some(url) = args.database()? else { return Ok((letters, None)) };
-    let letters = letters.retention(args.retention);
-    let database = Database::open(&url, &args.store, LABEL).await?;
-    let letters = match database {
+/// Returns the database, which the caller closes, or `None` if none is given.
+pub(super) async fn attach(
+    letters: &mut DeadLetters,
+    target: &Target<'_>,
+) -> Result<Option<Database>, CliError> {
+    if target.database_url()?.is_none() {
+        return Ok(None);
+    }
+    let database = target.open_database(Purpose::Operator).await?;
+    let attached: Result<(), CliError> = match database {
         #[cfg(feature = "postgres")]
-        Database::Postgres(ref inbox) => letters.inbox(inbox.clone()),
+        Database::Postgres(ref inbox) => target.wait_for_database(checked(letters, inbox.clone())).await,
         #[cfg(feature = "sqlite")]
-        Database::Sqlite(ref inbox) => letters.inbox(inbox.clone()),
+        Database::Sqlite(ref inbox) => target.wait_for_database(checked(letters, inbox.clone())).await,
     };
-    Ok((letters, Some(database)))
+    if let Err(error) = attached {
+        database.close().await;
+        return Err(error);
+    }
+    Ok(Some(database))
+}
+
+async fn checked(letters: &mut DeadLetters, inbox: impl InboxStore) -> Result<(), CliError> {
+    inbox.check().await.map_err(|error| failed(error.into()))?;
+    *letters = letters.clone().inbox(inbox);
+    Ok(())
 }

@@ -1,84 +1,106 @@
 //! `dlq list` and `dlq show`.
 
+use aftercommit::core::StoreError;
 use aftercommit::core::dead_letter::HEADER_PREFIX;
-use aftercommit::inbox::letters::{Browsing, End, Filter, Letter, Seen};
+use aftercommit::inbox::failures::StoredFailures;
+use aftercommit::inbox::failures::admin::Detail;
+use aftercommit::inbox::letters::Filter;
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
-use super::{end, failed, format, open, unless_stopped};
-use crate::args::{LettersArgs, ListArgs, ShowArgs};
+use super::end::{self, Scan};
+use super::target::Target;
+use super::{failed, format, store_failed};
+use crate::args::{ListArgs, ShowArgs};
+use crate::database::Purpose;
 use crate::error::CliError;
 use crate::{exit, message, output};
 
-pub(super) async fn list(args: &ListArgs, stop: &CancellationToken) -> Result<u8, CliError> {
+pub(super) async fn list(args: &ListArgs, target: &Target<'_>) -> Result<u8, CliError> {
     let filter = args.letters.filter().limit(args.limit);
-    let mut letters = Vec::new();
-    let (end, complete) = browse(&args.letters, &filter, stop, |seen| letters.push(seen.letter)).await?;
+    let (mut entries, mut next) = (Vec::new(), None);
+    let scan = if target.is_database {
+        let page =
+            query(target, async |failures| failures.list(&target.query(filter), args.after).await).await?;
+        (entries, next) = (page.letters, page.next);
+        Scan::of_database(next.is_some())
+    } else if args.after.is_some() {
+        return Err(CliError::Usage(
+            "a broker's queue has no pages; omit --after, and raise --limit".to_owned(),
+        ));
+    } else {
+        browse(target, &filter, |detail| entries.push(detail.entry)).await?
+    };
     if args.letters.json {
-        let all: Vec<_> = letters.iter().map(format::object).collect();
-        output::out(json!({ "letters": all, "end": end, "complete": complete }));
+        output::out(scan.add_to(json!({ "letters": entries, "next": next }), target));
         return Ok(exit::OK);
     }
-    if !letters.is_empty() {
-        format::table(&letters).iter().for_each(output::out);
+    if !entries.is_empty() {
+        format::table(&entries, target.consumer().is_none()).iter().for_each(output::out);
     }
-    output::err(format!("{}; {}", summary(&letters), end::note(end, complete, &args.letters)));
+    output::err(format!("{}; {}", target.count(entries.len() as u64), scan.note(target)));
+    if let Some(next) = next {
+        output::err(format!("for the next page, pass --after {next}"));
+    }
     Ok(exit::OK)
 }
 
-fn summary(letters: &[Letter]) -> String {
-    match letters.len() {
-        0 => "no dead letters".to_owned(),
-        1 => "1 dead letter".to_owned(),
-        more => format!("{more} dead letters"),
-    }
-}
-
-pub(super) async fn show(args: &ShowArgs, stop: &CancellationToken) -> Result<u8, CliError> {
-    let mut found = None;
-    let (end, complete) =
-        browse(&args.letters, &args.letters.filter().limit(1), stop, |seen| found = Some(seen)).await?;
-    let Some(seen) = found else {
-        let note = end::note(end, complete, &args.letters);
-        let missing = end::missing(complete);
+pub(super) async fn show(args: &ShowArgs, target: &Target<'_>) -> Result<u8, CliError> {
+    let (filter, mut found) = (args.letters.filter().limit(1), None);
+    let scan = if target.is_database {
+        found = query(target, async |failures| failures.show(&target.query(filter)).await).await?;
+        Scan::of_database(false)
+    } else {
+        browse(target, &filter, |detail| found = Some(detail)).await?
+    };
+    let Some(detail) = found else {
+        let (missing, note) = (end::missing(scan.complete), scan.note(target));
         output::err(format!("{missing}; {note}"));
         if args.letters.json {
-            output::out(exit::error_object(missing, Some(&note), exit::FAILED));
+            output::out(scan.add_to(exit::error_object(missing, Some(&note), exit::FAILED), target));
         }
         return Ok(exit::FAILED);
     };
     if args.raw {
-        message::raw(&seen.message);
+        message::raw(&detail.message);
     } else if args.letters.json {
-        output::out(object(&seen));
+        output::out(object(&detail, target));
     } else {
-        message::print(format::fields(&seen.letter), &seen.message, is_producer_header);
+        message::print(format::fields(&detail), &detail.message, is_producer_header);
     }
     Ok(exit::OK)
 }
 
-/// Calls `visit` for each matching dead letter, and returns why the scan ended and whether it read all.
-async fn browse(
-    args: &LettersArgs,
-    filter: &Filter,
-    stop: &CancellationToken,
-    mut visit: impl FnMut(Seen),
-) -> Result<(Option<End>, bool), CliError> {
-    let letters = unless_stopped(stop, open(args)).await?;
-    let opened = unless_stopped(stop, async { letters.browse(filter).await.map_err(failed) }).await;
-    let mut browsing = opened?;
-    let read = unless_stopped(stop, read(&mut browsing, &mut visit)).await;
-    let end = (browsing.end(), browsing.is_complete());
-    // After an explicit close, the broker releases the dead letters to the next reader immediately.
-    let closed = browsing.close().await.map_err(failed);
-    read.and(closed).map(|()| end)
+/// Reads from the database.
+pub(super) async fn query<T>(
+    target: &Target<'_>,
+    read: impl AsyncFnOnce(StoredFailures) -> Result<T, StoreError>,
+) -> Result<T, CliError> {
+    let read =
+        async |failures| target.wait_for_database(async { read(failures).await.map_err(store_failed) }).await;
+    target.with_failures(Purpose::Operator, read).await
 }
 
-async fn read(browsing: &mut Browsing, visit: &mut impl FnMut(Seen)) -> Result<(), CliError> {
-    while let Some(seen) = browsing.next().await.map_err(failed)? {
-        visit(seen);
-    }
-    Ok(())
+/// Calls `visit` for each matching dead letter at the broker.
+pub(super) async fn browse(
+    target: &Target<'_>,
+    filter: &Filter,
+    mut visit: impl FnMut(Detail),
+) -> Result<Scan, CliError> {
+    let letters = target.open_broker().await?;
+    let mut browsing = target.wait_for_broker(async { letters.browse(filter).await.map_err(failed) }).await?;
+    let read = async {
+        while output::is_open()
+            && let Some(seen) = browsing.next().await.map_err(failed)?
+        {
+            visit(Detail::of(seen, target.source().unwrap_or_default()));
+        }
+        Ok(())
+    };
+    let read = target.wait_for_broker(read).await;
+    let scan = Scan { end: browsing.end(), complete: browsing.is_complete() };
+    // After an explicit close, the broker releases the dead letters to the next reader immediately.
+    let closed = browsing.close().await.map_err(failed);
+    read.and(closed).map(|()| scan)
 }
 
 /// Excludes the diagnostic headers, which are shown as fields.
@@ -86,8 +108,12 @@ fn is_producer_header(name: &str) -> bool {
     !name.starts_with(HEADER_PREFIX)
 }
 
-fn object(seen: &Seen) -> serde_json::Value {
-    let mut object = format::object(&seen.letter);
-    message::add(&seen.message, is_producer_header, &mut object);
+fn object(detail: &Detail, target: &Target<'_>) -> serde_json::Value {
+    let mut object = json!(detail.entry);
+    message::add(&detail.message, is_producer_header, &mut object);
+    // That has replaced a binary key with its lossy text.
+    object["keyForm"] = detail.message.key.as_ref().map(|_| "text").into();
+    object["history"] = json!(detail.history);
+    object["storage"] = target.storage().into();
     object
 }

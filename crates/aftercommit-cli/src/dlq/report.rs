@@ -1,31 +1,31 @@
 //! Reports the progress and result of `dlq replay` and `dlq discard`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use aftercommit::inbox::letters::{End, Letter, Outcome, Summary};
 use serde_json::{Value, json};
 
 use super::action::{Action, advice, label};
+use super::end::{self, Scan};
+use super::target::Target;
+use super::{PROGRESS_INTERVAL, failed};
 use crate::args::ActionArgs;
-use crate::dlq::{end, failed, format};
 use crate::error::CliError;
 use crate::{exit, output};
 
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
-
 pub(super) struct Report<'a> {
     args: &'a ActionArgs,
+    target: &'a Target<'a>,
     action: Action,
-    /// For `--json`: the dead letters that remain and, in a dry run, those that would be removed. Bounded by
-    /// `--look-at`.
+    /// For `--json`: the dead letters that remain and, in a dry run, those that would be removed. At most 65,535.
     letters: Vec<Value>,
     has_stopped: bool,
     last_progress: Instant,
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(args: &'a ActionArgs, action: Action) -> Self {
-        Self { args, action, letters: Vec::new(), has_stopped: false, last_progress: Instant::now() }
+    pub(super) fn new(args: &'a ActionArgs, target: &'a Target<'a>, action: Action) -> Self {
+        Self { args, target, action, letters: Vec::new(), has_stopped: false, last_progress: Instant::now() }
     }
 
     pub(super) fn record(&mut self, letter: &Letter, outcome: Outcome, summary: &Summary) {
@@ -58,7 +58,10 @@ impl<'a> Report<'a> {
         if !self.args.letters.json {
             return output::out(format!("{text} {}", label(letter)));
         }
-        let mut object = format::object(letter);
+        if self.letters.len() >= usize::from(u16::MAX) {
+            return;
+        }
+        let mut object = json!(letter);
         if let (Value::Object(object), Value::Object(why)) = (&mut object, why) {
             object.extend(why);
         }
@@ -105,6 +108,7 @@ impl<'a> Report<'a> {
                 "letters": self.letters,
                 "end": end,
                 "complete": complete,
+                "storage": self.target.storage(),
                 "error": error.map(CliError::to_string).or(missing.map(str::to_owned)),
                 "remedy": error.and_then(CliError::advice),
                 "exitCode": code,
@@ -112,7 +116,7 @@ impl<'a> Report<'a> {
         } else {
             output::out(self.totals(summary));
             missing.into_iter().for_each(output::err);
-            output::err(end::note(end, complete, letters));
+            output::err(Scan { end, complete }.note(self.target));
         }
         if let Some(error) = error {
             exit::print_error(error, &[]);

@@ -1,5 +1,6 @@
 //! The database's startup checks, as findings.
 
+use aftercommit::Subscription;
 use aftercommit::core::{Finding, StoreError};
 use aftercommit::inbox::{InboxStore, RetentionStore};
 use aftercommit::outbox::OutboxStore;
@@ -18,7 +19,7 @@ const FIX: &str =
 #[derive(Clone, Copy)]
 pub(super) struct Uses<'a> {
     pub(super) config: Option<&'a Config>,
-    pub(super) consumer: bool,
+    pub(super) consumer: Option<&'a Subscription>,
     pub(super) retention: bool,
 }
 
@@ -76,9 +77,17 @@ async fn tables(
     if consumer.is_ok() && uses.retention {
         consumer = inbox.check_retention().await;
     }
+    if consumer.is_ok()
+        && uses.consumer.is_some_and(|it| !it.has_failures_at_broker())
+        && let Some(failures) = inbox.failure_store()
+    {
+        consumer = failures.check().await;
+    }
+    let stored =
+        if consumer.is_ok() { super::failures::check(inbox, uses.consumer).await } else { Vec::new() };
     let relay = if uses.config.is_some() { Ok(()) } else { outbox.check().await };
     // A service may need only one of the two, and have no privileges on the other.
-    let is_needed = [uses.consumer || relay.is_err(), !uses.consumer && consumer.is_err()];
+    let is_needed = [uses.consumer.is_some() || relay.is_err(), uses.consumer.is_none() && consumer.is_err()];
     let checks = [("the inbox", consumer), ("the outbox", relay)];
     let finding = |((place, checked), is_needed): ((_, Result<(), StoreError>), bool)| {
         let error = checked.err()?;
@@ -89,5 +98,5 @@ async fn tables(
             Advice::of(Some(&error), Some(FIX)).text,
         ))
     };
-    checks.into_iter().zip(is_needed).filter_map(finding).collect()
+    checks.into_iter().zip(is_needed).filter_map(finding).chain(stored).collect()
 }

@@ -72,6 +72,8 @@ mod sqlqueue;
 mod stock;
 #[cfg(all(feature = "postgres", feature = "sqlqueue", feature = "sqlite"))]
 mod store_options;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod stored;
 #[cfg(all(
     any(feature = "kafka", feature = "pulsar", feature = "rocketmq"),
     feature = "rabbitmq",

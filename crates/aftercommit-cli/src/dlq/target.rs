@@ -1,0 +1,137 @@
+//! Decides which storage a `dlq` command uses, and opens it.
+
+use std::time::Duration;
+
+use aftercommit::core::FailureStorage;
+use aftercommit::inbox::failures::{Query, State, StoredFailures};
+use aftercommit::inbox::letters::{DeadLetters, Filter};
+use aftercommit::{RetryPolicy, Subscription};
+use tokio_util::sync::CancellationToken;
+
+use crate::args::{LettersArgs, url};
+use crate::config::{Config, broker_url, database_url};
+use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
+use crate::error::CliError;
+use crate::interrupt::unless_stopped;
+
+const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
+
+pub(super) struct Target<'a> {
+    pub(super) args: &'a LettersArgs,
+    pub(super) stop: &'a CancellationToken,
+    pub(super) is_database: bool,
+    config: Option<Config>,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn new(args: &'a LettersArgs, stop: &'a CancellationToken) -> Result<Self, CliError> {
+        let config = args.config.as_deref().map(Config::load).transpose()?;
+        let is_database =
+            if let Some(storage) = args.failures.or_else(|| Some(config.as_ref()?.subscription.failures)) {
+                storage == FailureStorage::Database
+            } else {
+                // With all that the broker needs, --database only names the inbox.
+                let is_named = args.consumer.is_some() && args.source.is_some();
+                let has_broker = args.broker.is_some() || (is_named && url::BROKER.given(None)?.is_some());
+                !has_broker && url::DATABASE.given(args.database.as_deref())?.is_some()
+            };
+        Ok(Self { args, stop, is_database, config })
+    }
+
+    pub(super) fn consumer(&self) -> Option<&str> {
+        self.args.consumer.as_deref().or_else(|| Some(self.config.as_ref()?.subscription.consumer.as_str()))
+    }
+
+    pub(super) fn source(&self) -> Option<&str> {
+        self.args.source.as_deref().or_else(|| Some(&self.config.as_ref()?.subscription.source))
+    }
+
+    pub(super) fn retention(&self) -> Option<Duration> {
+        self.config.as_ref()?.retention
+    }
+
+    /// The storage's name in JSON.
+    pub(super) const fn storage(&self) -> &'static str {
+        if self.is_database { "database" } else { "broker" }
+    }
+
+    pub(super) fn query(&self, filter: Filter) -> Query {
+        let mut query = Query::new(filter).state(self.args.state);
+        [query.consumer, query.source] = [self.consumer(), self.source()].map(|name| name.map(str::to_owned));
+        query
+    }
+
+    pub(super) fn database_url(&self) -> Result<Option<String>, CliError> {
+        database_url(self.args.database.as_deref(), self.config.as_ref())
+    }
+
+    pub(super) async fn open_database(&self, purpose: Purpose) -> Result<Database, CliError> {
+        let url = self.database_url()?.ok_or_else(|| crate::config::missing_url("database"))?;
+        self.wait_for_database(Database::open_for(purpose, &url, &self.args.store, LABEL)).await
+    }
+
+    /// Opens the database for one operation on its failure table.
+    pub(super) async fn with_failures<T>(
+        &self,
+        purpose: Purpose,
+        operation: impl AsyncFnOnce(StoredFailures) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let database = self.open_database(purpose).await?;
+        let done = async { operation(database.failures()?).await }.await;
+        database.close().await;
+        done
+    }
+
+    pub(super) async fn wait_for_database<T>(
+        &self,
+        operation: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
+        unless_stopped(self.stop, "the database", operation).await
+    }
+
+    pub(super) async fn wait_for_broker<T>(
+        &self,
+        operation: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
+        unless_stopped(self.stop, "the broker", operation).await
+    }
+
+    pub(super) async fn open_broker(&self) -> Result<DeadLetters, CliError> {
+        let usage = |what: &str| Err(CliError::Usage(what.to_owned()));
+        let Some(url) = broker_url(self.args.broker.as_deref(), self.config.as_ref())? else {
+            return usage(
+                "missing URL; pass --broker URL or set AFTERCOMMIT_BROKER_URL for the dead letters at a broker, and pass --database URL for those in a database",
+            );
+        };
+        let (Some(consumer), Some(source)) = (self.consumer(), self.source()) else {
+            return usage("the dead letters at a broker need --source and --consumer, or --config");
+        };
+        if self.args.state != State::Dead {
+            return usage(
+                "only a database has messages in that --state; omit it, or pass --failures database",
+            );
+        }
+        // An empty policy, because dead letters need no retry tiers.
+        let subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
+        let connect = async {
+            require_queue_file(&url).await?;
+            aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))
+        };
+        Ok(DeadLetters::new(self.wait_for_broker(connect).await?, subscription)
+            .silence(self.args.wait)
+            .look_at(self.args.look_at))
+    }
+
+    /// A number of the selected kind of message, in words.
+    pub(super) fn count(&self, count: u64) -> String {
+        let noun = match self.args.state {
+            State::Dead => "dead letter".to_owned(),
+            state => format!("{} message", state.as_str()),
+        };
+        match count {
+            0 => format!("no {noun}s"),
+            1 => format!("1 {noun}"),
+            _ => format!("{count} {noun}s"),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! `dlq export` and `dlq import`.
+
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::time::Instant;
+
+use aftercommit::inbox::failures::admin::{Detail, Imported};
+use aftercommit::inbox::letters::End;
+use futures_util::TryStreamExt as _;
+use serde_json::json;
+
+use super::end::{Scan, missing};
+use super::inspect::browse;
+use super::target::Target;
+use super::{PROGRESS_INTERVAL, failed, store_failed};
+use crate::args::TransferArgs;
+use crate::database::Purpose;
+use crate::error::CliError;
+use crate::{exit, output};
+
+pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CliError> {
+    let (filter, mut count) = (args.filter(), 0_usize);
+    let mut print = |detail: Detail| {
+        output::out(json!(detail));
+        count += 1;
+    };
+    let scan = if target.is_database {
+        let query = target.query(filter);
+        let exported = target.with_failures(Purpose::Operator, async |failures| {
+            let mut details = pin!(failures.export(&query).map_err(store_failed));
+            while output::is_open()
+                && let Some(detail) = target.wait_for_database(details.try_next()).await?
+            {
+                print(detail);
+            }
+            Ok(())
+        });
+        exported.await?;
+        Scan::of_database(query.limit == Some(count))
+    } else {
+        browse(target, &filter, print).await?
+    };
+    if output::is_open() {
+        output::err(format!("exported {}; {}", target.count(count as u64), scan.note(target)));
+    }
+    Ok(if scan.end == Some(End::Full) { exit::FAILED } else { exit::OK })
+}
+
+pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CliError> {
+    if args.letters.config.is_some() && !target.is_database {
+        let what = "this consumer keeps its failures at the broker, and would not handle imported ones; set failures = \"database\" in its config file first";
+        return Err(CliError::Usage(what.to_owned()));
+    }
+    let (latest, reported_at) = (RefCell::new(Imported::default()), Cell::new(Instant::now()));
+    let progress = |totals: &Imported| {
+        latest.replace(totals.clone());
+        if reported_at.get().elapsed() >= PROGRESS_INTERVAL {
+            reported_at.set(Instant::now());
+            output::err(format!("imported {} so far", totals.imported));
+        }
+    };
+    // As for a consumer, an acknowledgement follows each commit.
+    let imported = target.with_failures(Purpose::Service, async |failures| {
+        Ok(failures.import(&target.open_broker().await?, &args.filter(), target.stop, progress).await)
+    });
+    Ok(match imported.await? {
+        Ok(totals) => report(target, &totals, totals.end.is_none().then_some(&CliError::Interrupted)),
+        Err(error) => report(target, &latest.take(), Some(&failed(error))),
+    })
+}
+
+/// Prints an import's result, and returns the exit code.
+fn report(target: &Target<'_>, totals: &Imported, error: Option<&CliError>) -> u8 {
+    let Imported { imported, duplicates, end, complete, .. } = *totals;
+    let missing = (error.is_none() && target.args.selects_one() && imported + duplicates == 0)
+        .then_some(missing(complete));
+    let code = error.map_or(
+        if missing.is_some() || end == Some(End::Full) { exit::FAILED } else { exit::OK },
+        exit::code,
+    );
+    if target.args.json {
+        let mut object = json!(totals);
+        object["error"] = error.map(CliError::to_string).or(missing.map(str::to_owned)).into();
+        object["remedy"] = error.and_then(CliError::advice).into();
+        object["exitCode"] = code.into();
+        output::out(object);
+    } else {
+        output::out(format!("imported {imported}, already in the database {duplicates}"));
+        missing.into_iter().for_each(output::err);
+        output::err(Scan { end, complete }.reason(target.args));
+    }
+    error.map_or(code, |error| exit::print_error(error, &[]))
+}

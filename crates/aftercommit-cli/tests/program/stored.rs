@@ -1,0 +1,222 @@
+//! `dlq`, `inbox` and `doctor` with failures in the database.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::run::{Ended, Home};
+use crate::service::{Service, query};
+
+const BROKER: &str = "sqlqueue:queue.db";
+
+/// A consumer whose statement fails until the key's account exists.
+struct Ledger {
+    home: Home,
+    database: String,
+}
+
+impl Ledger {
+    fn new(database: Option<String>) -> Self {
+        let home = Home::new();
+        let database = database.unwrap_or_else(|| format!("sqlite:{}", home.path("ledger.db").display()));
+        query(
+            &database,
+            "CREATE TABLE accounts (id text); CREATE TABLE entries (account text NOT NULL, id text, n bigint)",
+        );
+        Self { home, database }
+    }
+
+    /// Publishes messages whose key is their first character, and consumes until `sql` counts this many rows.
+    fn consume(&self, settings: &str, ids: &[&str], (sql, count): (&str, usize)) {
+        let config = format!(
+            "consumer = 'ledger'\nsource = 'entries'\nbroker = '{BROKER}'\ndatabase = '{}'\nid = '/id'\nretry = []\n{settings}\n[on.'*']\n\
+             sql = 'INSERT INTO entries VALUES ((SELECT id FROM accounts WHERE id = :key), :id, (SELECT count(*) FROM entries))'\n\
+             params = {{ key.text = 'key', id.text = 'id' }}",
+            self.database
+        );
+        fs::write(self.home.path("c.toml"), config).unwrap();
+        let lines = Vec::from_iter(ids.iter().map(|id| json!({ "id": id, "key": id[..1] }).to_string()));
+        fs::write(self.home.path("in.jsonl"), lines.join("\n")).unwrap();
+        self.run("publish in.jsonl --config c.toml --key /key", 0);
+        let mut consumer = Service::start(&self.home, &["consume", "--config", "c.toml"]);
+        consumer.until_logged("consuming from");
+        consumer.until(sql, |_| query(&self.database, &format!("SELECT 'row' FROM {sql}")).len() == count);
+        consumer.stop();
+    }
+
+    /// `DB` stands for the database's URL.
+    fn run(&self, line: &str, code: i32) -> Ended {
+        self.home
+            .run(&Vec::from_iter(
+                line.split(' ').map(|word| if word == "DB" { &self.database } else { word }),
+            ))
+            .expect(code)
+    }
+
+    fn json(&self, line: &str, code: i32) -> Value {
+        self.run(&format!("{line} --json"), code).json().at("").clone()
+    }
+
+    fn prints(&self, line: &str, code: i32, text: &str) {
+        let all = self.run(line, code).all();
+        assert!(all.contains(text), "no {text:?} in\n{all}");
+    }
+}
+
+/// Keeps only the keys of a value.
+fn shape(value: &Value) -> Value {
+    match value {
+        Value::Object(fields) => fields
+            .iter()
+            .filter(|(name, _)| *name != "envelope")
+            .map(|(name, value)| (name.clone(), shape(value)))
+            .collect(),
+        Value::Array(items) => items.first().map(shape).into(),
+        _ => Value::Null,
+    }
+}
+
+fn switch_and_replay(ledger: &Ledger) {
+    const BLOCKING: &str = "failures = 'database'\nblocking_dead_letters = true";
+    let results = || {
+        let commands = [
+            ("stats", 0),
+            ("list --key a --error NULL", 0),
+            ("show --id a1", 0),
+            ("show --id x", 1),
+            ("export --limit 1", 0),
+            ("replay --all --dry-run", 0),
+            ("discard --id x", 1),
+        ];
+        commands
+            .map(|(command, code)| ledger.json(&format!("dlq {command} --config c.toml --wait 50ms"), code))
+    };
+    ledger.consume("blocking_keys = true", &["a1", "a2", "b1"], ("inbox_attempts WHERE failures = 0", 3));
+    ledger.prints("inbox show a1 --database DB", 0, "it was dead-lettered");
+    ledger.prints("dlq list --database DB", 0, "no dead letters; read the database, not the broker");
+    ledger.prints("dlq import --config c.toml", 2, "set failures = \"database\"");
+    let at_broker = results();
+
+    ledger.consume(BLOCKING, &["a3"], ("inbox_failures", 1));
+    ledger.prints("dlq import --config c.toml --wait 50ms", 0, "imported 3, already in the database 0");
+    ledger.prints("dlq list --config c.toml --failures broker --wait 50ms", 0, "no dead letters");
+    let in_database = results();
+    assert_eq!(in_database.each_ref().map(shape), at_broker.each_ref().map(shape));
+    assert_eq!([&at_broker, &in_database].map(|results| &results[0]["causes"][0]["count"]), [3, 4]);
+
+    ledger.consume(BLOCKING, &["a4"], ("inbox_failures", 5));
+    ledger.prints("inbox show a3 --database DB", 0, "attempt 1 failed");
+    assert_eq!(ledger.json("inbox show a4 --database DB", 0)["messages"][0]["stored"][0]["state"], "waiting");
+    let next = ledger.json("dlq list --database DB --limit 3", 0)["next"].take();
+    assert_eq!(
+        ledger.json(&format!("dlq list --database DB --after {}", next.as_str().unwrap()), 0)["letters"][0]["messageId"],
+        "a3"
+    );
+    ledger.prints("doctor --database DB --consumer ledger --source entries", 1, "never handles them");
+    query(
+        &ledger.database,
+        "UPDATE inbox_failure_keys SET due_at = '2020-01-01T00:00:00.000Z'; INSERT INTO accounts VALUES ('a')",
+    );
+    ledger.prints("doctor --database DB", 0, "no instance has taken");
+    ledger.prints("dlq replay --database DB --key a --rate 1000", 0, "replayed 3, left 0");
+    ledger.prints("dlq discard --database DB --all", 0, "discarded 1, left 0");
+    ledger.run("inbox show b1 --database DB", 1);
+    ledger.consume(BLOCKING, &["a5"], ("entries", 5));
+    assert_eq!(query(&ledger.database, "SELECT id FROM entries ORDER BY n"), ["a1", "a2", "a3", "a4", "a5"]);
+}
+
+#[test]
+fn a_consumer_switches_to_sqlite_and_replays_in_order() {
+    switch_and_replay(&Ledger::new(None));
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn a_consumer_switches_to_postgres_and_replays_in_order() {
+    let database = crate::database::Database::new();
+    switch_and_replay(&Ledger::new(Some(database.url())));
+}
+
+#[test]
+fn changing_several_consumers_must_be_explicit() {
+    let ledger = Ledger::new(None);
+    ledger.consume("failures = 'database'", &["a1", "b1"], ("inbox_failures", 2));
+    query(&ledger.database, "UPDATE inbox_failures SET consumer_name = 'audit' WHERE message_id = 'b1'");
+    ledger.prints(
+        "dlq discard --database DB --all",
+        2,
+        "found 1 dead letter of audit, 1 dead letter of ledger; pass --consumer",
+    );
+    ledger.run("dlq discard --database DB --error= --all-consumers", 2);
+    ledger.prints("dlq discard --database DB --all --all-consumers", 0, "discarded 2");
+}
+
+#[test]
+fn a_broker_url_with_source_and_consumer_selects_the_broker() {
+    let ledger = Ledger::new(None);
+    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    for (line, database, storage) in [
+        ("replay --source entries --consumer ledger --database sqlite:ledger.db", "", "broker"),
+        ("replay --source entries --consumer ledger", "sqlite:ledger.db", "broker"),
+        ("discard --source entries --consumer ledger", "sqlite:missing.db", "broker"),
+        ("replay --source entries --consumer ledger --failures database", "sqlite:ledger.db", "database"),
+        ("replay", "sqlite:ledger.db", "database"),
+    ] {
+        let line = format!("dlq {line} --all --dry-run --json --wait 50ms");
+        let mut command = ledger.home.command(&Vec::from_iter(line.split(' ')));
+        let ended = command
+            .env("AFTERCOMMIT_BROKER_URL", BROKER)
+            .env("AFTERCOMMIT_DATABASE_URL", database)
+            .output()
+            .unwrap();
+        let printed: Value = serde_json::from_slice(&ended.stdout).unwrap();
+        assert_eq!(
+            (ended.status.code(), printed["storage"].as_str()),
+            (Some(0), Some(storage)),
+            "{line}: {printed}"
+        );
+    }
+}
+
+fn works_without_the_failure_tables(ledger: &Ledger) {
+    for command in ["inbox show a1", "inbox list", "inbox stats", "inbox prune --older-than 7d", "doctor"] {
+        ledger.run(&format!("{command} --database DB"), 0);
+    }
+    ledger.prints("inbox show x --database DB", 1, "was not searched");
+    ledger.prints("dlq list --database DB", 3, "inbox_failures");
+    ledger.prints(
+        "doctor --database DB --consumer ledger --source entries --failures database",
+        1,
+        "inbox_failure",
+    );
+    ledger.prints("dlq discard --config c.toml --database DB --all --wait 50ms", 0, "discarded 1");
+    ledger.run("inbox show a1 --database DB", 1);
+    ledger.run("migrate --database DB", 0);
+}
+
+const DROP: &str = "DROP TABLE inbox_failures; DROP TABLE inbox_failure_keys; DROP TABLE inbox_aggregates";
+
+#[test]
+fn commands_work_on_a_file_of_the_previous_release() {
+    let ledger = Ledger::new(None);
+    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    query(&ledger.database, DROP);
+    works_without_the_failure_tables(&ledger);
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn commands_work_on_postgres_without_the_tables_or_grants_on_them() {
+    let database = crate::database::Database::new();
+    let (mut ledger, role) = (Ledger::new(Some(database.url())), database.name());
+    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    query(
+        &database.url(),
+        &format!("{DROP}; CREATE ROLE {role}; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}"),
+    );
+    works_without_the_failure_tables(&ledger);
+    ledger.database = format!("{}?options=-c%20role%3D{role}", database.url());
+    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    works_without_the_failure_tables(&ledger);
+    query(&database.url(), &format!("DROP OWNED BY {role}; DROP ROLE {role}"));
+}
