@@ -9,6 +9,11 @@ tests:
       - {series: aftercommit_ready, values: 1+0x10 0+0x20}
       - {series: 'aftercommit_parked_total{consumer="c"}', values: 0+0x10 1+1x20}
       - {series: 'aftercommit_parking_failures_total{consumer="c"}', values: 0+0x10 1+1x20}
+      - {series: 'aftercommit_stored_messages{consumer="c",state="dead"}', values: 0+0x10 1+0x20}
+      - {series: 'aftercommit_stored_messages{consumer="c",state="waiting",instance="a"}', values: 600+0x30}
+      - {series: 'aftercommit_stored_messages{consumer="c",state="waiting",instance="b"}', values: 600+0x30}
+      - {series: 'aftercommit_stored_messages{consumer="c",state="retrying"}', values: 5+0x10 600+0x20}
+      - {series: 'aftercommit_stored_overdue_seconds{consumer="c"}', values: 1+0x10 60+60x20}
       - {series: aftercommit_deleted_unread_total, values: 0+0x10 9+0x20}
       - {series: 'aftercommit_messages_total{consumer="c"}', values: 0+100x10 1000+0x20}
       - {series: 'aftercommit_consumer_lag{consumer="c"}', values: 500+0x10 20000+0x20}
@@ -24,6 +29,9 @@ tests:
           - {labels: '{alertname="AftercommitDown"}', value: 1}
           - {labels: '{alertname="AftercommitNotReady"}', value: 1}
           - {labels: '{alertname="AftercommitDeadLetters"}', value: 1}
+          - {labels: '{alertname="AftercommitDeadLettersUnresolved"}', value: 1}
+          - {labels: '{alertname="AftercommitManyMessagesWaiting"}', value: 1}
+          - {labels: '{alertname="AftercommitStoredMessagesOverdue"}', value: 1}
           - {labels: '{alertname="AftercommitDeadLetterRefused"}', value: 1}
           - {labels: '{alertname="AftercommitMessagesDeletedUnread"}', value: 1}
           - {labels: '{alertname="AftercommitConsumerStalled"}', value: 1}

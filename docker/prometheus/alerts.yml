@@ -1,5 +1,5 @@
 # Alert rules for `aftercommit relay` and `aftercommit consume`, and for programs that use the library's endpoints.
-# Adjust the lag thresholds to your traffic. They are above 0 because Kafka counts transaction markers as lag.
+# Adjust the thresholds to your traffic. Those for lag are above 0 because Kafka counts transaction markers as lag.
 groups:
   - name: aftercommit
     rules:
@@ -22,7 +22,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer }} has dead-lettered messages"
-          description: Run aftercommit dlq list, fix the cause and replay them.
+          description: Run aftercommit dlq stats, fix the cause and replay them.
+      - alert: AftercommitDeadLettersUnresolved
+        expr: max by (consumer) (aftercommit_stored_messages{state="dead"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has dead letters in its database"
+          description: Run aftercommit dlq stats, then replay or discard them.
+      - alert: AftercommitManyMessagesWaiting
+        expr: sum by (consumer) (max by (consumer, state) (aftercommit_stored_messages{state!="dead"})) > 1000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has many messages waiting in its database"
+          description: They do not count as lag. Run aftercommit dlq stats, and again with --state retrying, to see what they wait for.
+      - alert: AftercommitStoredMessagesOverdue
+        expr: max by (consumer) (aftercommit_stored_overdue_seconds) > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.consumer }} has not taken stored messages that are due"
+          description: Unless a large replay is in progress, check that an instance reads each source that aftercommit dlq stats lists.
       - alert: AftercommitDeadLetterRefused
         expr: sum by (consumer) (increase(aftercommit_parking_failures_total[10m])) > 0
         labels: {severity: critical}
