@@ -34,8 +34,11 @@ CREATE INDEX ON {failures} (consumer_name, state, id);
 -- For searching dead letters. Queries repeat these expressions exactly.
 CREATE INDEX ON {failures} (message_id, coalesce(last_failed_at, stored_at), id)
     WHERE state = 'dead' AND message_id IS NOT NULL;
-CREATE INDEX ON {failures} (substr(message_key, 1, 128), coalesce(last_failed_at, stored_at), id)
-    WHERE state = 'dead' AND message_key IS NOT NULL;
+CREATE INDEX ON {failures} (
+    substr(message_key, 1, 128),
+    (consumer_name || chr(9) || source || chr(9) || coalesce(failure_class, '') || chr(9) || coalesce(event_type, '') || ''),
+    coalesce(last_failed_at, stored_at), id
+) WHERE state = 'dead' AND message_key IS NOT NULL;
 CREATE INDEX ON {failures} (
     (consumer_name || chr(9) || source || chr(9) || coalesce(failure_class, '') || chr(9) || coalesce(event_type, '')),
     coalesce(last_failed_at, stored_at), id

@@ -35,8 +35,11 @@ CREATE INDEX "{prefix}inbox_failures_state" ON {failures} (consumer_name, state,
 -- For searching dead letters. Queries repeat these expressions exactly.
 CREATE INDEX "{prefix}inbox_failures_by_id" ON {failures} (message_id, coalesce(last_failed_at, stored_at), id)
     WHERE state = 'dead' AND message_id IS NOT NULL;
-CREATE INDEX "{prefix}inbox_failures_by_key" ON {failures} (substr(message_key, 1, 128), coalesce(last_failed_at, stored_at), id)
-    WHERE state = 'dead' AND message_key IS NOT NULL;
+CREATE INDEX "{prefix}inbox_failures_by_key" ON {failures} (
+    substr(message_key, 1, 128),
+    (consumer_name || char(9) || source || char(9) || coalesce(failure_class, '') || char(9) || coalesce(event_type, '') || ''),
+    coalesce(last_failed_at, stored_at), id
+) WHERE state = 'dead' AND message_key IS NOT NULL;
 CREATE INDEX "{prefix}inbox_failures_by_type" ON {failures} (
     (consumer_name || char(9) || source || char(9) || coalesce(failure_class, '') || char(9) || coalesce(event_type, '')),
     coalesce(last_failed_at, stored_at), id

@@ -43,9 +43,7 @@ pub(super) fn is_unchanged(dialect: &Dialect, state: State, span: Span) -> Strin
 
 /// Every condition but the state.
 pub(super) fn filters(db: &dyn AdminDatabase, query: &Query) -> String {
-    let (dialect, bytes) = (db.dialect(), db.syntax().bytes);
-    // An id is more selective, and SQLite has no substring of an empty blob.
-    let indexed_key = query.key.as_deref().filter(|key| query.message_id.is_none() && !key.is_empty());
+    let dialect = db.dialect();
     all([
         Some(scope(dialect, query)),
         equals(dialect, "failure_class", query.class.map(|class| class.as_str())),
@@ -55,11 +53,9 @@ pub(super) fn filters(db: &dyn AdminDatabase, query: &Query) -> String {
             .position
             .as_ref()
             .map(|id| id.parse::<i64>().map_or_else(|_| "false".to_owned(), |id| format!("id = {id}"))),
-        query.key.as_ref().map(|key| format!("message_key = {}", bytes(key))),
-        indexed_key.map(|key| {
-            format!("substr(message_key, 1, {KEY_PREFIX}) = {}", bytes(&key[..key.len().min(KEY_PREFIX)]))
-        }),
-        Some(age_and_error(db, query)),
+        // An id is more selective.
+        key_prefix(db, query).filter(|_| query.message_id.is_none()),
+        Some(within_group(db, query)),
     ])
 }
 
@@ -70,10 +66,19 @@ pub(super) fn scope(dialect: &Dialect, query: &Query) -> String {
     ])
 }
 
-pub(super) fn age_and_error(db: &dyn AdminDatabase, query: &Query) -> String {
+/// Selects the key's part of its index. SQLite has no substring of an empty blob.
+pub(super) fn key_prefix(db: &dyn AdminDatabase, query: &Query) -> Option<String> {
+    let key = query.key.as_deref().filter(|key| !key.is_empty())?;
+    let prefix = (db.syntax().bytes)(&key[..key.len().min(KEY_PREFIX)]);
+    Some(format!("message_key IS NOT NULL AND substr(message_key, 1, {KEY_PREFIX}) = {prefix}"))
+}
+
+/// The conditions that the name of a [group](super::search) does not decide.
+pub(super) fn within_group(db: &dyn AdminDatabase, query: &Query) -> String {
     let (dialect, contains) = (db.dialect(), db.syntax().contains);
     let error = query.error.as_ref().map(|error| text(dialect, &error.to_ascii_lowercase()));
     all([
+        query.key.as_ref().map(|key| format!("message_key = {}", (db.syntax().bytes)(key))),
         query.older_than.map(|age| format!("{TIME} < {}", dialect.clock.ago(age))),
         query.newer_than.map(|age| format!("{TIME} >= {}", dialect.clock.ago(age))),
         query.older_than.or(query.newer_than).map(|_| "last_failed_at IS NOT NULL".to_owned()),

@@ -1,15 +1,15 @@
 //! Finds a page of dead letters in a time that does not depend on their number.
 //!
-//! An id or a key has its own index. For the other filters, an index sorts the rows by group and then by time, where a group is one
-//! combination of consumer, source, class, type and, in a second index, cause. A skip scan lists the groups, the filter selects among
-//! them, and their first rows are merged. So a combination of filters costs no more than one, and an age is an index range.
+//! An id has its own index. For the other filters, an index sorts the rows by group and then by time, where a group is one combination
+//! of consumer, source, class and type. A second index adds the cause, and a third has the groups of each key. A skip scan lists the
+//! groups, the filter selects among them, and their first rows are merged. So filters can be combined, and an age is an index range.
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::{Cursor, Query};
 use aftercommit_inbox::failures::{State, may_contain};
 
 use super::conditions::{self, TIME};
-use super::{Admin, rows};
+use super::{Admin, AdminDatabase, rows};
 use crate::executor::{Row, list};
 
 /// The columns of a group's name, which tabs separate. The migration has the same expressions.
@@ -34,18 +34,11 @@ pub(super) async fn search(
     // SQLite seeks in an expression index only with the first condition.
     let after = after
         .map(|after| format!("{TIME} >= {0} AND ({TIME}, id) > ({0}, {1})", clock.at(after.at), after.row));
-    if query.state == State::Dead
-        && query.message_id.is_none()
-        && query.key.is_none()
-        && query.position.is_none()
-    {
-        let separator = format!(" || {}(9) || ", db.syntax().character);
-        for columns in query.error.is_some().then_some(&GROUP[..]).into_iter().chain([&GROUP[..4]]) {
-            let name = format!("({})", columns.join(&separator));
-            if let Some(groups) = groups(admin, query, &name, columns.len()).await? {
-                let conditions = conditions::all([Some(conditions::age_and_error(db, query)), after]);
-                return merge(admin, &name, groups, &conditions, limit).await;
-            }
+    for index in indexes(db, query) {
+        if let Some(groups) = groups(admin, query, &index).await? {
+            let conditions =
+                conditions::all([Some(index.rows), Some(conditions::within_group(db, query)), after]);
+            return merge(admin, &index.name, groups, &conditions, limit).await;
         }
     }
     let conditions = conditions::all([Some(conditions::matching(db, query)), after]);
@@ -56,13 +49,37 @@ pub(super) async fn search(
     Ok(admin.read(&sql).await?.iter().filter_map(cursor).collect())
 }
 
-/// Returns the names of the groups that can have matches, or `None` if there are too many groups.
-async fn groups(
-    admin: &Admin,
-    query: &Query,
-    name: &str,
+/// An index of groups.
+struct Index {
+    /// The condition that selects its rows.
+    rows: String,
+    /// The expression for a group's name.
+    name: String,
+    /// The number of [`GROUP`] columns in that.
     columns: usize,
-) -> Result<Option<Vec<String>>, StoreError> {
+}
+
+/// The indexes of groups that suit a query, the best first.
+fn indexes(db: &dyn AdminDatabase, query: &Query) -> Vec<Index> {
+    if query.state != State::Dead || query.message_id.is_some() || query.position.is_some() {
+        return Vec::new();
+    }
+    let (key, separator) =
+        (conditions::key_prefix(db, query), format!(" || {}(9) || ", db.syntax().character));
+    // With an expression of its own, the key's index is the only one that the planner can use.
+    let suffix = if key.is_some() { " || ''" } else { "" };
+    let index = |columns| Index {
+        rows: conditions::all([Some("state = 'dead'".to_owned()), key.clone()]),
+        name: format!("({}{suffix})", GROUP[..columns].join(&separator)),
+        columns,
+    };
+    let by_cause = (key.is_none() && query.error.is_some()).then_some(GROUP.len());
+    by_cause.into_iter().chain([GROUP.len() - 1]).map(index).collect()
+}
+
+/// Returns the names of the groups that can have matches, or `None` if there are too many groups.
+async fn groups(admin: &Admin, query: &Query, index: &Index) -> Result<Option<Vec<String>>, StoreError> {
+    let Index { rows, name, columns } = index;
     // A newline sorts directly after the separator.
     let [from, to] = ['\t', '\n'].map(|end| {
         query
@@ -74,7 +91,7 @@ async fn groups(
     let below = conditions::all([to.map(|to| format!("{name} < ({to} || '')"))]);
     let next = |previous: &str| {
         format!(
-            "(SELECT {name} FROM {{failures}} WHERE state = 'dead' AND {name} > ({previous} || '') AND {below} ORDER BY {name} LIMIT 1)"
+            "(SELECT {name} FROM {{failures}} WHERE {rows} AND {name} > ({previous} || '') AND {below} ORDER BY {name} LIMIT 1)"
         )
     };
     let sql = format!(
@@ -84,7 +101,7 @@ async fn groups(
         next("g.name"),
     );
     let found = admin.read(&sql).await?;
-    let selected = found.iter().filter_map(|row| row.text(0)).filter(|name| may_match(query, name, columns));
+    let selected = found.iter().filter_map(|row| row.text(0)).filter(|name| may_match(query, name, *columns));
     Ok((found.len() <= MAX_GROUPS).then(|| selected.map(str::to_owned).collect()))
 }
 
@@ -113,7 +130,7 @@ async fn merge(
     while !groups.is_empty() && share < limit {
         share = (limit / groups.len() + 2).max(share.saturating_mul(2)).min(limit);
         let first = format!(
-            "SELECT id FROM {{failures}} WHERE state = 'dead' AND {name} = (g.name || '') AND {conditions} ORDER BY {TIME}, id LIMIT {share}"
+            "SELECT id FROM {{failures}} WHERE {name} = (g.name || '') AND {conditions} ORDER BY {TIME}, id LIMIT {share}"
         );
         let sql = format!(
             "WITH g (n, name) AS (VALUES {}) SELECT {}, id, n FROM g CROSS JOIN {{failures}} AS f WHERE f.id {}",
