@@ -1,5 +1,6 @@
 //! Databases for the inbox suite.
 
+mod failures;
 mod postgres;
 mod sqlite;
 

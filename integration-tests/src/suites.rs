@@ -25,12 +25,17 @@ pub fn trials(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn Brok
         "postgres::inbox",
         inbox::lease_and_retention_trials(with_postgres, &Arc::new(PostgresBooks)),
     ));
+    trials.extend(under(
+        "postgres::stored",
+        inbox::stored_failure_trials(with_postgres, &Arc::new(PostgresBooks)),
+    ));
     trials.extend(under("postgres::relay", relay::trials(with_postgres, &postgres)));
     trials.extend(under("sqlite::inbox", inbox::trials(with_sqlite, &Arc::new(SqliteBooks))));
     trials.extend(under(
         "sqlite::inbox",
         inbox::lease_and_retention_trials(with_sqlite, &Arc::new(SqliteBooks)),
     ));
+    trials.extend(under("sqlite::stored", inbox::stored_failure_trials(with_sqlite, &Arc::new(SqliteBooks))));
     trials.extend(under("sqlite::relay", relay::trials(with_sqlite, &sqlite)));
     trials
 }

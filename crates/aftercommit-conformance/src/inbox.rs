@@ -15,6 +15,7 @@ mod context;
 mod lease_probe;
 mod probe;
 mod recorder;
+mod storage;
 mod trials;
 
 pub use books::{Books, Effect, Ledger};
@@ -24,6 +25,7 @@ pub(crate) use recorder::TestRecorder;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use aftercommit_core::FailureStorage;
 use aftercommit_inbox::{InboxAdmin, LeaseStore};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
@@ -33,7 +35,7 @@ use crate::trial::{self, Absent, Trial};
 
 /// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
-    bind_all(trials::all(), broker, books)
+    bind_all(trials::all(), FailureStorage::Broker, broker, books)
 }
 
 /// Returns the tests of lease mode and retention, for a store that supports both.
@@ -41,11 +43,21 @@ pub fn lease_and_retention_trials<B: Books>(broker: &Arc<dyn BrokerFixture>, boo
 where
     B::Store: LeaseStore + InboxAdmin + Clone,
 {
-    bind_all(trials::lease_and_retention(), broker, books)
+    bind_all(trials::lease_and_retention(), FailureStorage::Broker, broker, books)
+}
+
+/// Returns all of the above with failures in the database, and the tests of the switch to that storage. The [`Ledger`] must
+/// implement the methods for the failure table.
+pub fn stored_failure_trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial>
+where
+    B::Store: LeaseStore + InboxAdmin + Clone,
+{
+    bind_all(trials::with_stored_failures(), FailureStorage::Database, broker, books)
 }
 
 fn bind_all<B: Books>(
     cases: Vec<trials::Case<B::Store>>,
+    failures: FailureStorage,
     broker: &Arc<dyn BrokerFixture>,
     books: &Arc<B>,
 ) -> Vec<Trial> {
@@ -54,7 +66,7 @@ fn bind_all<B: Books>(
         let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
         let one_writer = books.one_writer().filter(|_| case.parallel);
         let alone = case.needs.contains(&Ability::Restart);
-        let trial = bind(&case, Arc::clone(broker), Arc::clone(books));
+        let trial = bind(&case, failures, Arc::clone(broker), Arc::clone(books));
         let trial = if alone { trial.alone() } else { trial };
         match (lacks, one_writer) {
             (Some((ability, reason)), _) => {
@@ -78,7 +90,12 @@ pub fn main<B: Books>(
     trial::main(trials(broker, books), runtime)
 }
 
-fn bind<B: Books>(case: &trials::Case<B::Store>, broker: Arc<dyn BrokerFixture>, books: Arc<B>) -> Trial {
+fn bind<B: Books>(
+    case: &trials::Case<B::Store>,
+    failures: FailureStorage,
+    broker: Arc<dyn BrokerFixture>,
+    books: Arc<B>,
+) -> Trial {
     let (name, needs, run) = (case.name, case.needs, case.run);
     let deadline = broker.deadline();
     let body = move || -> BoxFuture<'static, _> {
@@ -86,7 +103,7 @@ fn bind<B: Books>(case: &trials::Case<B::Store>, broker: Arc<dyn BrokerFixture>,
         Box::pin(async move {
             let stage = broker.stage(name, needs).await?;
             let ledger = books.open(name).await?;
-            let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&ledger)).await?;
+            let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&ledger), failures).await?;
             run(ctx).await?;
             // Skipped after a failure: consumers may still be running, and the resources remain for inspection.
             stage.strike().await?;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use aftercommit_core::FailureStorage;
 use aftercommit_integration_tests::soak::{self, Plan, Product, operations, services};
 use aftercommit_integration_tests::{outage, products};
 use clap::{CommandFactory as _, Parser};
@@ -23,6 +24,9 @@ struct Args {
     /// Deploy, scale and kill instances that have default settings and a backlog
     #[arg(long, conflicts_with_all = ["services", "outage", "minutes", "messages", "orders"])]
     operations: bool,
+    /// With --operations: keep failures in the database, and let some handlers fail and block their key
+    #[arg(long, requires = "operations")]
+    stored_failures: bool,
     /// How many consecutive seeds to run with --operations (default: 10; with --seed 1)
     #[arg(long, requires = "operations", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
@@ -114,14 +118,19 @@ async fn soaks(args: &Args, program: &Path) -> ExitCode {
 
 async fn operations_soaks(args: &Args, program: &Path) -> ExitCode {
     let count = args.seeds.unwrap_or(if args.seed.is_some() { 1 } else { 10 });
+    let (failures, flag) = if args.stored_failures {
+        (FailureStorage::Database, " --stored-failures")
+    } else {
+        (FailureStorage::Broker, "")
+    };
     let first = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let mut code = ExitCode::SUCCESS;
     for product in args.select(&Product::ALL, Product::name) {
         let seeds = (0..count).map(|offset| first.wrapping_add(offset));
-        for seed in operations::run(product, seeds, program.to_owned()).await {
+        for seed in operations::run(product, failures, seeds, program.to_owned()).await {
             let name = product.name();
             eprintln!(
-                "soak: FAILED; to repeat these steps, run: cargo xtask soak --operations --product {name} --seed {seed}"
+                "soak: FAILED; to repeat these steps, run: cargo xtask soak --operations{flag} --product {name} --seed {seed}"
             );
             code = ExitCode::FAILURE;
         }

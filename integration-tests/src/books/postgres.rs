@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::inbox::{Books, Effect, Ledger};
-use aftercommit_core::{BoxError, Failure};
+use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use aftercommit_sql::sqlx::{self, AssertSqlSafe, ConnectOptions as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use async_trait::async_trait;
 use tokio::sync::Mutex;
+
+use super::failures;
 
 /// The shared server, with a new schema for each test that is dropped at its end.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +35,7 @@ impl Books for PostgresBooks {
             format!("PostgreSQL at {address} cannot be reached ({error}): run `cargo xtask services up`")
         })?;
         let sql = format!(
-            "CREATE SCHEMA {schema}; CREATE TABLE {schema}.effects \
+            "CREATE SCHEMA {schema}; SET search_path = {schema}; CREATE TABLE {schema}.effects \
              (number bigserial, consumer text NOT NULL, id bytea NOT NULL, note text NOT NULL); \
              CREATE TABLE {schema}.taken (one integer PRIMARY KEY); INSERT INTO {schema}.taken VALUES (1)"
         );
@@ -111,6 +113,22 @@ impl Ledger<PgInbox> for PgLedger {
         let sql = self.fill("SELECT coalesce(sum(failures), 0)::bigint FROM {schema}.inbox_attempts");
         let sum: i64 = sqlx::query_scalar(sql).fetch_one(&mut *self.observer.lock().await).await?;
         Ok(u64::try_from(sum)?)
+    }
+
+    async fn waiting(&self) -> Result<u64, BoxError> {
+        let count: i64 =
+            sqlx::query_scalar(failures::WAITING).fetch_one(&mut *self.observer.lock().await).await?;
+        Ok(count.try_into()?)
+    }
+
+    async fn dead_letters(&self) -> Result<Vec<Message>, BoxError> {
+        let rows = sqlx::query_as(failures::DEAD_LETTERS).fetch_all(&mut *self.observer.lock().await).await?;
+        rows.into_iter().map(failures::dead_letter).collect()
+    }
+
+    async fn end_delays(&self) -> Result<(), BoxError> {
+        sqlx::raw_sql(failures::END_DELAYS).execute(&mut *self.observer.lock().await).await?;
+        Ok(())
     }
 
     async fn strike(&self) -> Result<(), BoxError> {

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::inbox::{Books, Effect, Ledger};
-use aftercommit_core::{BoxError, Failure};
+use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use aftercommit_sql::sqlx::{self, ConnectOptions as _};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use async_trait::async_trait;
+
+use super::failures;
 
 /// A new file for each test, removed at its end.
 #[derive(Clone, Copy, Debug, Default)]
@@ -101,6 +103,21 @@ impl Ledger<SqliteInbox> for SqliteLedger {
             .fetch_one(&mut self.connect().await?)
             .await?;
         Ok(u64::try_from(sum)?)
+    }
+
+    async fn waiting(&self) -> Result<u64, BoxError> {
+        let count: i64 = sqlx::query_scalar(failures::WAITING).fetch_one(&mut self.connect().await?).await?;
+        Ok(count.try_into()?)
+    }
+
+    async fn dead_letters(&self) -> Result<Vec<Message>, BoxError> {
+        let rows = sqlx::query_as(failures::DEAD_LETTERS).fetch_all(&mut self.connect().await?).await?;
+        rows.into_iter().map(failures::dead_letter).collect()
+    }
+
+    async fn end_delays(&self) -> Result<(), BoxError> {
+        sqlx::raw_sql(failures::END_DELAYS).execute(&mut self.connect().await?).await?;
+        Ok(())
     }
 
     async fn strike(&self) -> Result<(), BoxError> {

@@ -1,7 +1,8 @@
 //! Deploys, scaling, kills and one slow key, with default settings and a backlog.
 //!
 //! No server and no handler fails here. Every message must therefore have one effect, in the order of its key, every partition
-//! must make progress after each step, and no instance may publish a message.
+//! must make progress after each step, and no instance may publish a message. With failures in the database, some handlers
+//! do fail once and block their key, and the same must hold.
 
 mod backlog;
 mod broker;
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::FailureStorage;
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -27,6 +29,8 @@ use schedule::Step;
 
 /// How long a partition may take to show progress, including a rebalance.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a killed instance keeps its keys in the failure table.
+const KEY_TAKEOVER: Duration = Duration::from_secs(10);
 /// Progress is this many messages. A partition that moves only as fast as the slow key does not reach it in time.
 const PROGRESS: usize = 15;
 /// After this many messages of the slow key, its backlog has had time to fill the prefetch.
@@ -36,9 +40,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const CONCURRENT_SEEDS: usize = 5;
 
 /// Runs each seed on a source of its own, and returns the seeds that violated a guarantee. `program` is the soak binary.
-pub async fn run(product: Product, seeds: impl IntoIterator<Item = u64>, program: PathBuf) -> Vec<u64> {
+pub async fn run(
+    product: Product,
+    failures: FailureStorage,
+    seeds: impl IntoIterator<Item = u64>,
+    program: PathBuf,
+) -> Vec<u64> {
     let (broker, postgres) =
-        tokio::join!(OrderedBroker::start(product), node::postgres("max_connections = 300\n"));
+        tokio::join!(OrderedBroker::start(product, failures), node::postgres("max_connections = 300\n"));
     let broker = Arc::new(broker);
     let runs = seeds.into_iter().map(|seed| {
         let run = tokio::spawn(run_seed(Arc::clone(&broker), postgres.url(), seed, program.clone()));
@@ -55,7 +64,8 @@ async fn run_seed(broker: Arc<OrderedBroker>, database: String, seed: u64, progr
     let mut backlog = Backlog::new(&broker, &source, db.clone()).await;
     while backlog.refill().await {}
     let published = broker.detect_publish(&backlog.body);
-    let arguments = [instance::MODE, &db.url(), db.schema(), &broker.instance_url, &source];
+    let storage = if broker.stores_failures() { instance::IN_DATABASE } else { "broker" };
+    let arguments = [instance::MODE, storage, &db.url(), db.schema(), &broker.instance_url, &source];
     let instances = Instances::start(program, &arguments).await;
     println!("soak: {name}: the instances log to {}", instances.fleet.logs().display());
     let mut run = Run { name, broker, db, backlog, instances, has_slow_key: false };
@@ -88,7 +98,8 @@ impl Run {
             Step::Scale { to, pick } => self.instances.scale(to, pick).await,
             Step::Kill => {
                 self.instances.kill(&self.backlog.latest_instance).await;
-                timeout += self.broker.failure_detection();
+                let takeover = if self.broker.stores_failures() { KEY_TAKEOVER } else { Duration::ZERO };
+                timeout += self.broker.failure_detection().max(takeover);
             }
             Step::SlowKey(is_slow) => {
                 self.has_slow_key = is_slow;
@@ -148,9 +159,10 @@ impl Run {
     }
 
     async fn drain(&mut self) {
+        const STORED: &str = "SELECT count(*) FROM inbox_failures";
         instance::remove_delays(&self.db).await;
         let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
-        while !self.backlog.is_empty() && Instant::now() < deadline {
+        while (!self.backlog.is_empty() || self.db.number(STORED).await > 0) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             if self.backlog.read_effects().await > 0 {
                 deadline = Instant::now() + PROGRESS_TIMEOUT;
@@ -160,6 +172,12 @@ impl Run {
         self.backlog.read_effects().await;
         let findings = [self.backlog.lost_or_doubled(), self.backlog.reordered()].concat();
         assert!(findings.is_empty(), "{}: {}", self.name, listed(&findings));
+        assert_eq!(self.db.number(STORED).await, 0, "{}: rows remain in the failure table", self.name);
+        if self.broker.stores_failures() {
+            let failed = instance::take_planned_failures(&self.db).await;
+            assert!(failed > 0, "{}: no handler failed", self.name);
+            println!("soak: {}: {failed} messages were retried from the database", self.name);
+        }
         self.db.no_attempt_was_spent().await;
     }
 }

@@ -7,11 +7,12 @@ mod world;
 use std::collections::BTreeMap;
 
 use aftercommit_conformance::faults::{Fault, Point, Script, Seam, Side};
+use aftercommit_core::FailureStorage;
 
 use life::{End, exec};
 use world::World;
 
-const SEAMS: [Seam; 10] = [
+const SEAMS: [Seam; 8] = [
     Seam::Recv,
     Seam::Begin,
     Seam::Claim,
@@ -19,45 +20,43 @@ const SEAMS: [Seam; 10] = [
     Seam::LastStatement,
     Seam::Commit,
     Seam::Ack,
-    Seam::GiveBack,
-    Seam::Publish,
     Seam::Close,
 ];
 
-#[test]
-fn crash_at_every_point_one_message_per_transaction() {
-    everywhere(Fault::Crash, 1);
+const AT_BROKER: &[Seam] = &[Seam::GiveBack, Seam::Publish];
+const IN_DATABASE: &[Seam] = &[Seam::StoreFailure, Seam::LeaseRows, Seam::RemoveRows];
+
+macro_rules! with_both_storages {
+    ($($name:ident: $fault:ident, $batch:literal;)*) => {$(
+        mod $name {
+            use super::*;
+
+            #[test]
+            fn at_broker() {
+                everywhere(FailureStorage::Broker, AT_BROKER, Fault::$fault, $batch);
+            }
+
+            #[test]
+            fn in_database() {
+                everywhere(FailureStorage::Database, IN_DATABASE, Fault::$fault, $batch);
+            }
+        }
+    )*};
 }
 
-#[test]
-fn crash_at_every_point_many_messages_per_transaction() {
-    everywhere(Fault::Crash, 20);
-}
-
-#[test]
-fn error_at_every_point_one_message_per_transaction() {
-    everywhere(Fault::Fail, 1);
-}
-
-#[test]
-fn error_at_every_point_many_messages_per_transaction() {
-    everywhere(Fault::Fail, 20);
-}
-
-#[test]
-fn lost_answer_at_every_point_one_message_per_transaction() {
-    everywhere(Fault::LoseAnswer, 1);
-}
-
-#[test]
-fn lost_answer_at_every_point_many_messages_per_transaction() {
-    everywhere(Fault::LoseAnswer, 20);
+with_both_storages! {
+    crash_at_every_point_one_message_per_transaction: Crash, 1;
+    crash_at_every_point_many_messages_per_transaction: Crash, 20;
+    error_at_every_point_one_message_per_transaction: Fail, 1;
+    error_at_every_point_many_messages_per_transaction: Fail, 20;
+    lost_answer_at_every_point_one_message_per_transaction: LoseAnswer, 1;
+    lost_answer_at_every_point_many_messages_per_transaction: LoseAnswer, 20;
 }
 
 /// Records a clean run, then repeats it with the fault at each of its points.
-fn everywhere(fault: Fault, batch: usize) {
+fn everywhere(failures: FailureStorage, on_failure: &[Seam], fault: Fault, batch: usize) {
     let clean = Script::record();
-    let world = World::new();
+    let world = World::new(failures);
     assert_eq!(exec(&world, &clean, batch), End::Drained, "the clean run");
     world.check("the clean run");
     let points = clean.trace().len();
@@ -65,7 +64,7 @@ fn everywhere(fault: Fault, batch: usize) {
     let mut beyond = 0;
     for number in 0..points {
         // Runs vary slightly, so this one may end before the point.
-        match twice(&Script::record().with(number, fault), fault, batch, |script| {
+        match twice(failures, &Script::record().with(number, fault), fault, batch, |script| {
             script.trace().get(number).copied()
         }) {
             Some(point) => *reached.entry((point.seam, point.side)).or_default() += 1,
@@ -73,10 +72,12 @@ fn everywhere(fault: Fault, batch: usize) {
         }
     }
     // Covers the final points of runs that are longer than the recorded one.
-    for (seam, side) in SEAMS.into_iter().flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
+    for (seam, side) in
+        SEAMS.iter().chain(on_failure).flat_map(|&seam| [(seam, Side::Before), (seam, Side::After)])
+    {
         let first = |point: &Point| (point.seam, point.side) == (seam, side);
         let script = Script::record().at(seam, side, 0, fault);
-        let hit = twice(&script, fault, batch, |script| script.trace().into_iter().find(first));
+        let hit = twice(failures, &script, fault, batch, |script| script.trace().into_iter().find(first));
         assert!(hit.is_some(), "the run never reached {side:?} {seam:?}");
         *reached.entry((seam, side)).or_default() += 1;
     }
@@ -88,12 +89,13 @@ fn everywhere(fault: Fault, batch: usize) {
 
 /// Runs with the fault, then without. Returns the point of the fault, if it was reached.
 fn twice(
+    failures: FailureStorage,
     script: &Script,
     fault: Fault,
     batch: usize,
     hit: impl Fn(&Script) -> Option<Point>,
 ) -> Option<Point> {
-    let world = World::new();
+    let world = World::new(failures);
     let end = exec(&world, script, batch);
     let hit = hit(script);
     let context = format!("{fault:?} at {hit:?} ({end:?})");

@@ -6,6 +6,7 @@
 
 mod life;
 mod moves;
+mod rows;
 mod world;
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
 use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
-use aftercommit_core::{BoxError, ConfigError, RetryPolicy};
+use aftercommit_core::{BoxError, ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_integration_tests::books::PostgresBooks;
 use futures_util::future::BoxFuture;
 
@@ -28,7 +29,12 @@ type Done = Result<(), BoxError>;
 /// Calls to the database and to the handler.
 const INNER: [Seam; 5] = [Seam::Begin, Seam::Claim, Seam::Handle, Seam::LastStatement, Seam::Commit];
 /// Calls to the broker.
-const OUTER: [Seam; 5] = [Seam::Recv, Seam::Ack, Seam::GiveBack, Seam::Publish, Seam::Close];
+const OUTER: [Seam; 3] = [Seam::Recv, Seam::Ack, Seam::Close];
+/// The calls that follow a failure, with each storage.
+const ON_FAILURE: [(FailureStorage, &[Seam]); 2] = [
+    (FailureStorage::Broker, &[Seam::GiveBack, Seam::Publish]),
+    (FailureStorage::Database, &[Seam::StoreFailure, Seam::RemoveRows]),
+];
 
 /// Pairs of fault and batch size. The in-memory `crashes` scenario covers all combinations at every point.
 const KINDS: [(Fault, usize); 4] =
@@ -51,10 +57,12 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
     let mut trials = Vec::new();
-    for (fault, batch) in KINDS {
+    for ((failures, on_failure), (fault, batch)) in
+        ON_FAILURE.into_iter().flat_map(|storage| KINDS.map(|kind| (storage, kind)))
+    {
         // Database errors do not involve the broker, but a crash anywhere does.
         let inner = INNER.into_iter().filter(|_| fault == Fault::Crash);
-        let seams = inner.chain(OUTER);
+        let seams = inner.chain(OUTER).chain(on_failure.iter().copied());
         for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
             let product = format!("{}_{}", fixture.product(), books.product());
             let name = format!("{product}::{fault:?}_{side:?}_{seam:?}_in_batches_of_{batch}").to_lowercase();
@@ -62,7 +70,7 @@ fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> 
                 let script = Script::record().at(seam, side, 0, fault);
                 Box::pin(async move { twice(&world, &script, (seam, side), fault, batch).await })
             };
-            trials.push(trial(name, fixture, books, held, run));
+            trials.push(trial(name, fixture, books, failures, held, run));
         }
     }
     trials
@@ -78,6 +86,7 @@ fn trial<B: Books>(
     name: String,
     fixture: &Arc<dyn BrokerFixture>,
     books: &Arc<B>,
+    failures: FailureStorage,
     retry: fn() -> Result<RetryPolicy, ConfigError>,
     run: impl Fn(Arc<World<B>>) -> BoxFuture<'static, Done> + Copy + Send + Sync + 'static,
 ) -> Trial {
@@ -85,13 +94,14 @@ fn trial<B: Books>(
     let body = move || -> BoxFuture<'static, Done> {
         let (fixture, books) = (Arc::clone(&fixture), Arc::clone(&books));
         Box::pin(async move {
-            let world = Arc::new(World::new(&*fixture, &*books, retry()?).await?);
+            let world = Arc::new(World::new(&*fixture, &*books, failures, retry()?).await?);
             let result = run(Arc::clone(&world)).await;
             world.stage.strike().await?;
             result
         })
     };
-    Trial::new(name, DEADLINE, Arc::new(body))
+    let trial = Trial::new(name, DEADLINE, Arc::new(body));
+    if failures == FailureStorage::Database { trial.under("stored") } else { trial }
 }
 
 /// Runs with the fault, then without.

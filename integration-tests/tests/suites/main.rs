@@ -14,6 +14,7 @@ mod kafka_cases;
 mod mortal_relays;
 mod outage;
 mod pulsar_cases;
+mod read_only_users;
 mod rocketmq_cases;
 
 use std::process::ExitCode;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
         ("mortal_relays", mortal_relays::trials()),
         ("outage", outage::trials()),
         ("pulsar_cases", pulsar_cases::trials()),
+        ("read_only_users", read_only_users::trials()),
         ("rocketmq_cases", rocketmq_cases::trials()),
     ];
     trial::main(groups.into_iter().flat_map(|(name, trials)| under(name, trials)).collect(), trial::runtime)

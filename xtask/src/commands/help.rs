@@ -43,7 +43,7 @@ const SOAK: &[(&str, &str, &str)] = &[
         "cargo xtask soak --product kafka --minutes 5",
     ),
     (
-        "soak --operations [--product rabbitmq|kafka|pulsar|rocketmq] [--seed S] [--seeds N]",
+        "soak --operations [--stored-failures] [--product rabbitmq|kafka|pulsar|rocketmq] [--seed S] [--seeds N]",
         "deploys, scaling, kills and one slow key, with default settings and a backlog",
         "cargo xtask soak --operations --product kafka",
     ),

@@ -31,6 +31,6 @@ impl<S: InboxStore, H: Handler<S>> Handler<S> for FaultyHandler<H> {
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let call = self.inner.handle(db, message);
         let error = |injected: Injected| Failure::transient(injected.to_string());
-        self.script.across(Seam::Handle, call, error).await
+        self.script.about(message).across(Seam::Handle, call, error).await
     }
 }

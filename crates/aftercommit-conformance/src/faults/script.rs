@@ -38,6 +38,14 @@ pub enum Seam {
     Complete,
     /// [`Source::close`](aftercommit_core::Source::close).
     Close,
+    /// The store commits a retry or a dead letter to the failure table.
+    StoreFailure,
+    /// The store commits messages that have not failed to the failure table, behind the rows of their keys.
+    StoreWaiting,
+    /// The store acquires, renews or releases keys of the failure table.
+    LeaseRows,
+    /// The store deletes rows of the failure table, inside their handler's transaction.
+    RemoveRows,
 }
 
 /// The position of a point relative to its call.
@@ -179,7 +187,21 @@ impl Script {
         self
     }
 
-    /// Like [`at`](Self::at), but counts only points that settle or publish the message with this id, or a copy of it.
+    /// Adds a fault at the first point of a seam and side after each of the `earlier` seams has completed.
+    #[must_use]
+    pub fn after(self, earlier: &[Seam], seam: Seam, side: Side, fault: Fault) -> Self {
+        self.lock().planned.push(Planned {
+            seam,
+            side,
+            message: None,
+            earlier: earlier.to_vec(),
+            nth: 0,
+            fault,
+        });
+        self
+    }
+
+    /// Like [`at`](Self::at), but counts only points that handle, store, settle or publish the message with this id, or a copy of it.
     #[must_use]
     pub fn at_message(self, id: &str, seam: Seam, side: Side, nth: usize, fault: Fault) -> Self {
         self.at_step(id, (&[], seam, side), nth, fault)
@@ -208,7 +230,7 @@ impl Script {
         self.lock().trace.iter().map(|(point, _)| *point).collect()
     }
 
-    /// The recorded points that settle or publish the message with this id, or a copy of it.
+    /// The recorded points that handle, store, settle or publish the message with this id, or a copy of it.
     #[must_use]
     pub fn trace_of(&self, id: &str) -> Vec<Point> {
         let state = self.lock();

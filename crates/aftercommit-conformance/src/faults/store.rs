@@ -1,5 +1,6 @@
 //! Fault injection for inbox stores.
 
+mod failures;
 mod features;
 
 use std::error::Error;
@@ -9,11 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use async_trait::async_trait;
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::failures::{FailureAdmin, FailureSession, FailureStore};
 use aftercommit_inbox::{Failures, Fault, InboxStore, Session, StoreError};
 
 use super::script::{Injected, Script, Seam};
 
-/// A store whose begin, claim, proof and commit go through a [`Script`], and which can simulate an [`Outage`].
+/// A store whose begin, claim, proof, commit and writes to the failure table go through a [`Script`], and which can simulate an [`Outage`].
 ///
 /// Injected errors are [`Fault::Unavailable`], or [`Fault::Unknown`] for a commit.
 #[derive(Clone, Debug)]
@@ -114,6 +116,15 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
         self.inner.classify(error)
+    }
+
+    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
+        let (inner, script, outage) = (self.inner.failure_store()?, self.script.clone(), self.outage.clone());
+        Some(Arc::new(failures::FaultyFailures { inner, script, outage }))
+    }
+
+    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
+        self.inner.failure_admin()
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
@@ -270,6 +281,29 @@ impl<T: Session> Session for FaultySession<T> {
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
         self.outage.check()?;
         self.inner.forget_attempts(consumer, id).await
+    }
+
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.forget_attempts_of(consumer, ids).await
+    }
+
+    async fn record_dead_letter(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+    ) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.record_dead_letter(consumer, id).await
+    }
+
+    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
+        self.inner.failures()?;
+        Some(self)
     }
 
     fn expires_at(&self) -> Option<std::time::Instant> {

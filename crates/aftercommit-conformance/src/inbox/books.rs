@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use aftercommit_core::{BoxError, Failure};
+use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::InboxStore;
 
 /// The database under test. Creates a [`Ledger`] for each test.
@@ -44,6 +44,8 @@ pub struct Effect {
     pub note: String,
 }
 
+const NO_FAILURE_TABLE: &str = "this ledger cannot access a failure table; implement the method";
+
 /// The database of one test.
 ///
 /// # Errors
@@ -75,6 +77,22 @@ pub trait Ledger<S: InboxStore>: Send + Sync {
 
     /// Returns the total of recorded failures over all messages.
     async fn failures(&self) -> Result<u64, BoxError>;
+
+    /// Counts the failure table's rows that are not dead letters, and the leased keys that have no such row. A consumer releases a
+    /// key only after it has updated its metrics.
+    async fn waiting(&self) -> Result<u64, BoxError> {
+        Err(NO_FAILURE_TABLE.into())
+    }
+
+    /// Returns the failure table's dead letters, oldest first, [marked](aftercommit_core::Diagnostics::mark) with their diagnostics.
+    async fn dead_letters(&self) -> Result<Vec<Message>, BoxError> {
+        Err(NO_FAILURE_TABLE.into())
+    }
+
+    /// Makes the failure table's retries due.
+    async fn end_delays(&self) -> Result<(), BoxError> {
+        Err(NO_FAILURE_TABLE.into())
+    }
 
     /// Removes the test's resources.
     async fn strike(&self) -> Result<(), BoxError>;

@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use aftercommit_core::dead_letter::header;
 use aftercommit_core::{
-    BoxError, Broker, Destination, Message, Outgoing, PublishError, Publisher, RetryPolicy, Subscription,
+    BoxError, Broker, Destination, FailureStorage, Message, Outgoing, PublishError, Publisher, RetryPolicy,
+    Subscription,
 };
 use aftercommit_inbox::{Consumer, Handler, InboxStore};
 
 use super::books::{Effect, Ledger};
 pub(crate) use super::consumer::{ConsumerSetup, TestConsumer, short_retries};
-use super::probe::{Call, Many, Probe, Single, Step, name_of};
+use super::probe::{Call, Many, Probe, Single, Step};
 use super::recorder::TestRecorder;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
+use crate::support::within;
 pub(crate) use crate::support::{TestResult, ensure, pause, until};
-use crate::support::{ack, within};
 
 /// The default consumer name.
 pub(crate) const CONSUMER: &str = "billing";
@@ -40,9 +40,14 @@ pub(crate) struct TestContext<S: InboxStore> {
 }
 
 impl<S: InboxStore> TestContext<S> {
-    pub(crate) async fn open(stage: Arc<dyn Stage>, ledger: Arc<dyn Ledger<S>>) -> Result<Self, BoxError> {
+    pub(crate) async fn open(
+        stage: Arc<dyn Stage>,
+        ledger: Arc<dyn Ledger<S>>,
+        failures: FailureStorage,
+    ) -> Result<Self, BoxError> {
         let broker = stage.connect().await?;
-        let subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(short_retries());
+        let mut subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(short_retries());
+        subscription.failures = failures;
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);
         let to = stage.destination(TOPIC);
@@ -60,12 +65,20 @@ impl<S: InboxStore> TestContext<S> {
         consumer: &str,
         plan: impl Fn(&Call) -> Step + Send + Sync + 'static,
     ) -> Arc<Probe<S>> {
-        Probe::new(consumer, Arc::clone(&self.stage), Arc::clone(&self.ledger), plan)
+        Probe::new(consumer, self.retry_clock(), Arc::clone(&self.ledger), plan)
     }
 
     /// A consumer with its own store. Batching is on, because that is the harder case.
     pub(crate) async fn consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
-        self.consumer_of(Single(Arc::clone(probe)), &Script::record()).await
+        self.scripted_consumer(probe, &Script::record()).await
+    }
+
+    pub(crate) async fn scripted_consumer(
+        &self,
+        probe: &Arc<Probe<S>>,
+        script: &Script,
+    ) -> Result<ConsumerSetup<S>, BoxError> {
+        self.consumer_of(Single(Arc::clone(probe)), script).await
     }
 
     /// A consumer with a custom handler and scripted store faults.
@@ -166,8 +179,14 @@ impl<S: InboxStore> TestContext<S> {
         Ok(())
     }
 
+    /// The source's depth, including what waits in the failure table.
     pub(crate) async fn depth(&self) -> Result<Depth, BoxError> {
-        self.stage.depth(&self.subscription).await
+        // In the direction that messages move, so that none is missed.
+        let mut depth = self.stage.depth(&self.subscription).await?;
+        if self.stores_failures() {
+            depth.ready += self.ledger.waiting().await?;
+        }
+        Ok(depth)
     }
 
     /// Waits until the source has no ready or unsettled messages.
@@ -249,41 +268,6 @@ impl<S: InboxStore> TestContext<S> {
         let mut effects = self.ledger.effects().await?;
         effects.retain(|effect| effect.consumer == consumer);
         Ok(effects)
-    }
-
-    /// Consumes the default consumer's dead letters and checks that there are exactly `count`.
-    pub(crate) async fn letters(&self, count: usize) -> Result<Vec<Message>, BoxError> {
-        self.letters_of(&self.subscription, count).await
-    }
-
-    pub(crate) async fn letters_of(
-        &self,
-        subscription: &Subscription,
-        count: usize,
-    ) -> Result<Vec<Message>, BoxError> {
-        let mut source = self.broker.dead_letters(subscription).await?;
-        let mut letters = Vec::new();
-        while letters.len() < count {
-            let what = format!("dead letter {} of {count}", letters.len() + 1);
-            for delivery in self.within(&what, source.recv(count)).await?? {
-                letters.push((*delivery.message).clone());
-                ack(delivery).await?;
-            }
-        }
-        let more = tokio::time::timeout(self.stage.quiet(), source.recv(10)).await;
-        if let Ok(Ok(more)) = more {
-            let names: Vec<_> = more.into_iter().map(|delivery| name_of(&delivery.message)).collect();
-            return Err(format!("more than {count} dead letters: {names:?}").into());
-        }
-        source.close().await?;
-        Ok(letters)
-    }
-
-    /// Whether the attempts header equals `attempts`, in the broker's representation of numbers.
-    pub(crate) fn attempts(&self, letter: &Message, attempts: i64) -> bool {
-        let mut sent = Message::default();
-        sent.headers.set(header::ATTEMPTS, attempts);
-        self.stage.expected(&sent).headers.get(header::ATTEMPTS) == letter.headers.get(header::ATTEMPTS)
     }
 
     /// Waits until the health check reports `part` as not ready.

@@ -13,7 +13,6 @@ use aftercommit_core::{Failure, Message};
 use aftercommit_inbox::{BatchHandler, Handled, Handler, InboxStore};
 
 use super::books::{Effect, Ledger};
-use crate::broker::Stage;
 use crate::faults::FaultyStore;
 
 /// The behaviour of one call. Every step writes its effect, so that a missing rollback is detected.
@@ -53,16 +52,17 @@ pub(crate) struct Call {
     pub(crate) id: String,
     /// The number of calls for this id, including this one.
     pub(crate) nth: usize,
-    /// The start time on the stage's clock.
+    /// The start time on the clock that times retries.
     pub(crate) at: Duration,
     pub(crate) key: Option<String>,
 }
 
+pub(crate) type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 type Plan = Box<dyn Fn(&Call) -> Step + Send + Sync>;
 
 pub(crate) struct Probe<S: InboxStore> {
     consumer: String,
-    stage: Arc<dyn Stage>,
+    clock: Clock,
     ledger: Arc<dyn Ledger<S>>,
     plan: Plan,
     seen: Mutex<Seen>,
@@ -83,12 +83,12 @@ struct Seen {
 impl<S: InboxStore> Probe<S> {
     pub(crate) fn new(
         consumer: &str,
-        stage: Arc<dyn Stage>,
+        clock: Clock,
         ledger: Arc<dyn Ledger<S>>,
         plan: impl Fn(&Call) -> Step + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (consumer, plan) = (consumer.to_owned(), Box::new(plan));
-        Arc::new(Self { consumer, stage, ledger, plan, seen: Mutex::default(), busy: AtomicUsize::new(0) })
+        Arc::new(Self { consumer, clock, ledger, plan, seen: Mutex::default(), busy: AtomicUsize::new(0) })
     }
 
     pub(crate) fn calls(&self) -> Vec<Call> {
@@ -127,7 +127,7 @@ impl<S: InboxStore> Probe<S> {
 
     fn enter(&self, message: &Message) -> (Call, ActiveCall<'_>) {
         let id = name_of(message);
-        let at = self.stage.now();
+        let at = (self.clock)();
         let busy = self.busy.fetch_add(1, Ordering::SeqCst) + 1;
         let mut seen = self.seen();
         let times = seen.times.entry(id.clone()).or_default();

@@ -14,6 +14,7 @@ mod parallel;
 mod retention;
 mod retry;
 mod shutdown;
+mod switch;
 mod takeover;
 
 use futures_util::future::BoxFuture;
@@ -78,6 +79,10 @@ impl<S: LeaseStore + InboxAdmin + Clone> FullStore for S {}
 
 pub(super) fn lease_and_retention<S: FullStore>() -> Vec<Case<S>> {
     [lease::cases(), takeover::cases(), retention::cases()].into_iter().flatten().collect()
+}
+
+pub(super) fn with_stored_failures<S: FullStore>() -> Vec<Case<S>> {
+    [all(), lease_and_retention(), switch::cases()].into_iter().flatten().collect()
 }
 
 /// A header as text, or an empty string if it is missing.

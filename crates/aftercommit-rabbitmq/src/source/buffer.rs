@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::budget::{Budget, Buffered};
+use aftercommit_core::delivery::NearDeliveryLimit;
 use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
@@ -79,6 +80,7 @@ pub(crate) struct Item {
     redelivered: Redelivered,
     tag: u64,
     generation: Arc<Generation>,
+    pub(super) is_near_limit: bool,
 }
 
 impl Item {
@@ -86,7 +88,7 @@ impl Item {
         let redelivered = if redelivered { Redelivered::Yes } else { Redelivered::No };
         generation.received.fetch_add(1, Ordering::Relaxed);
         generation.unacked().insert(tag, None);
-        Self { message, redelivered, tag, generation }
+        Self { message, redelivered, tag, generation, is_near_limit: false }
     }
 
     /// The message, possibly without its body.
@@ -107,8 +109,10 @@ impl Item {
     }
 
     pub(super) fn into_delivery(mut self, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
-        let (message, redelivered) = (self.load()?, self.redelivered);
-        Ok(Delivery::new(message, redelivered, Box::new(RabbitAcker::new(self, Arc::clone(buffer)))))
+        let (message, redelivered, is_near_limit) = (self.load()?, self.redelivered, self.is_near_limit);
+        let delivery =
+            Delivery::new(message, redelivered, Box::new(RabbitAcker::new(self, Arc::clone(buffer))));
+        Ok(if is_near_limit { delivery.with_context(NearDeliveryLimit::default()) } else { delivery })
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The broker counts a delivery for every unacknowledged message when a channel closes, and drops those above the limit.
 //! RabbitMQ 4 has a limit of 20 by default, and a policy can set any other without AMQP showing it. A copy starts at zero, so a
-//! message near the limit is published to its own queue again, and acknowledged once that copy is confirmed.
+//! message near the limit is published to its own queue again, and acknowledged once that copy is confirmed. Its
+//! preceding deliveries are marked, so that a consumer with failures in the database stores it instead.
 
 mod copier;
 mod republisher;

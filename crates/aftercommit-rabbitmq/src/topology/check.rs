@@ -7,7 +7,7 @@ use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
-use super::findings::{Queue, limit_needs_write, overridable, without_policies};
+use super::findings::{Queue, overridable, without_policies};
 use super::tier::tiers;
 use super::{
     DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name,
@@ -49,9 +49,6 @@ pub(crate) async fn check(
         without_policies(&Queue::new(source, &declared), limit),
         config.accept_lossy_queue,
     ));
-    if !subscription.has_failures_at_broker() {
-        findings.extend(limit_needs_write(&Queue::new(source, &declared), limit));
-    }
     findings.push(not_inspected(subscription, unavailable, !declared.is_null(), limit));
     Ok(findings)
 }

@@ -157,18 +157,6 @@ pub(super) fn without_policies(queue: &Queue<'_>, limit: DeliveryLimit) -> Vec<F
     findings
 }
 
-/// For a consumer that may be read-only: AMQP does not show whether it can republish the messages that are near the limit.
-pub(super) fn limit_needs_write(queue: &Queue<'_>, limit: DeliveryLimit) -> Option<Finding> {
-    let max = limit.max.filter(|_| queue.dead_letter_exchange().is_none())?;
-    Some(Finding::unchecked(
-        queue.place(),
-        format!(
-            "a delivery limit of {max} drops a message that stays unhandled through more restarts, unless this user can republish it"
-        ),
-        "remove the limit and set assume_no_delivery_limit=true, or grant write on amq.default",
-    ))
-}
-
 /// Turns a source's refusals into warnings if the loss is accepted, and otherwise names the setting that accepts it.
 pub(super) fn overridable(mut findings: Vec<Finding>, is_accepted: bool) -> Vec<Finding> {
     for finding in findings.iter_mut().filter(|finding| finding.severity == Severity::Refuse) {

@@ -1,5 +1,6 @@
 //! Subscriptions with failures in the database.
 
+use aftercommit_core::delivery::NearDeliveryLimit;
 use aftercommit_core::{BrokerError, Concern, Finding, Severity, Subscription};
 use serde_json::json;
 use url::Url;
@@ -60,17 +61,16 @@ async fn read_on_the_source_is_enough() {
 }
 
 #[tokio::test]
-async fn a_delivery_limit_is_reported_and_restarts_lose_nothing() {
+async fn a_message_near_the_delivery_limit_is_marked_before_it_is_copied() {
     let queue = Queue::of(broker(plain_config()).await, subscription("limited"));
-    let subscription = &queue.subscription;
-    management::queue(&subscription.source, &json!({ "x-queue-type": "quorum", "x-delivery-limit": 2 }));
-    let findings = queue.broker.check(subscription).await.unwrap();
-    assert!(findings.iter().any(|finding| finding.mend.contains("write on amq.default")), "{findings:?}");
-    assert_eq!(refusals(broker(config()).await.check(subscription).await.unwrap()).len(), 1);
+    management::queue(
+        &queue.subscription.source,
+        &json!({ "x-queue-type": "quorum", "x-delivery-limit": 5 }),
+    );
     queue.publish(["kept"]).await;
-    for _ in 0..6 {
+    for is_marked in [false, false, true, true].repeat(2) {
         let mut source = queue.source().await;
-        assert_eq!(text(&one(&mut source).await), "kept");
+        assert_eq!(one(&mut source).await.context::<NearDeliveryLimit>().is_some(), is_marked);
         source.close().await.unwrap();
     }
 }

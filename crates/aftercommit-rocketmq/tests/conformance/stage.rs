@@ -108,6 +108,11 @@ impl Stage for RocketMqStage {
             return Ok(Depth { ready: tier.ready + tier.delayed, unsettled: tier.unsettled });
         }
         let Names { source, retry, .. } = Names::new(&self.config, subscription)?;
+        if !subscription.has_failures_at_broker() {
+            let depth =
+                call(self.node, move |node| node.operator().depth(&source.topic, &source.group)).await?;
+            return Ok(Depth { ready: depth.ready, unsettled: depth.unsettled });
+        }
         call(self.node, move |node| {
             let [one, two] = [source, retry].map(|it| node.operator().depth(&it.topic, &it.group));
             let (one, two) = (one?, two?);

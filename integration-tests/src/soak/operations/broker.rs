@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy, Trigger};
-use aftercommit_core::{Destination, Message, Outgoing, Publisher, Subscription};
+use aftercommit_core::{Destination, FailureStorage, Message, Outgoing, Publisher, Subscription};
 use serde_json::json;
 use xtask::services::rabbitmq;
 
@@ -17,6 +17,7 @@ const PARTITIONS: usize = 6;
 
 pub(super) struct OrderedBroker {
     pub(super) product: Product,
+    failures: FailureStorage,
     /// The URL for declaring and publishing.
     direct_url: String,
     /// The URL through the proxy, which sees everything that the instances send.
@@ -26,7 +27,7 @@ pub(super) struct OrderedBroker {
 }
 
 impl OrderedBroker {
-    pub(super) async fn start(product: Product) -> Self {
+    pub(super) async fn start(product: Product, failures: FailureStorage) -> Self {
         // The URL, its port, and the proxy's own and upstream ports.
         let (url, port, (advertised, upstream), node): (_, _, _, Box<dyn Any + Send + Sync>) = match product {
             Product::RabbitMq => {
@@ -53,7 +54,11 @@ impl OrderedBroker {
         };
         let proxy = Proxy::start_on(advertised, (Ipv4Addr::LOCALHOST, upstream).into()).expect("a free port");
         let instance_url = url.replacen(&format!(":{port}"), &format!(":{}", proxy.addr().port()), 1);
-        Self { product, direct_url: url, instance_url, proxy, node }
+        Self { product, failures, direct_url: url, instance_url, proxy, node }
+    }
+
+    pub(super) fn stores_failures(&self) -> bool {
+        self.failures == FailureStorage::Database
     }
 
     /// Creates a source, and returns a publisher that bypasses the proxy.
@@ -64,10 +69,9 @@ impl OrderedBroker {
             node.call(move |node| node.operator().create_queue(&queue, &arguments)).await;
         }
         let broker = connect(&self.direct_url).await.expect("a running broker");
-        broker
-            .declare(&Subscription::new(CONSUMER, source).expect("valid names"))
-            .await
-            .expect("a new source");
+        let mut subscription = Subscription::new(CONSUMER, source).expect("valid names");
+        subscription.failures = self.failures;
+        broker.declare(&subscription).await.expect("a new source");
         broker.publisher().await.expect("a publisher")
     }
 

@@ -3,14 +3,14 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use aftercommit_core::{Message, Subscription};
+use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, ConsumerError, Handled, Health, typed};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 
 use crate::database::Database;
 use crate::products::connect_with_defaults;
-use crate::soak::{CONSUMER, process};
+use crate::soak::{CONSUMER, load, process};
 
 /// The first argument of the soak binary that selects this process.
 pub const MODE: &str = "operations-instance";
@@ -36,9 +36,32 @@ pub(super) async fn remove_delays(db: &Database) {
     db.run("UPDATE delays SET slow_key = 0, other_keys = 0").await;
 }
 
-/// Consumes until SIGTERM. The arguments are `DATABASE-URL SCHEMA BROKER-URL SOURCE NAME`.
+/// The storage argument for failures in the database.
+pub(super) const IN_DATABASE: &str = "database";
+
+/// With that storage, one message of this many fails. It is prime, so that every key has failures.
+const FAILING_EVERY: usize = 101;
+const PLANNED: &str = "planned failure";
+
+/// Fails until the inbox has recorded an attempt, whichever instance made it.
+async fn fail_once(db: &mut PgConnection, id: &str) -> Result<(), Failure> {
+    let sql = "SELECT EXISTS (SELECT FROM inbox_attempts WHERE message_id = $1 AND failures > 0)";
+    let has_failed: bool = sqlx::query_scalar(sql).bind(id).fetch_one(db).await?;
+    if has_failed { Ok(()) } else { Err(Failure::transient(PLANNED)) }
+}
+
+/// Deletes the attempts that [`fail_once`] spent, and returns the number of their messages.
+pub(super) async fn take_planned_failures(db: &Database) -> i64 {
+    let delete = format!("DELETE FROM inbox_attempts WHERE last_error = '{PLANNED}' RETURNING 1");
+    db.number(&format!("WITH taken AS ({delete}) SELECT count(*) FROM taken")).await
+}
+
+/// Consumes until SIGTERM. The arguments are `STORAGE DATABASE-URL SCHEMA BROKER-URL SOURCE NAME`.
 pub async fn main(args: &[String]) -> ExitCode {
-    let [database, schema, url, source, name] = args else { panic!("expected 5 arguments: {args:?}") };
+    let [storage, database, schema, url, source, name] = args else {
+        panic!("expected 6 arguments: {args:?}")
+    };
+    let stores_failures = storage == IN_DATABASE;
     let start = || async {
         let name = name.clone();
         let handler = typed(move |db: &mut PgConnection, _: &String, message: &Message| {
@@ -46,13 +69,22 @@ pub async fn main(args: &[String]) -> ExitCode {
             Box::pin(async move {
                 let id = std::str::from_utf8(message.id.as_deref().unwrap_or_default())?;
                 let is_slow = message.key.as_deref() == Some(SLOW_KEY.as_bytes());
-                sqlx::query(EFFECT).bind(id).bind(name).bind(is_slow).execute(db).await?;
+                sqlx::query(EFFECT).bind(id).bind(name).bind(is_slow).execute(&mut *db).await?;
+                if stores_failures
+                    && load::number(id).is_some_and(|number| number.is_multiple_of(FAILING_EVERY))
+                {
+                    fail_once(db, id).await?;
+                }
                 Ok(Handled::Applied)
             })
         });
         let store = PgInbox::new(Database::existing(database, schema).pool(10));
-        let (broker, subscription) =
+        let (broker, mut subscription) =
             (connect_with_defaults(url).await?, Subscription::new(CONSUMER, source)?);
+        if stores_failures {
+            let retry = RetryPolicy::new([Duration::from_secs(1); 3])?.blocking_keys();
+            subscription = subscription.failures_in_database().with_retry(retry);
+        }
         let running = Consumer::new(store, handler).start(broker, subscription).await?;
         tokio::spawn(log_health(running.health()));
         Ok(running)

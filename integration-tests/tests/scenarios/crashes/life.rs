@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::faults::{FaultyBroker, FaultyHandler, FaultyStore, Script};
 use aftercommit_conformance::inbox::{Effect, Ledger};
+use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_memory::MemoryBroker;
@@ -56,27 +57,31 @@ async fn consume(world: &World, connection: &MemoryBroker, script: &Script, batc
             sleep(Duration::from_millis(1)).await;
         }
     });
-    let retry = RetryPolicy::new([Duration::from_secs(1); 3]).unwrap();
+    // The database's clock is real.
+    let delay = Duration::from_millis(if world.subscription.has_failures_at_broker() { 1000 } else { 10 });
+    let retry = RetryPolicy::new([delay; 3]).unwrap();
     let running = Consumer::new(store, FaultyHandler::new(handler, script.clone()))
         .max_batch(batch)
+        .lease_duration(Duration::from_millis(300))
         .shutdown_within(Duration::from_secs(5))
         .start(broker, world.subscription.clone().with_retry(retry))
         .await
         .unwrap();
     // Injected faults may make the run fail, which is not under test.
     let _ = running.until(done(world, script)).await;
-    if world.left() == 0 { End::Drained } else { End::Stopped }
+    if world.is_drained().await { End::Drained } else { End::Stopped }
 }
 
 /// Waits until the queue is empty or the consumer stalls. Inactivity before the fault only means a slow machine.
 async fn done(world: &World, script: &Script) {
     let (mut points, mut since) = (0, Instant::now());
-    while world.left() > 0 && (since.elapsed() < IDLE || !script.has_struck()) {
+    let mut pacer = Pacer::start();
+    while !world.is_drained().await && (since.elapsed() < IDLE || !script.has_struck()) {
         let now = script.trace().len();
         if now != points {
             (points, since) = (now, Instant::now());
         }
-        sleep(Duration::from_millis(1)).await;
+        pacer.pause().await;
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aftercommit_conformance::inbox::{Books as _, Ledger};
-use aftercommit_core::{Broker as _, Destination, Message, Outgoing, Subscription};
+use aftercommit_core::{Broker as _, Destination, FailureStorage, Message, Outgoing, Subscription};
 use aftercommit_integration_tests::books::SqliteBooks;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::SqliteInbox;
@@ -30,9 +30,10 @@ pub(crate) struct World {
 
 impl World {
     /// A broker with all messages in its queue, and an empty database.
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(failures: FailureStorage) -> Self {
         let server = MemoryBroker::new();
-        let subscription = Subscription::new(CONSUMER, QUEUE).unwrap();
+        let mut subscription = Subscription::new(CONSUMER, QUEUE).unwrap();
+        subscription.failures = failures;
         let ledger = runtime().block_on(async {
             server.declare(&subscription).await.unwrap();
             let publisher = server.publisher().await.unwrap();
@@ -46,13 +47,13 @@ impl World {
         Self { server, ledger, subscription }
     }
 
-    pub(crate) fn left(&self) -> usize {
-        self.server.depth(QUEUE).unwrap().total()
+    pub(crate) async fn is_drained(&self) -> bool {
+        self.server.depth(QUEUE).unwrap().total() == 0 && self.ledger.waiting().await.unwrap() == 0
     }
 
     /// Asserts one effect per id, no loss and an empty queue.
     pub(crate) fn check(&self, context: &str) {
-        assert_eq!(self.left(), 0, "messages left in the queue: {context}");
+        assert!(runtime().block_on(self.is_drained()), "messages are left: {context}");
         let effects = runtime().block_on(self.ledger.effects()).unwrap();
         let mut count: BTreeMap<String, usize> = BTreeMap::new();
         for effect in effects {
@@ -60,8 +61,9 @@ impl World {
         }
         let once: BTreeMap<_, _> = APPLIED.iter().map(|id| ((*id).to_owned(), 1)).collect();
         assert_eq!(count, once, "effects: {context}");
-        // A duplicate dead letter is allowed; a missing one is a lost message.
+        // A duplicate dead letter is allowed at the broker; a missing one is a lost message.
         let letters = runtime().block_on(self.letters());
+        assert!(letters.len() == 2 || self.subscription.has_failures_at_broker(), "{letters:?}: {context}");
         for id in [BAD, POISON] {
             assert!(letters.iter().any(|letter| letter == id), "{id} not in {letters:?}: {context}");
         }
@@ -69,6 +71,10 @@ impl World {
     }
 
     async fn letters(&self) -> Vec<String> {
+        if !self.subscription.has_failures_at_broker() {
+            let id = |letter: Message| String::from_utf8(letter.id.unwrap().to_vec()).unwrap();
+            return self.ledger.dead_letters().await.unwrap().into_iter().map(id).collect();
+        }
         let connection = self.server.connect();
         let mut source = connection.dead_letters(&self.subscription).await.unwrap();
         let dead = connection.dead_letter(&self.subscription).routing_key;

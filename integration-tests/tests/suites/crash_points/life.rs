@@ -40,6 +40,8 @@ pub(crate) async fn exec<B: Books>(world: &World<B>, script: &Script, batch: usi
     let handler = Recorder { ledger: Arc::clone(&world.ledger), seen: Mutex::default(), store: PhantomData };
     let consumer = Consumer::new(store, FaultyHandler::new(handler, script.clone()))
         .max_batch(batch)
+        // The restart waits this long for the stored keys of a crashed run.
+        .lease_duration(Duration::from_secs(1))
         .shutdown_within(Duration::from_secs(5));
     let subscription = world.subscription.clone();
     let until = tokio_util::sync::CancellationToken::new();

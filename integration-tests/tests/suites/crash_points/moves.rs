@@ -1,5 +1,5 @@
-//! Moving a failed message to a retry tier or the dead letters publishes a copy, then settles the original. A crash, an
-//! error or a lost response around either step causes a duplicate at worst.
+//! Moving a failed message to a retry tier or the dead letters publishes a copy or commits a row, then settles the original.
+//! A crash, an error or a lost response around either step causes a duplicate at worst.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use std::time::Duration;
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
 use aftercommit_conformance::trial::Trial;
-use aftercommit_core::{ConfigError, RetryPolicy};
+use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_integration_tests::books::PostgresBooks;
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_rabbitmq::QueueType;
 use futures_util::future::BoxFuture;
 
-use super::world::{BAD, FLAKY, World};
-use super::{Done, trial, twice};
+use super::world::{BAD, FLAKY, POISON, World};
+use super::{Done, rows, trial, twice};
 use crate::fixtures::{memory, rabbitmq, sqlqueue};
 
 /// An error after a call is the same as a lost response.
-const FAULTS: [(Side, Fault); 4] = [
+pub(super) const FAULTS: [(Side, Fault); 4] = [
     (Side::Before, Fault::Crash),
     (Side::After, Fault::Crash),
     (Side::Before, Fault::Fail),
@@ -46,8 +46,16 @@ const WITHOUT: [Move; 2] = [
     Move { to: "the_letters", id: BAD, steps: COPY, before: 0 },
 ];
 
+const STORE: &[Seam] = &[Seam::StoreFailure, Seam::Ack];
+const IN_DATABASE: [Move; 4] = [
+    Move { to: "a_retry_row", id: FLAKY, steps: STORE, before: 0 },
+    Move { to: "a_dead_row", id: POISON, steps: STORE, before: 0 },
+    Move { to: "a_dead_row_from_its_row", id: BAD, steps: &[Seam::StoreFailure], before: 2 },
+    Move { to: "the_handler_from_its_row", id: FLAKY, steps: &[Seam::Handle], before: 1 },
+];
+
 /// Two retry tiers precede the dead letters.
-fn tiers() -> Result<RetryPolicy, ConfigError> {
+pub(super) fn tiers() -> Result<RetryPolicy, ConfigError> {
     Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_held(Duration::ZERO))
 }
 
@@ -60,13 +68,18 @@ pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {
     ];
     let mut trials = Vec::new();
     for (fixture, moves) in products.into_iter().chain(servers.map(|server| (server, WITH_TIERS))) {
-        let steps = moves.into_iter().flat_map(|way| way.steps.iter().map(move |step| (way, *step)));
-        for ((way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
+        trials.extend(rows::trials(&fixture));
+        let at_broker = moves.into_iter().map(|way| (FailureStorage::Broker, way));
+        let moves = at_broker.chain(IN_DATABASE.map(|way| (FailureStorage::Database, way)));
+        let steps =
+            moves.flat_map(|(failures, way)| way.steps.iter().map(move |step| (failures, way, *step)));
+        for ((failures, way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault)))
+        {
             let name = format!("{}::to_{}::{fault:?}_{side:?}_{step:?}", fixture.product(), way.to);
             let run = move |world: Arc<World<PostgresBooks>>| -> BoxFuture<'static, Done> {
                 Box::pin(async move { way.inject(&world, (step, side), fault).await })
             };
-            trials.push(trial(name.to_lowercase(), &fixture, &Arc::new(PostgresBooks), tiers, run));
+            trials.push(trial(name.to_lowercase(), &fixture, &Arc::new(PostgresBooks), failures, tiers, run));
         }
     }
     trials

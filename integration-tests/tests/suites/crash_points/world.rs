@@ -1,12 +1,11 @@
 //! The broker and database that survive a crash, and the checks on their final state.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{BrokerFixture, Stage};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, Stage};
 use aftercommit_conformance::inbox::{Books, Ledger};
-use aftercommit_core::{BoxError, Broker, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_core::{BoxError, Broker, FailureStorage, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::sleep;
 
@@ -21,7 +20,7 @@ pub(crate) const FLAKY: &str = "wobbly";
 pub(crate) const POISON: &str = "poison";
 
 const SENT: [&str; 9] = ["one", "two", "one", BAD, FLAKY, POISON, "three", "two", "four"];
-const APPLIED: [&str; 5] = ["one", "two", "three", "four", FLAKY];
+const APPLIED: [&str; 5] = ["one", "two", FLAKY, "three", "four"];
 
 pub(crate) struct World<B: Books> {
     pub(crate) stage: Arc<dyn Stage>,
@@ -29,6 +28,7 @@ pub(crate) struct World<B: Books> {
     pub(crate) subscription: Subscription,
     /// The retry tiers, each as a source.
     tiers: Vec<Subscription>,
+    is_ordered: bool,
 }
 
 impl<B: Books> World<B> {
@@ -36,50 +36,67 @@ impl<B: Books> World<B> {
     pub(crate) async fn new(
         fixture: &dyn BrokerFixture,
         books: &B,
+        failures: FailureStorage,
         retry: RetryPolicy,
     ) -> Result<Self, BoxError> {
         let stage = fixture.stage("crash_points", &[]).await?;
         tokio::spawn(tick(Arc::clone(&stage)));
-        let subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(retry);
+        let has_key = retry.blocks_keys();
+        let is_ordered = has_key && fixture.absent().iter().all(|(ability, _)| *ability != Ability::Order);
+        let mut subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(retry);
+        subscription.failures = failures;
         let broker = stage.connect().await?;
         broker.declare(&subscription).await?;
-        let tiers = tiers(&*broker, &subscription)?;
+        let tiers =
+            if subscription.has_failures_at_broker() { tiers(&*broker, &subscription)? } else { Vec::new() };
         let publisher = broker.publisher().await?;
         for id in SENT {
-            publisher.publish(Outgoing::new(stage.destination(TOPIC), Message::new(id).with_id(id))).await?;
+            let mut message = Message::new(id).with_id(id);
+            message.key = has_key.then(|| "key".into());
+            publisher.publish(Outgoing::new(stage.destination(TOPIC), message)).await?;
         }
         let ledger = books.open("crash_points").await?;
-        Ok(Self { stage, ledger, subscription, tiers })
+        Ok(Self { stage, ledger, subscription, tiers, is_ordered })
     }
 
-    /// The number of messages in the source and its retry tiers.
+    /// The number of messages in the source, its retry tiers and the failure table.
     pub(crate) async fn left(&self) -> Result<u64, BoxError> {
         let mut left = 0;
         for queue in self.tiers.iter().chain([&self.subscription]) {
             left += self.stage.depth(queue).await?.total();
         }
-        Ok(left)
+        Ok(left + self.ledger.waiting().await?)
     }
 
     /// Checks for one effect per id, no loss and empty queues.
     pub(crate) async fn check(&self) -> Result<(), BoxError> {
-        let mut count: BTreeMap<String, usize> = BTreeMap::new();
-        for effect in self.ledger.effects().await? {
-            *count.entry(String::from_utf8(effect.id)?).or_default() += 1;
+        let effects = self.ledger.effects().await?.into_iter().map(|effect| String::from_utf8(effect.id));
+        let (mut effects, mut once) = (effects.collect::<Result<Vec<_>, _>>()?, APPLIED);
+        if !self.is_ordered {
+            effects.sort_unstable();
+            once.sort_unstable();
         }
-        let once: BTreeMap<_, _> = APPLIED.iter().map(|id| ((*id).to_owned(), 1)).collect();
-        // A duplicate dead letter is allowed; a missing one is a lost message.
+        // A duplicate dead letter is allowed at the broker; a missing one is a lost message.
         let letters = self.letters().await?;
         let known = letters.iter().all(|id| [BAD, POISON].contains(&id.as_str()));
         let all = [BAD, POISON].iter().all(|id| letters.iter().any(|letter| letter == id));
         let left = self.left().await?;
-        if count == once && known && all && left == 0 {
+        if effects == once
+            && known
+            && all
+            && (letters.len() == 2 || self.subscription.has_failures_at_broker())
+            && left == 0
+        {
             return Ok(());
         }
-        Err(format!("effects {count:?}, dead letters {letters:?}, {left} messages left").into())
+        Err(format!("effects {effects:?}, dead letters {letters:?}, {left} messages left").into())
     }
 
     async fn letters(&self) -> Result<Vec<String>, BoxError> {
+        if !self.subscription.has_failures_at_broker() {
+            let id = |letter: Message| Ok(String::from_utf8(letter.id.unwrap_or_default().to_vec())?);
+            return self.ledger.dead_letters().await?.into_iter().map(id).collect();
+        }
         let broker = self.stage.connect().await?;
         let mut source = broker.dead_letters(&self.subscription).await?;
         let mut letters = Vec::new();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, IdPolicy, IdSource, Message, Outgoing};
-use aftercommit_inbox::letters::{DeadLetters, Filter};
 use aftercommit_inbox::{ConsumerError, InboxStore, Outcome, Router};
 
 use super::retry::with_tiers;
@@ -25,7 +24,7 @@ super::cases! { "existing":
 }
 
 async fn a_position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let subscription = with_tiers(&ctx, &[ctx.stage.delay() / 4]).await?;
+    let subscription = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
     // The probe names a message by its id. If a copy had another one, it would fail anew and never be applied.
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(IdPolicy::position()));
@@ -42,14 +41,7 @@ async fn a_position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext
     }
     ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
 
-    let letters = DeadLetters::new(Arc::clone(&ctx.broker), subscription).silence(ctx.stage.patience());
-    let (mut taking, mut listed) = (letters.take(&Filter::new()).await?, BTreeSet::new());
-    for _ in 0..2 {
-        let taken = taking.next().await?.ok_or("a dead letter is missing")?;
-        listed.insert(taken.letter.message_id.as_ref().ok_or("a dead letter has no id")?.to_string());
-        taken.replay().await?;
-    }
-    taking.close().await?;
+    let listed = BTreeSet::from_iter(ctx.replay(&subscription, 2).await?);
     ctx.until_effects(2).await?;
     ctx.stop(consumer).await?;
 
@@ -134,7 +126,7 @@ async fn messages_larger_than_the_memory_budget_are_retried_and_applied<S: Inbox
 }
 
 async fn several_subscriptions_share_health_and_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let refunds = ctx.stage.subscription(CONSUMER, "refunds")?.with_retry(short_retries());
+    let refunds = ctx.subscription_of(CONSUMER, "refunds")?.with_retry(short_retries());
     let probe = ctx.probe(|_| Step::Apply);
     let start = async || -> Result<_, BoxError> {
         let consumer = ctx.consumer(&probe).await?.consumer;

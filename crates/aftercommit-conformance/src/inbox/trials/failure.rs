@@ -12,7 +12,7 @@ use aftercommit_core::{Delay, HeaderValue, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 
 use super::text;
-use crate::faults::{Fault, Script, Seam, Side};
+use crate::faults::{Fault, Script, Side};
 use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::{Single, Step};
 
@@ -87,10 +87,10 @@ async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestCo
 
 async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Invariant);
-    let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
-    let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
+    let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
+    let consumer = ctx.start_scripted(ctx.scripted_consumer(&probe, &script).await?, &script).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the dead letter to be published", script.delayed()).await?;
+    ctx.within("the dead letter to be stored", script.delayed()).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
     let depth = ctx.depth().await?;
     ensure!(depth.total() == 1, "the original was acknowledged before its dead letter was confirmed");
@@ -103,12 +103,12 @@ async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(ctx: T
 /// The dead letter is stored but unconfirmed. A second copy is acceptable; losing the original is not.
 async fn a_letter_without_an_answer_is_sent_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Invariant);
-    let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::LoseAnswer);
-    let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
+    let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::LoseAnswer);
+    let consumer = ctx.start_scripted(ctx.scripted_consumer(&probe, &script).await?, &script).await?;
     ctx.send(message(&id(1))).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    for letter in ctx.letters(2).await? {
+    for letter in ctx.letters(ctx.copies_if_repeated()).await? {
         ensure!(letter.id.as_deref() == Some(id(1).as_bytes()), "the copies have different ids");
     }
     Ok(())
@@ -352,7 +352,7 @@ async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(
 }
 
 /// Retries held in the client fill the prefetch window, so the consumer stalls and reports why it is not ready. If the
-/// broker delays them, other messages are handled in the meantime.
+/// broker or the database delays them, other messages are handled in the meantime.
 async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     const PREFETCH: u8 = 6;
     let failing = Arc::new(AtomicBool::new(true));
@@ -364,12 +364,13 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
             },
         );
     // All must fail before the first retry is due.
-    let delay = ctx.stage.delay() * 2;
+    let delay = ctx.delay() * 2;
     let policy = RetryPolicy::new([delay; 1000])?.with_held(delay);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let broker = ctx.stage.connect().await?;
     let subscription = ctx.subscription.clone().with_retry(policy).with_prefetch(PREFETCH.into())?;
-    let held = matches!(broker.source(&subscription).await?.capabilities().delay, Delay::Held { .. });
+    let held = !ctx.stores_failures()
+        && matches!(broker.source(&subscription).await?.capabilities().delay, Delay::Held { .. });
     let consumer = ctx.start_on(setup, broker, subscription).await?;
     ctx.send_ids(0..PREFETCH.into()).await?;
     let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PREFETCH);
@@ -382,6 +383,9 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
         ctx.until_effects(1).await?;
     }
     failing.store(false, Ordering::SeqCst);
+    if ctx.stores_failures() {
+        ctx.ledger.end_delays().await?;
+    }
     ctx.stage.pass(delay).await;
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;

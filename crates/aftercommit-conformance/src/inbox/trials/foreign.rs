@@ -48,7 +48,7 @@ fn odd_counts() -> [(&'static str, HeaderValue); 17] {
 
 /// Attempts are counted in the database. An incoming attempts header is ignored and replaced.
 async fn h19_odd_attempt_headers_never_stretch_the_budget<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let subscription = with_tiers(&ctx, &[ctx.stage.delay() / 4; 2]).await?;
+    let subscription = with_tiers(&ctx, &[ctx.delay() / 4; 2]).await?;
     let probe = ctx.probe(|call| if call.id.starts_with("evt") { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;

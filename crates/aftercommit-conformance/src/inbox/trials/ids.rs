@@ -60,7 +60,7 @@ async fn h01_consumers_that_differ_by_case_are_different<S: InboxStore>(ctx: Tes
     let mut consumers = Vec::new();
     let names = ["billing", "Billing"];
     for name in names {
-        let subscription = ctx.stage.subscription(name, super::TOPIC)?;
+        let subscription = ctx.subscription_of(name, super::TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
         consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
 
-use crate::faults::{Fault, FaultyBroker, Script, Seam, Side};
+use crate::faults::{Fault, FaultyBroker, Script, Side};
 use crate::inbox::context::{
     ConsumerSetup, TestConsumer, TestContext, TestResult, ensure, id, ids, message, until,
 };
@@ -132,10 +132,16 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
     }
     ctx.until_effects(30).await?;
     ctx.each_once(ids(10..40)).await?;
-    for number in 2..PREFETCH.into() {
+    let blocked = if ctx.stores_failures() { 10 } else { PREFETCH };
+    for number in 2..blocked.into() {
         ctx.send(keyed(number)).await?;
     }
-    ctx.until_not_ready(&consumer, "prefetch").await?;
+    if ctx.stores_failures() {
+        ctx.until_stored(blocked.into()).await?;
+        ctx.until_ready(&consumer).await?;
+    } else {
+        ctx.until_not_ready(&consumer, "prefetch").await?;
+    }
     ensure!(consumer.health.is_alive(), "a full prefetch window must not fail liveness");
     let behind = probe.calls().into_iter().find(|call| (id(1)..id(10)).contains(&call.id));
     ensure!(behind.is_none(), "a blocked message started: {behind:?}");
@@ -143,21 +149,24 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..PREFETCH.into()).into_iter().chain(ids(10..40))).await
+    ctx.each_once(ids(0..blocked.into()).into_iter().chain(ids(10..40))).await
 }
 
 /// The key stays blocked until the dead letter is confirmed, because the original could still be redelivered.
 async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.id == id(0) { Step::Invariant } else { Step::Apply });
-    let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
+    let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
     let subscription = ctx.subscription.clone().with_retry(blocking(LONG)?);
-    let consumer = ctx.start_on(ctx.consumer(&probe).await?, broker, subscription).await?;
+    let consumer = ctx.start_on(ctx.scripted_consumer(&probe, &script).await?, broker, subscription).await?;
     ctx.send(keyed(0)).await?;
-    ctx.within("the dead letter to be published", script.delayed()).await?;
+    ctx.within("the dead letter to be stored", script.delayed()).await?;
     ctx.send(keyed(1)).await?;
     ctx.send(message(&id(2))).await?;
-    ctx.until_effects(1).await?;
+    // A lane commits a dead letter's row itself, so another key needs a second lane.
+    if !ctx.stores_failures() || ctx.ledger.store().await?.max_sessions() > 1 {
+        ctx.until_effects(1).await?;
+    }
     tokio::time::sleep(ctx.stage.quiet()).await;
     ensure!(probe.calls_of(&id(1)) == 0, "the key resumed before the dead letter was confirmed");
     script.release();
@@ -167,14 +176,15 @@ async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: Te
     ctx.each_once(ids(1..3)).await
 }
 
-/// Losing the connection invalidates held deliveries. The attempt still counts, but its delay is cut short.
+/// Losing the connection invalidates held deliveries. The attempt still counts, but only a stored delay lasts.
 async fn a_blocked_key_comes_again_with_its_connection<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let (consumer, failing, _) = with_first_failing(&ctx, LONG, 20).await?;
+    let (consumer, failing, probe) = with_first_failing(&ctx, LONG, 20).await?;
     for number in 1..6 {
         ctx.send(keyed(number)).await?;
     }
     failing.store(false, Ordering::SeqCst);
     ctx.stage.lose().await?;
+    end_stored_delay(&ctx, &probe).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     let applied: Vec<_> = ctx.ledger.effects().await?.into_iter().map(|effect| effect.id).collect();
@@ -192,8 +202,19 @@ async fn a_blocked_key_is_given_back_at_a_shutdown<S: InboxStore>(ctx: TestConte
     ctx.until_total(6).await?;
     ensure!(probe.calls().len() == 1, "{:?}", probe.calls());
     failing.store(false, Ordering::SeqCst);
-    let second = ctx.start(ctx.consumer(&probe).await?).await?;
+    let second = ctx.start_with(ctx.consumer(&probe).await?, blocking(LONG)?).await?;
+    end_stored_delay(&ctx, &probe).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
     ctx.each_once(ids(0..6)).await
+}
+
+/// Checks that a key in the failure table is still blocked with its six messages, and makes its retry due.
+async fn end_stored_delay<S: InboxStore>(ctx: &TestContext<S>, probe: &Probe<S>) -> TestResult {
+    if !ctx.stores_failures() {
+        return Ok(());
+    }
+    ctx.until_stored(6).await?;
+    ensure!(probe.calls().len() == 1, "the key did not stay blocked: {:?}", probe.calls());
+    ctx.ledger.end_delays().await
 }

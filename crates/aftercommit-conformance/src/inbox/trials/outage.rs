@@ -276,24 +276,31 @@ async fn a_lost_settlement_makes_a_duplicate<S: InboxStore>(ctx: TestContext<S>)
     ctx.each_once(ids(1..3)).await
 }
 
-/// Other messages proceed, health reports the problem, and the message is dead-lettered after the repair.
+/// Other messages proceed, health reports the problem, and the message is dead-lettered after the repair. With failures in the
+/// database, the destination never existed and needs no repair.
 async fn a_missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
-    ctx.stage.remove(Part::DeadLetter, &ctx.subscription).await?;
-    ctx.until_not_ready(&consumer, "topology").await?;
+    let needs_destination = !ctx.stores_failures();
+    if needs_destination {
+        ctx.stage.remove(Part::DeadLetter, &ctx.subscription).await?;
+        ctx.until_not_ready(&consumer, "topology").await?;
+    }
     ctx.send(Message::new("poison").with_id("bad")).await?;
     ctx.send_ids(0..20).await?;
-    ctx.until_not_ready(&consumer, "dead letters").await?;
     ctx.until_effects(20).await?;
-    ctx.until_left(1, 20).await?;
-    ctx.each_once(ids(0..20)).await?;
-    ctx.broker.declare(&ctx.subscription).await?;
+    if needs_destination {
+        ctx.until_not_ready(&consumer, "dead letters").await?;
+        ctx.until_left(1, 20).await?;
+        ctx.broker.declare(&ctx.subscription).await?;
+    }
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
-    ensure!(consumer.metrics.count(metric::NOT_PARKED, "") > 0, "the dead-letter failure was not counted");
+    ctx.each_once(ids(0..20)).await?;
+    let failed = consumer.metrics.count(metric::NOT_PARKED, "");
+    ensure!((failed > 0) == needs_destination, "{failed} dead-letter failures were counted");
     ctx.stop(consumer).await?;
     ctx.letters(1).await.map(drop)
 }
@@ -312,7 +319,15 @@ async fn h16_a_publish_without_an_answer_ends_and_is_made_again<S: InboxStore>(
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.stall().await?;
     permits.add_permits(100);
-    ctx.until_not_ready(&consumer, "dead letters").await?;
+    if ctx.stores_failures() {
+        ctx.within(
+            "a dead letter without a publish",
+            until(|| consumer.metrics.outcome(Outcome::Parked) > 0),
+        )
+        .await?;
+    } else {
+        ctx.until_not_ready(&consumer, "dead letters").await?;
+    }
     ensure!(consumer.health.is_alive(), "{:?}", consumer.health.not_alive());
     ctx.stage.go_on().await?;
     ctx.until_empty().await?;

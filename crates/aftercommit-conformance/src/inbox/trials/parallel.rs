@@ -46,7 +46,7 @@ async fn h04_two_consumers_of_one_event_each_apply_it_once<S: InboxStore>(ctx: T
     let names = ["billing", "mailer"];
     let mut consumers = Vec::new();
     for name in names {
-        let subscription = ctx.stage.subscription(name, super::TOPIC)?;
+        let subscription = ctx.subscription_of(name, super::TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
         consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?);

@@ -94,15 +94,21 @@ async fn h27_a_replay_after_a_prune_is_refused<S: FullStore>(ctx: TestContext<S>
     ctx.send(message("failed")).await?;
     parked(2).await?;
 
-    let letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
-    let mut taking = letters.inbox(store).silence(ctx.stage.patience()).take(&Filter::new()).await?;
-    for _ in 0..2 {
-        let letter = taking.next().await?.ok_or("a dead letter is missing")?;
-        let was_pruned = letter.message.id.as_deref() == Some(b"pruned");
-        let replayed = letter.replay().await?;
-        ensure!((replayed == Replayed::Kept(Objection::Forgotten)) == was_pruned, "{replayed:?}");
+    if ctx.stores_failures() {
+        ctx.replay(&ctx.subscription, 2).await?;
+        let kept = ctx.letters(1).await?.remove(0);
+        ensure!(kept.id.as_deref() == Some(b"pruned"), "kept {:?}", kept.id);
+    } else {
+        let letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
+        let mut taking = letters.inbox(store).silence(ctx.stage.patience()).take(&Filter::new()).await?;
+        for _ in 0..2 {
+            let letter = taking.next().await?.ok_or("a dead letter is missing")?;
+            let was_pruned = letter.message.id.as_deref() == Some(b"pruned");
+            let replayed = letter.replay().await?;
+            ensure!((replayed == Replayed::Kept(Objection::Forgotten)) == was_pruned, "{replayed:?}");
+        }
+        taking.close().await?;
     }
-    taking.close().await?;
     ctx.until_effects(2).await?;
     ctx.stop(consumer).await?;
     ctx.each_once(["pruned", "failed"]).await

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{
-    BoxError, Delay, FailureClass, HeaderValue, Headers, IdPolicy, Message, MissingId, RetryPolicy,
-    Subscription,
+    BoxError, Delay, Destination, FailureClass, HeaderValue, Headers, IdPolicy, Message, MissingId,
+    RetryPolicy, Subscription,
 };
-use aftercommit_inbox::letters::{DeadLetters, Filter};
 use aftercommit_inbox::{InboxStore, Outcome, Parked};
 
 use super::text;
-use crate::faults::{Fault, Script, Seam, Side};
+use crate::faults::{Fault, Script, Side};
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::{Call, Step};
 
@@ -38,16 +37,17 @@ pub(super) async fn with_tiers<S: InboxStore>(
     Ok(subscription)
 }
 
-/// Whether retries are copied to a tier instead of being delayed in the source.
+/// Whether retries are copied to a tier instead of being delayed in the source or the database.
 pub(super) fn has_tiers<S: InboxStore>(ctx: &TestContext<S>, subscription: &Subscription) -> bool {
     let tiers = subscription.retry.tiers();
-    tiers.into_iter().all(|tier| ctx.broker.again(subscription, Message::default(), tier).is_some())
+    !ctx.stores_failures()
+        && tiers.into_iter().all(|tier| ctx.broker.again(subscription, Message::default(), tier).is_some())
 }
 
 async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let short = ctx.stage.delay() / 4;
+    let short = ctx.delay() / 4;
     let delays = [short, short, 2 * short];
     let subscription = with_tiers(&ctx, &delays).await?;
     let probe = ctx.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
@@ -103,7 +103,7 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
 }
 
 async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let subscription = with_tiers(&ctx, &[ctx.stage.delay() / 4]).await?;
+    let subscription = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
@@ -114,10 +114,7 @@ async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: Tes
     ctx.send(sent).await?;
     ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
 
-    let letters = DeadLetters::new(Arc::clone(&ctx.broker), subscription).silence(ctx.stage.patience());
-    let mut taking = letters.take(&Filter::new()).await?;
-    taking.next().await?.ok_or("there is no dead letter")?.replay().await?;
-    taking.close().await?;
+    ctx.replay(&subscription, 1).await?;
     ctx.until_effects(1).await?;
     ctx.stop(consumer).await?;
 
@@ -154,9 +151,10 @@ async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
 ) -> TestResult {
     const PREFETCH: u16 = 4;
     // Long enough that no retry is due during the test, even on a fast clock.
-    let subscription = with_tiers(&ctx, &[ctx.stage.delay() * 100]).await?.with_prefetch(PREFETCH)?;
+    let subscription = with_tiers(&ctx, &[ctx.delay() * 100]).await?.with_prefetch(PREFETCH)?;
     let delay = ctx.broker.source(&subscription).await?.capabilities().delay;
-    let takes_none = has_tiers(&ctx, &subscription) || matches!(delay, Delay::Native { .. });
+    let takes_none =
+        ctx.stores_failures() || has_tiers(&ctx, &subscription) || matches!(delay, Delay::Native { .. });
     let waiting = if takes_none { 3 * PREFETCH } else { PREFETCH - 1 };
     let probe = ctx.probe(|call| if call.id == "well" { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
@@ -174,8 +172,8 @@ async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
 }
 
 async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let own = with_tiers(&ctx, &[ctx.stage.delay() / 4]).await?;
-    let other = ctx.stage.subscription("mailer", super::TOPIC)?;
+    let own = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
+    let other = ctx.subscription_of("mailer", super::TOPIC)?;
     ctx.broker.declare(&other).await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
@@ -244,13 +242,13 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     let probe = ctx.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
     let notify =
         move |parked: &Parked| notes.lock().unwrap_or_else(PoisonError::into_inner).push(parked.clone());
-    let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.on_parked(notify));
-    // The first confirm is delayed and the second is lost, so that dead letter is published again.
-    let late = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
-    let script = late.at(Seam::Publish, Side::After, 1, Fault::LoseAnswer);
+    // The first confirm is delayed and the second is lost, so that dead letter is stored again.
+    let late = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
+    let script = late.at(ctx.dead_letter_seam(), Side::After, 1, Fault::LoseAnswer);
+    let setup = ctx.scripted_consumer(&probe, &script).await?.set(|consumer| consumer.on_parked(notify));
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.send(message(&id(0))).await?;
-    ctx.within("the dead letter to be published", script.delayed()).await?;
+    ctx.within("the dead letter to be stored", script.delayed()).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
     ensure!(names().is_empty(), "on_parked ran before the confirm: {:?}", names());
     script.release();
@@ -260,11 +258,15 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     }
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.letters(4).await?;
+    ctx.letters(2 + ctx.copies_if_repeated()).await?;
     let mut names = names();
     names.sort();
     ensure!(names == ids(0..3), "on_parked ran for {names:?}");
-    let place = ctx.broker.dead_letter(&ctx.subscription);
+    let place = if ctx.stores_failures() {
+        Destination::new("inbox_failures")
+    } else {
+        ctx.broker.dead_letter(&ctx.subscription)
+    };
     for parked in &*notified.lock().unwrap_or_else(PoisonError::into_inner) {
         let right = parked.class == FailureClass::Invariant && parked.attempts == 1 && parked.place == place;
         ensure!(right, "{parked:?}");

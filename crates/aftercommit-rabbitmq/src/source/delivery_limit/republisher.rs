@@ -17,10 +17,15 @@ use crate::topology::DeliveryLimit;
 /// A group is published early once its copies, which are outside the memory budget, have this many bytes.
 const GROUP_BYTES: usize = 4 << 20;
 
+/// On how many deliveries a consumer with failures in the database can store a message before it is republished.
+const STORE_ATTEMPTS: i64 = 2;
+
 /// One session's republishing.
 pub(in crate::source) struct Republisher {
-    /// Looked up at the first redelivery. Set to no limit once republishing has failed.
+    /// Looked up at the first redelivery.
     limit: Option<DeliveryLimit>,
+    /// Ends the republishing.
+    has_failed: bool,
     copier: Option<Arc<Copier>>,
     /// Deliveries with their copies, not yet published.
     group: Vec<(Item, Message)>,
@@ -32,6 +37,7 @@ impl Republisher {
     pub(in crate::source) fn new(is_enabled: bool) -> Self {
         Self {
             limit: (!is_enabled).then_some(DeliveryLimit::NONE),
+            has_failed: false,
             copier: None,
             group: Vec::new(),
             in_flight: None,
@@ -39,7 +45,7 @@ impl Republisher {
     }
 
     pub(in crate::source) fn is_enabled(&self) -> bool {
-        self.limit.is_none_or(|limit| limit.max.is_some())
+        !self.has_failed && self.limit.is_none_or(|limit| limit.max.is_some())
     }
 
     /// Whether [`publish`](Self::publish) has work.
@@ -69,7 +75,9 @@ impl Republisher {
                 spec.settings.delivery_limit(spec.queue.as_str(), client.captured().server_major()).await,
             );
         }
-        if !self.limit.is_some_and(|limit| limit.is_near(count)) {
+        item.is_near_limit =
+            self.limit.is_some_and(|limit| limit.is_near(count.saturating_add(STORE_ATTEMPTS)));
+        if self.has_failed || !self.limit.is_some_and(|limit| limit.is_near(count)) {
             return Ok(Some(item));
         }
         if self.copier.is_none() {
@@ -93,7 +101,7 @@ impl Republisher {
             }
             Err(error) => {
                 error!(queue = %spec.queue, %error, "{FAILED}");
-                self.limit = Some(DeliveryLimit::NONE);
+                self.has_failed = true;
             }
         }
     }
@@ -115,7 +123,7 @@ impl Republisher {
         error!(queue = %copier.spec.queue, %error, "{FAILED}");
         // Any other failure could hold up the queue for the publish timeout at each further attempt.
         if !failures.iter().all(|(_, error)| matches!(error, PublishError::TooLarge { .. })) {
-            self.limit = Some(DeliveryLimit::NONE);
+            self.has_failed = true;
         }
         let unpublished = self.group.drain(..).map(|(item, _)| item);
         failures.into_iter().map(|(item, _)| item).chain(unpublished).collect()

@@ -1,0 +1,127 @@
+//! What depends on where the consumer under test keeps its retries and dead letters.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{BoxError, Message, Subscription};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::failures::{Query, StoredFailures};
+use aftercommit_inbox::letters::{Bulk, DeadLetters, Filter};
+
+use super::context::{TestContext, TestResult, ensure};
+use super::probe::{Clock, name_of};
+use crate::faults::Seam;
+use crate::support::ack;
+
+impl<S: InboxStore> TestContext<S> {
+    pub(crate) const fn stores_failures(&self) -> bool {
+        !self.subscription.has_failures_at_broker()
+    }
+
+    /// Another subscription with the same storage.
+    pub(crate) fn subscription_of(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
+        let mut subscription = self.stage.subscription(consumer, topic)?;
+        subscription.failures = self.subscription.failures;
+        Ok(subscription)
+    }
+
+    /// The clock that times retries. A broker's may be simulated, but a database's is real.
+    pub(crate) fn retry_clock(&self) -> Clock {
+        let (stage, start, is_real) = (Arc::clone(&self.stage), Instant::now(), self.stores_failures());
+        Box::new(move || if is_real { start.elapsed() } else { stage.now() })
+    }
+
+    /// A delay that is distinguishable from none on that clock.
+    pub(crate) fn delay(&self) -> Duration {
+        if self.stores_failures() { Duration::from_secs(4) } else { self.stage.delay() }
+    }
+
+    /// The call that stores a dead letter.
+    pub(crate) const fn dead_letter_seam(&self) -> Seam {
+        if self.stores_failures() { Seam::StoreFailure } else { Seam::Publish }
+    }
+
+    /// How many dead letters result from making that call twice.
+    pub(crate) const fn copies_if_repeated(&self) -> usize {
+        if self.stores_failures() { 1 } else { 2 }
+    }
+
+    /// Waits until the source is empty and `count` messages wait in the failure table.
+    pub(crate) async fn until_stored(&self, count: u64) -> TestResult {
+        let is_stored = || async {
+            Ok(self.stage.depth(&self.subscription).await?.total() == 0
+                && self.ledger.waiting().await? == count)
+        };
+        self.poll(&format!("{count} stored messages and an empty source"), is_stored).await
+    }
+
+    /// Replays `count` dead letters, and returns their ids.
+    pub(crate) async fn replay(
+        &self,
+        subscription: &Subscription,
+        count: usize,
+    ) -> Result<Vec<String>, BoxError> {
+        let mut ids = Vec::new();
+        if subscription.has_failures_at_broker() {
+            let letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
+            let mut taking = letters.silence(self.stage.patience()).take(&Filter::new()).await?;
+            for _ in 0..count {
+                let taken = taking.next().await?.ok_or("a dead letter is missing")?;
+                ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
+                taken.replay().await?;
+            }
+            taking.close().await?;
+        } else {
+            let id = |letter: &Message| letter.headers.get(header::MESSAGE_ID)?.as_str().map(str::to_owned);
+            ids.extend(self.letters_of(subscription, count).await?.iter().filter_map(id));
+            let all = Query::new(Filter::new()).consumer(subscription.consumer.as_str());
+            StoredFailures::new(&self.ledger.store().await?)?
+                .run(&all, &Bulk::replay(), |_, _, _| {})
+                .await?;
+        }
+        Ok(ids)
+    }
+
+    /// Returns the default consumer's dead letters and checks that there are exactly `count`.
+    pub(crate) async fn letters(&self, count: usize) -> Result<Vec<Message>, BoxError> {
+        self.letters_of(&self.subscription, count).await
+    }
+
+    pub(crate) async fn letters_of(
+        &self,
+        subscription: &Subscription,
+        count: usize,
+    ) -> Result<Vec<Message>, BoxError> {
+        if !subscription.has_failures_at_broker() {
+            let letters = self.ledger.dead_letters().await?;
+            let names = Vec::from_iter(letters.iter().map(name_of));
+            ensure!(letters.len() == count, "expected {count} dead letters, got {names:?}");
+            return Ok(letters);
+        }
+        let mut source = self.broker.dead_letters(subscription).await?;
+        let mut letters = Vec::new();
+        while letters.len() < count {
+            let what = format!("dead letter {} of {count}", letters.len() + 1);
+            for delivery in self.within(&what, source.recv(count)).await?? {
+                letters.push((*delivery.message).clone());
+                ack(delivery).await?;
+            }
+        }
+        let more = tokio::time::timeout(self.stage.quiet(), source.recv(10)).await;
+        if let Ok(Ok(more)) = more {
+            let names: Vec<_> = more.into_iter().map(|delivery| name_of(&delivery.message)).collect();
+            return Err(format!("more than {count} dead letters: {names:?}").into());
+        }
+        source.close().await?;
+        Ok(letters)
+    }
+
+    /// Whether the attempts header equals `attempts`, in the storage's representation of numbers.
+    pub(crate) fn attempts(&self, letter: &Message, attempts: i64) -> bool {
+        let mut sent = Message::default();
+        sent.headers.set(header::ATTEMPTS, attempts);
+        let expected = if self.stores_failures() { sent } else { self.stage.expected(&sent) };
+        expected.headers.get(header::ATTEMPTS) == letter.headers.get(header::ATTEMPTS)
+    }
+}

@@ -1,0 +1,39 @@
+//! Faults while a blocked key's messages enter and leave the failure table. The key must keep its order.
+
+use std::sync::Arc;
+
+use aftercommit_conformance::broker::BrokerFixture;
+use aftercommit_conformance::faults::{Script, Seam};
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::{FailureStorage, RetryPolicy};
+use aftercommit_integration_tests::books::PostgresBooks;
+use futures_util::future::BoxFuture;
+
+use super::moves::{FAULTS, tiers};
+use super::world::World;
+use super::{Done, trial, twice};
+
+/// Each step with the one that must precede it.
+const STEPS: [(Seam, Seam); 5] = [
+    (Seam::StoreFailure, Seam::StoreWaiting),
+    (Seam::StoreWaiting, Seam::Ack),
+    (Seam::StoreWaiting, Seam::LeaseRows),
+    (Seam::LeaseRows, Seam::RemoveRows),
+    (Seam::RemoveRows, Seam::Commit),
+];
+
+pub(super) fn trials(fixture: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
+    let points = STEPS.into_iter().flat_map(|step| FAULTS.map(|fault| (step, fault)));
+    Vec::from_iter(points.map(|((earlier, step), (side, fault))| {
+        let name = format!("{}::blocked_key::{fault:?}_{side:?}_{step:?}", fixture.product());
+        let run = move |world: Arc<World<PostgresBooks>>| -> BoxFuture<'static, Done> {
+            Box::pin(async move {
+                let script = Script::record().after(&[earlier], step, side, fault);
+                twice(&world, &script, (step, side), fault, 1).await?;
+                script.has_struck().then_some(()).ok_or_else(|| "no fault was injected".into())
+            })
+        };
+        let blocking = || tiers().map(RetryPolicy::blocking_keys);
+        trial(name.to_lowercase(), fixture, &Arc::new(PostgresBooks), FailureStorage::Database, blocking, run)
+    }))
+}
