@@ -84,6 +84,9 @@ pub trait Broker: Send + Sync {
     /// Opens this consumer's dead letters as a source. A dead letter is removed only by acknowledging it; to inspect
     /// one, receive and release it.
     ///
+    /// Readers take turns, because two that shared the dead letters of a key would replay them out of order. While one is open,
+    /// another waits, either in this call or in [`Source::recv`].
+    ///
     /// # Errors
     /// As [`source`](Self::source).
     ///

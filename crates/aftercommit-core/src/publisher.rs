@@ -28,6 +28,16 @@ pub trait Publisher: Send + Sync {
     /// # Cancel safety
     /// If cancelled, the message may or may not have been published.
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError>;
+
+    /// Publishes messages without waiting for each confirmation, if the broker then stores them in order and none after one that
+    /// it fails to store. Returns a result for each. Otherwise, as by default, publishes nothing and returns `None`.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the first messages or all may have been published.
+    async fn publish_in_order(&self, messages: &[Outgoing]) -> Option<Vec<Result<Receipt, PublishError>>> {
+        let _ = messages;
+        None
+    }
 }
 
 /// Where a message is published.

@@ -49,7 +49,8 @@ pub trait Source: Send {
     /// mistaken for an empty one. It is called when `recv` has been idle, and returns [`Backlog::Unknown`] by default.
     ///
     /// Messages in transit or buffered in the client count as remaining; deliveries that `recv` has returned do not,
-    /// settled or not. Messages stored later, and those that another reader holds, may count either way.
+    /// settled or not. So that a scan does not end early, those that another reader holds should count as remaining.
+    /// Messages stored later may count either way.
     ///
     /// # Errors
     /// [`SourceError::Backend`] if the broker cannot be queried.

@@ -5,20 +5,25 @@ mod lane;
 mod outcome;
 mod supervisor;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use aftercommit_core::{BrokerError, Destination, Outgoing, PublishError, Publisher, Receipt, Signal};
 use async_trait::async_trait;
-use tokio::sync::{mpsc, oneshot};
+use futures_util::future::join_all;
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::message::prepare;
+use crate::topology::QueueSettings;
 use supervisor::{Command, Supervisor};
 
 /// How many publishes can queue for the supervisor before callers have to wait.
 const QUEUE_CAPACITY: usize = 64;
+/// Headers of this size fit the smallest frame that AMQP allows.
+const MIN_FRAME_PAYLOAD: usize = 4088;
 
 /// A handle to the task that owns one connection and its confirm-mode channel.
 pub(crate) struct RabbitPublisher {
@@ -26,6 +31,8 @@ pub(crate) struct RabbitPublisher {
     commands: mpsc::Sender<Command>,
     state: Signal,
     nonces: Nonces,
+    /// By queue: whether it is a quorum queue without a length limit.
+    accepts_all: Mutex<HashMap<String, bool>>,
 }
 
 impl RabbitPublisher {
@@ -35,13 +42,46 @@ impl RabbitPublisher {
         let supervisor = Supervisor::open(Arc::clone(&config), state.clone()).await?;
         // The task ends when this publisher, the only sender of commands, is dropped.
         tokio::spawn(supervisor.run(receiver));
-        Ok(Self { config, commands, state, nonces: Nonces::new() })
+        Ok(Self { config, commands, state, nonces: Nonces::new(), accepts_all: Mutex::default() })
     }
 
-    async fn submit(&self, command: Command, response: ReplyReceiver) -> Result<Receipt, PublishError> {
-        let destination = command.destination.clone();
+    fn command(&self, message: &Outgoing) -> Result<(Command, ReplyReceiver), PublishError> {
+        let destination = message.destination.clone();
+        let found = message.message.body.as_ref().map_or(0, bytes::Bytes::len);
+        let max = self.config.max_message_size;
+        if found > max {
+            let reason = format!("the body has {found} bytes; the maximum is {max}");
+            return Err(PublishError::TooLarge { destination, reason });
+        }
+        let nonce = self.nonces.next();
+        let prepared = match prepare(message, &nonce) {
+            Ok(prepared) => prepared,
+            Err(unsendable) => return Err(refused(destination, unsendable.to_string())),
+        };
+        let (reply, response) = oneshot::channel();
+        Ok((Command { destination, prepared, nonce, reply, following: Vec::new() }, response))
+    }
+
+    async fn accepts_all(&self, queue: &str) -> bool {
+        let mut known = self.accepts_all.lock().await;
+        if let Some(accepts) = known.get(queue) {
+            return *accepts;
+        }
+        let accepts = QueueSettings::new(Arc::clone(&self.config)).is_unbounded_quorum(queue).await;
+        *known.entry(queue.to_owned()).or_insert(accepts)
+    }
+
+    /// `command` is `None` for a publish that follows another.
+    async fn submit(
+        &self,
+        destination: Destination,
+        command: Option<Command>,
+        response: ReplyReceiver,
+    ) -> Result<Receipt, PublishError> {
         let submission = async {
-            self.commands.send(command).await.ok()?;
+            if let Some(command) = command {
+                self.commands.send(command).await.ok()?;
+            }
             response.await.ok()
         };
         let unknown = |reason| PublishError::Unknown { destination, reason, source: None };
@@ -61,19 +101,30 @@ type ReplyReceiver = oneshot::Receiver<Result<Receipt, PublishError>>;
 #[async_trait]
 impl Publisher for RabbitPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
-        let found = message.message.body.as_ref().map_or(0, bytes::Bytes::len);
-        let max = self.config.max_message_size;
-        if found > max {
-            let reason = format!("the body has {found} bytes; the maximum is {max}");
-            return Err(PublishError::TooLarge { destination: message.destination, reason });
+        let (command, response) = self.command(&message)?;
+        self.submit(message.destination, Some(command), response).await
+    }
+
+    /// A quorum queue stores the publishes of one channel in order, and rejects single ones only at a length limit.
+    ///
+    /// An AMQP transaction cannot replace this: RabbitMQ 4.2 reports its commit even if a full quorum queue rejected the messages.
+    async fn publish_in_order(&self, messages: &[Outgoing]) -> Option<Vec<Result<Receipt, PublishError>>> {
+        let to = &messages.first()?.destination;
+        let is_one_queue = to.name.is_empty() && messages.iter().all(|message| message.destination == *to);
+        if !is_one_queue || !self.accepts_all(&to.routing_key).await {
+            return None;
         }
-        let nonce = self.nonces.next();
-        let prepared = match prepare(&message, &nonce) {
-            Ok(prepared) => prepared,
-            Err(unsendable) => return Err(refused(message.destination, unsendable.to_string())),
+        let sendable = |message| {
+            self.command(message).ok().filter(|(it, _)| it.prepared.header_len <= MIN_FRAME_PAYLOAD)
         };
-        let (reply, response) = oneshot::channel();
-        self.submit(Command { destination: message.destination, prepared, nonce, reply }, response).await
+        let (mut following, responses): (Vec<_>, Vec<_>) =
+            messages.iter().map(sendable).collect::<Option<_>>()?;
+        let first = following.remove(0);
+        let mut first = Some(Command { following, ..first });
+        Some(
+            join_all(responses.into_iter().map(|response| self.submit(to.clone(), first.take(), response)))
+                .await,
+        )
     }
 }
 

@@ -22,6 +22,11 @@ pub(super) async fn publish(publisher: &dyn Publisher, messages: Vec<Outgoing>) 
             None => chains.push(vec![index]),
         }
     }
+    if chains.len() < messages.len()
+        && let Some(results) = publisher.publish_in_order(&messages).await
+    {
+        return results.into_iter().map(Some).collect();
+    }
     let mut results: Vec<Published> = messages.iter().map(|_| None).collect();
     let publishing = chains.into_iter().map(|chain| one_at_a_time(publisher, &messages, chain));
     for (index, result) in join_all(publishing).await.into_iter().flatten() {

@@ -183,7 +183,7 @@ impl Lane {
                 format!("properties and headers need a frame of {found} bytes; the maximum is {max}");
             return command.fail(|destination| PublishError::TooLarge { destination, reason });
         }
-        let Command { destination, prepared, nonce, reply } = command;
+        let Command { destination, prepared, nonce, reply, .. } = command;
         let channel = self.channel.clone();
         self.in_flight.push(
             async move {

@@ -21,6 +21,8 @@ pub(super) struct Command {
     pub(super) prepared: Prepared,
     pub(super) nonce: String,
     pub(super) reply: oneshot::Sender<Result<Receipt, PublishError>>,
+    /// Publishes that follow this one on the same channel, or are not sent.
+    pub(super) following: Vec<Self>,
 }
 
 impl Command {
@@ -112,12 +114,14 @@ async fn serve(
             }
             // While the connection is blocked, unsent publishes stay queued, where their deadlines can cancel them.
             command = commands.recv(), if !blocked && in_flight < MAX_IN_FLIGHT => {
-                let Some(command) = command else { return End::Closed };
+                let Some(mut command) = command else { return End::Closed };
                 if in_flight == 0 {
                     last_progress = Instant::now();
                 }
                 if !command.reply.is_closed() {
+                    let following = std::mem::take(&mut command.following);
                     lane.take(command);
+                    following.into_iter().for_each(|command| lane.take(command));
                 }
             }
             // Every caller has timed out, and the broker has confirmed nothing since.

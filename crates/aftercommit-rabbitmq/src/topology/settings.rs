@@ -58,6 +58,19 @@ impl QueueSettings {
         self.read(queue).await.map_or(Value::Null, |declaration| declaration.to_json())
     }
 
+    /// Whether it is a quorum queue without a length limit. Only the management API shows a limit that a policy sets.
+    pub(crate) async fn is_unbounded_quorum(&self, queue: &str) -> bool {
+        let json = match &self.config.management {
+            Some(_) => queue_json(&self.config, queue).await.unwrap_or_default(),
+            None => self.declared(queue).await,
+        };
+        let is_unset = |key| {
+            json["arguments"][format!("x-{key}")].is_null()
+                && json["effective_policy_definition"][key].is_null()
+        };
+        json["type"] == "quorum" && is_unset("max-length") && is_unset("max-length-bytes")
+    }
+
     async fn read(&self, queue: &str) -> Option<Declaration> {
         let last = self.remembered(queue, |known| (!known.is_denied).then(|| known.declaration.clone()))?;
         let name = name(queue, "the queue's name").ok()?;

@@ -1,10 +1,11 @@
 use std::collections::HashSet;
 
-use aftercommit_core::{Destination, Message, PublishError, Subscription};
+use aftercommit_core::{Destination, Message, Outgoing, PublishError, Subscription};
 use futures_util::future::join_all;
+use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, ack, assert_no_delivery, config, one, send, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, one, plain_config, send, text};
 
 #[tokio::test]
 async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
@@ -175,4 +176,26 @@ async fn names_and_bodies_that_do_not_fit_are_refused_before_sending() {
     let error = send(&*publisher, queue.destination(), wide).await.unwrap_err();
     assert!(matches!(error, PublishError::TooLarge { .. }), "{error:?}");
     send(&*publisher, queue.destination(), Message::new(vec![0; 1000])).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_batch_is_published_in_order_only_to_a_quorum_queue_without_a_length_limit() {
+    let limited = json!({ "x-queue-type": "quorum", "x-max-length": 5, "x-overflow": "reject-publish" });
+    for config in [config(), plain_config()] {
+        for (arguments, count) in
+            [(&json!({ "x-queue-type": "quorum" }), 300), (&limited, 0), (&json!({}), 0)]
+        {
+            let queue = Queue::existing(config.clone(), arguments, 300).await;
+            let outgoing =
+                |number: usize| Outgoing::new(queue.destination(), Message::new(number.to_string()));
+            let messages: Vec<_> = (0..300).map(outgoing).collect();
+            let results = queue.broker.publisher().await.unwrap().publish_in_order(&messages).await;
+            assert_eq!(results.into_iter().flatten().filter(Result::is_ok).count(), count, "{arguments}");
+            let mut source = queue.source().await;
+            for number in 0..count {
+                assert_eq!(text(&one(&mut source).await), number.to_string());
+            }
+            assert_no_delivery(&mut source).await;
+        }
+    }
 }
