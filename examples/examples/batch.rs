@@ -83,6 +83,7 @@ async fn main() -> anyhow::Result<()> {
     } else {
         Subscription::new("batch-service", "orders.events")?
     };
+    let orders = orders.failures_in_database();
     let broker = aftercommit::connect(&args.broker).await?;
     broker.declare(&orders).await?;
 

@@ -9,7 +9,6 @@ async fn ship(db: &mut sqlx::PgConnection, order: &Order) -> Result<Handled, Fai
     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(&order.order_id).execute(db).await?;
     Ok(Handled::Applied)
 }
-
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = |name: &str, default: &str| std::env::var(name).unwrap_or(default.into());
@@ -19,6 +18,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let create = "SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS parcels (order_id text)";
     sqlx::raw_sql(create).execute(store.pool()).await?;
     let orders = Subscription::new("shipping", "shipping")?.with_binding("orders.events", "order.created");
+    let orders = orders.failures_in_database();
     broker.declare(&orders).await?;
     let consumer = Consumer::new(store, typed(|db, order, _| Box::pin(ship(db, order))));
     Ok(consumer.retention(Retention::days(7)).run(broker, orders, aftercommit::shutdown_signal()).await?)

@@ -64,6 +64,7 @@ async fn main() -> anyhow::Result<()> {
     } else {
         Subscription::new("inventory-service", "orders.events")?
     };
+    let orders = orders.failures_in_database();
     let broker = aftercommit::connect(&args.broker).await?;
     broker.declare(&orders).await?;
 

@@ -65,6 +65,7 @@ async fn main() -> anyhow::Result<()> {
     } else {
         Subscription::new("payment-service", "orders.events")?
     };
+    let orders = orders.failures_in_database();
     let orders = orders.with_retry(RetryPolicy::new([Duration::from_millis(200), Duration::from_secs(2)])?);
     let broker = aftercommit::connect(&args.broker).await?;
     broker.declare(&orders).await?;

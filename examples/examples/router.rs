@@ -60,6 +60,7 @@ async fn main() -> anyhow::Result<()> {
     } else {
         Subscription::new("router-service", "orders.changes")?
     };
+    let orders = orders.failures_in_database();
     let broker = aftercommit::connect(&args.broker).await?;
     broker.declare(&orders).await?;
 

@@ -84,9 +84,11 @@ async fn open_database(path: &Path, table: &'static str) -> anyhow::Result<Sqlit
 /// Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
 fn channel(routes: bool, topic: &str, consumer: &str) -> anyhow::Result<(Destination, Subscription)> {
     if !routes {
-        return Ok((Destination::new(topic), Subscription::new(consumer, topic)?));
+        return Ok((Destination::new(topic), Subscription::new(consumer, topic)?.failures_in_database()));
     }
-    let queue = Subscription::new(consumer, format!("{topic}.{consumer}"))?.with_binding(topic, "order");
+    let queue = Subscription::new(consumer, format!("{topic}.{consumer}"))?
+        .with_binding(topic, "order")
+        .failures_in_database();
     Ok((Destination::new(topic).with_routing_key("order"), queue))
 }
 

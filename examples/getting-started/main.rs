@@ -50,9 +50,12 @@ async fn main() -> anyhow::Result<()> {
     let url = std::env::var("BROKER_URL").unwrap_or("sqlqueue:queue.db".into());
     let broker = aftercommit::connect(&url).await?;
 
-    let orders = Subscription::new("shipping", "shipping.orders")?.with_binding("orders", "order.created");
-    let parcels =
-        Subscription::new("notifier", "notifier.parcels")?.with_binding("parcels", "parcel.shipped");
+    let orders = Subscription::new("shipping", "shipping.orders")?
+        .with_binding("orders", "order.created")
+        .failures_in_database();
+    let parcels = Subscription::new("notifier", "notifier.parcels")?
+        .with_binding("parcels", "parcel.shipped")
+        .failures_in_database();
     broker.declare(&orders).await?;
     broker.declare(&parcels).await?;
     if let Some(id) = std::env::args().nth(1) {

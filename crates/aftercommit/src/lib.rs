@@ -25,7 +25,7 @@
 //! let inbox = SqliteInbox::open("shipping.db", Default::default()).await?;
 //! inbox.migrate().await?;
 //! let broker = aftercommit::connect("amqp://localhost").await?;
-//! let orders = Subscription::new("shipping", "shipping.orders")?.with_binding("orders", "order.created");
+//! let orders = Subscription::new("shipping", "shipping.orders")?.with_binding("orders", "order.created").failures_in_database();
 //! broker.declare(&orders).await?;
 //! let consumer = Consumer::new(inbox, typed(|db, order, _| Box::pin(ship(db, order))));
 //! consumer.run(broker, orders, shutdown_signal()).await?;
@@ -89,8 +89,8 @@ pub use aftercommit_sql as sql;
 pub use aftercommit_sqlqueue as sqlqueue;
 
 pub use aftercommit_core::{
-    Broker, Destination, Failure, FailureClass, IdPolicy, IdSource, Message, MissingId, Outgoing, Publisher,
-    RetryPolicy, Subscription,
+    Broker, Destination, Failure, FailureClass, FailureStorage, IdPolicy, IdSource, Message, MissingId,
+    Outgoing, Publisher, RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{
     BatchHandler, Consumer, ConsumerError, DeadLetters, Handled, Handler, Health, Lease, LeaseHandler,

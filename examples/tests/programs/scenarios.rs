@@ -1,8 +1,7 @@
 //! What each example must do, on any broker.
 
-use aftercommit::inbox::letters::Filter;
 use aftercommit::sql::sqlx::{self, Connection};
-use aftercommit::{DeadLetters, Destination, FailureClass, Message, Outgoing, Subscription};
+use aftercommit::{Destination, Message, Outgoing};
 
 use crate::process::{Project, until};
 
@@ -35,21 +34,18 @@ impl Project {
         });
     }
 
-    /// Waits until the consumer has exactly these dead letters, in any order.
-    fn expect_dead_letters(&self, consumer: &str, source: &str, classes: [FailureClass; 2]) {
-        let read = async || {
-            let broker = aftercommit::connect(&self.broker).await.unwrap();
-            let letters = DeadLetters::new(broker, Subscription::new(consumer, source).unwrap());
-            let (mut browsing, mut found) = (letters.browse(&Filter::new()).await.unwrap(), Vec::new());
-            while let Some(seen) = browsing.next().await.unwrap() {
-                found.push(seen.letter.class.unwrap());
-            }
-            browsing.close().await.unwrap();
-            found
-        };
-        until("two dead letters", || block_on(read()).len() >= 2);
-        let found = block_on(read());
-        assert!(found == classes || found == [classes[1], classes[0]], "{found:?}");
+    /// Waits until the consumer has exactly these numbers of dead letters.
+    fn expect_dead_letters(&self, file: &str, poison: i64, invariant: i64) {
+        let all = || self.number(file, "SELECT count(*) FROM inbox_failures WHERE state = 'dead'");
+        until("the dead letters", || all() == poison + invariant);
+        assert_eq!(
+            self.number(file, "SELECT count(*) FROM inbox_failures WHERE failure_class = 'poison'"),
+            poison
+        );
+        assert_eq!(
+            self.number(file, "SELECT count(*) FROM inbox_failures WHERE failure_class = 'invariant'"),
+            invariant
+        );
     }
 
     /// Publishes the first quarter of the orders twice.
@@ -60,21 +56,16 @@ impl Project {
     }
 }
 
-/// The queue or topic in a consumer's first line.
-fn source(line: &str) -> &str {
-    line.trim_start_matches("consuming from ").split(';').next().unwrap()
-}
-
 /// `inventory` and `batch`: 200 orders with duplicates, stock for 190, and two messages that cannot be handled.
 pub(crate) fn reservations(project: &Project) {
     let consumers = ["inventory", "batch"].map(|name| (name, project.start(name, &["--stock", "190"])));
     project.publish("orders.events", "order.created", "1", None, r#"{"orderId": "no-id"}"#);
     project.publish("orders.events", "order.created", "1", Some("broken"), "{");
     project.publish_with_duplicates(200);
-    for (name, (process, line)) in consumers {
+    for (name, (process, _)) in consumers {
         let number = |sql| project.number(&format!("{name}.db"), sql);
         until("200 reservations", || number("SELECT count(DISTINCT order_id) FROM reservations") == 200);
-        project.expect_dead_letters(&format!("{name}-service"), source(&line), [FailureClass::Poison; 2]);
+        project.expect_dead_letters(&format!("{name}.db"), 2, 0);
         process.stop("INT");
         assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'reserved'"), 190);
         assert_eq!(number("SELECT count(*) FROM reservations WHERE status = 'rejected'"), 10);
@@ -83,7 +74,7 @@ pub(crate) fn reservations(project: &Project) {
 }
 
 pub(crate) fn router(project: &Project) {
-    let (process, line) = project.start("router", &[]);
+    let (process, _) = project.start("router", &[]);
     let publish = |kind, version, id, body| project.publish("orders.changes", kind, version, Some(id), body);
     let number = |sql| project.number("router.db", sql);
     project.run("publish_orders", &["--to", "orders.changes", "--orders", "20"]).unwrap();
@@ -93,8 +84,7 @@ pub(crate) fn router(project: &Project) {
     publish("order.cancelled", "1", "c", r#"{"orderId": "unknown"}"#);
     publish("order.created", "3", "d", r#"{"order": "order-22"}"#);
     until("the cancellation", || number("SELECT count(*) FROM orders WHERE status = 'cancelled'") == 1);
-    let classes = [FailureClass::Invariant, FailureClass::Poison];
-    project.expect_dead_letters("router-service", source(&line), classes);
+    project.expect_dead_letters("router.db", 1, 1);
     process.stop("TERM");
     assert_eq!(number("SELECT count(*) FROM orders WHERE status = 'open'"), 20);
 }

@@ -56,7 +56,11 @@ impl Supervisor {
         self.settler.submit(released(left));
         let open = async {
             self.lanes.wait().await;
-            self.background.wait().await;
+            let _ = tokio::time::timeout(
+                MAX_BACKGROUND_WAIT.min(self.settings.shutdown / 4),
+                self.background.wait(),
+            )
+            .await;
             self.settler.submit(released(self.dispatch.close()));
             self.settler.finished().await;
         };
@@ -105,6 +109,10 @@ impl Supervisor {
 fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
     deliveries.into_iter().map(|delivery| (delivery, Action::Release(Redelivery::Now))).collect()
 }
+
+/// How long the background tasks may delay a shutdown, as in a database outage. Their leases expire, and closing the source releases
+/// their deliveries.
+const MAX_BACKGROUND_WAIT: Duration = Duration::from_secs(2);
 
 /// The time allowed for closing the source even after the shutdown timeout has expired.
 const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

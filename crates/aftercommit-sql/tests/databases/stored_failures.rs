@@ -21,6 +21,8 @@ on_both!(
     a_dead_letter_blocks_its_key_if_the_policy_specifies_it,
     equal_messages_without_an_id_keep_their_own_rows,
     a_corrupt_row_becomes_a_dead_letter,
+    a_key_that_another_instance_has_blocked_is_not_remembered_as_free,
+    failing_copies_share_one_row_for_each_consumer,
     one_lane_handles_rows_in_their_order_across_keys,
     a_leased_key_is_taken_over_only_after_its_lease_expires,
     a_row_is_removed_only_by_the_commit_of_its_transaction,
@@ -159,6 +161,52 @@ async fn equal_messages_without_an_id_keep_their_own_rows<S: Store>(database: &D
     let running = harness.start(harness.consumer(Mode::Single).await.ids(ids)).await;
     harness.expect(0, &[(Dead, 2)]).await;
     assert_eq!(running.counts().get(Outcome::Retried), 4);
+    stop(running).await;
+}
+
+async fn a_key_that_another_instance_has_blocked_is_not_remembered_as_free<S: Store>(database: &Database<S>) {
+    let first = Harness::new(database, orders(hourly().blocking_keys())).await;
+    let second = Harness::new(database, orders(hourly().blocking_keys())).await;
+    let running = first
+        .start(first.consumer(Mode::Single).await)
+        .await
+        .join(second.start(second.consumer(Mode::Single).await).await);
+    first.send([message("a", 0)]).await;
+    first.expect(1, &[]).await;
+    // The key's partition moves to the second instance and back.
+    second.recorder.fail("a-1", 1, Failure::transient);
+    second.send([message("a", 1)]).await;
+    second.expect(1, &[(Retrying, 1)]).await;
+    first.send([message("a", 2)]).await;
+    first.expect(1, &[(Retrying, 1), (Waiting, 1)]).await;
+    stop(running).await;
+}
+
+async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Database<S>) {
+    const ODD: &str = "\0'; {failures} $1 \\ é";
+    let odd =
+        Message::new(ODD).with_id(&ODD[1..]).with_type(ODD.repeat(999)).with_key(b"\0\xff".repeat(9999));
+    let other =
+        Harness::new(database, Subscription::new("shipping", "orders").unwrap().failures_in_database()).await;
+    let harness = Harness::new(database, orders(hourly())).await;
+    let running = harness
+        .start(harness.consumer(Mode::Single).await)
+        .await
+        .join(other.start(other.consumer(Mode::Single).await).await);
+    other.recorder.fail(ODD, 1, Failure::poison);
+    other.send([odd.clone()]).await;
+    other.expect(0, &[]).await;
+    for state in [Retrying, Retrying, Dead, Dead] {
+        harness.recorder.fail(
+            ODD,
+            1,
+            if state == Dead { |_| Failure::poison(ODD.repeat(999)) } else { Failure::transient },
+        );
+        harness.send([odd.clone()]).await;
+        harness.expect(0, &[(state, 1)]).await;
+    }
+    let totals = database.store.failure_store().unwrap().totals(&other.subscription.consumer).await.unwrap();
+    assert_eq!(totals.rows, [(Dead, 1)]);
     stop(running).await;
 }
 
