@@ -38,12 +38,12 @@ fn check_prepares_every_statement_and_changes_nothing() {
         (
             ":sku\"",
             ":sku; DELETE FROM stok\"",
-            "stock.toml:9: on.\"order.created\".sql: the database refuses the statement: no such table: stok",
+            "stock.toml:10: on.\"order.created\".sql: the database refuses the statement: no such table: stok",
         ),
         (
             ":sku\"",
             ":sku AND n > ?\"",
-            "stock.toml:9: on.\"order.created\".sql: the database refuses the statement: write each parameter as :name",
+            "stock.toml:10: on.\"order.created\".sql: the database refuses the statement: write each parameter as :name",
         ),
         (
             ":sku\"\nparams = { sku.text",
@@ -208,7 +208,7 @@ fn on_postgres_check_plans_each_statement() {
         check("INSERT INTO stock VALUES (:sku, :qty) ON CONFLICT (sku) DO NOTHING")
             .expect(2)
             .err
-            .contains("stock.toml:9")
+            .contains("stock.toml:10")
     );
     assert!(query(&database.url(), "SELECT sku FROM stock").is_empty());
 }

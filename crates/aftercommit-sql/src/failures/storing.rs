@@ -103,7 +103,7 @@ pub(crate) async fn store(
         let [consumer, id] = [scope.consumer.as_str(), id.as_str()].map(dialect.text);
         db.write(
             CALL,
-            &format!("DELETE FROM {{attempts}} WHERE consumer_name = {consumer} AND message_id = {id}"),
+            &format!("UPDATE {{attempts}} SET failures = 0, starts = 0 WHERE consumer_name = {consumer} AND message_id = {id}"),
             &[],
         )
         .await?;

@@ -107,7 +107,10 @@ async fn permissions(node: &Node, url: &str) {
 
 async fn only_policies_are_hidden(broker: &dyn Broker, subscription: &Subscription) {
     let findings = broker.check(subscription).await.unwrap();
-    assert!(matches!(&findings[..], [only] if only.what.contains("may not read all policies")), "{findings:?}");
+    assert!(
+        matches!(&findings[..], [only] if only.what.contains("may not read all policies")),
+        "{findings:?}"
+    );
 }
 
 /// A consumer needs exactly the permissions that docs/pulsar.md lists.
