@@ -19,6 +19,7 @@ mod lane;
 mod poller;
 mod record;
 mod store;
+mod window;
 
 use std::sync::Arc;
 

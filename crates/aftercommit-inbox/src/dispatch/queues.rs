@@ -6,7 +6,12 @@ use std::sync::Arc;
 use aftercommit_core::Delivery;
 use tokio::time::Instant;
 
+use crate::failures::StoredRow;
+
 type Key = Arc<[u8]>;
+
+/// The distance between two rounds. Stored rows take the places in between.
+const ROUND: u64 = 1024;
 
 /// Deliveries are taken in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,9 +71,20 @@ impl Queues {
         self.len
     }
 
+    /// Stored rows come from all partitions, so they get as many turns as those together.
+    fn turns_per_round(&self, delivery: &Delivery) -> u64 {
+        if StoredRow::of(delivery).is_none() {
+            return 1;
+        }
+        let others =
+            self.last_rounds.iter().filter(|(partition, _)| **partition != delivery.partition_hash());
+        others.filter(|(_, last)| **last > self.round).count().max(1) as u64
+    }
+
     pub(super) fn push_back(&mut self, delivery: Delivery, since: Instant) {
+        let step = ROUND.div_ceil(self.turns_per_round(&delivery));
         let round = self.last_rounds.entry(delivery.partition_hash()).or_default();
-        *round = self.round.max(*round) + 1;
+        *round = self.round.max(*round) + step;
         let queued = Queued { rank: Rank { round: *round, arrival: self.arrivals.end }, since, delivery };
         self.arrivals.end += 1;
         self.len += 1;

@@ -14,6 +14,8 @@ use super::{DueRow, KeyId, LeasedKey};
 pub(super) struct Loaded {
     pub(super) rows: AtomicUsize,
     pub(super) bytes: AtomicUsize,
+    /// The rows that were handled or stored again since the last poll.
+    pub(super) settled: AtomicUsize,
     finished: Mutex<Finished>,
     /// Notified when a key has finished.
     pub(super) changed: Notify,
@@ -113,6 +115,7 @@ struct RowAcker(Arc<KeyLease>);
 #[async_trait]
 impl Acker for RowAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
+        self.0.loaded.settled.fetch_add(1, Ordering::AcqRel);
         Ok(Settled::Confirmed)
     }
 
@@ -129,5 +132,28 @@ impl Acker for RowAcker {
 
     fn is_lost(&self) -> bool {
         self.0.is_abandoned.load(Ordering::Acquire)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use aftercommit_core::Message;
+
+    use super::*;
+    use crate::dispatch::Dispatch;
+    use crate::testing::delivery;
+
+    #[tokio::test]
+    async fn rows_get_half_of_the_turns_with_any_number_of_partitions() {
+        for partitions in [1, 4, 16] {
+            let (dispatch, key) = (Dispatch::new(1), KeyId::parse("1").unwrap());
+            dispatch.push((0..64).map(|n| delivery("new", None).with_partition(n % partitions)));
+            let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
+            dispatch.push((0..64).map(|id| lease.deliver(DueRow::new(id, key, Message::default()))));
+            let first = dispatch.take(0, 64, Duration::ZERO).await.unwrap();
+            assert_eq!(Vec::from_iter(stored_rows(&first).map(|row| row.id)), Vec::from_iter(0..32));
+        }
     }
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::delivery::{KeyLease, Loaded};
+use super::window::Window;
 use super::{KeyId, LeaseRequest, Limits, Storage};
 use crate::consumer::settings::{Settings, Sizes};
 use crate::dispatch::Dispatch;
@@ -62,8 +63,9 @@ pub(crate) struct Poller {
     dispatch: Arc<Dispatch>,
     metrics: Metrics,
     health: Signal,
-    /// The limits for all rows in memory.
-    capacity: Limits,
+    window: Window,
+    /// The size limit for all rows in memory.
+    max_bytes: usize,
     loaded: Arc<Loaded>,
     leases: HashMap<KeyId, Weak<KeyLease>>,
     /// Keeps what is to be released until a call has succeeded.
@@ -84,18 +86,19 @@ impl Poller {
     ) -> Self {
         let health = Signal::new("stored failures", "not read yet");
         health.set_up();
-        let rows = usize::from(sizes.prefetch);
         Self {
             storage,
             dispatch,
             metrics,
             health,
-            capacity: Limits { rows, rows_per_key: rows / sizes.lanes, bytes, is_serial: sizes.lanes == 1 },
+            window: Window::new(sizes.lanes, settings.max_batch, sizes.prefetch.into()),
+            max_bytes: bytes,
             loaded: Arc::default(),
             leases: HashMap::new(),
             request: LeaseRequest {
                 owner: new_token(),
                 duration: settings.lease.clamp(MAX_LINGER, MAX_LEASE),
+                limits: Limits { is_serial: sizes.lanes == 1, ..Limits::default() },
                 ..LeaseRequest::default()
             },
             renew_at: Instant::now(),
@@ -135,7 +138,7 @@ impl Poller {
         self.collect_finished();
         self.request.release.extend(self.leases.drain().map(|(key, _)| key));
         if !self.request.release.is_empty()
-            && let Err(error) = self.lease(Limits::default()).await
+            && let Err(error) = self.lease(self.no_room()).await
         {
             self.report(&error);
         }
@@ -158,7 +161,7 @@ impl Poller {
                 _ = next.changed() => {}
                 () = self.loaded.changed.notified() => {
                     // Leasing many keys costs little more than leasing one.
-                    if self.room().rows * 2 >= self.capacity.rows {
+                    if self.room().rows * 2 >= self.window.rows() {
                         return;
                     }
                     self.storage.schedule.poll_within(MAX_LINGER);
@@ -172,7 +175,8 @@ impl Poller {
         let pending = storage.store.pending(&storage.scope).await?;
         let is_woken = pending.has_early && self.wake_early().await?;
         let is_due = is_woken || pending.next_due.is_some_and(|due| due.is_zero());
-        let limits = if is_stopping { Limits::default() } else { self.room() };
+        self.window.record(self.loaded.settled.swap(0, Ordering::AcqRel));
+        let limits = if is_stopping { self.no_room() } else { self.room() };
         self.collect_finished();
         self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
         let mut next_due = pending.next_due.unwrap_or(MAX_INTERVAL);
@@ -203,16 +207,24 @@ impl Poller {
     fn room(&self) -> Limits {
         let (rows, bytes) =
             (self.loaded.rows.load(Ordering::Acquire), self.loaded.bytes.load(Ordering::Acquire));
+        let (keys, is_serial) = (
+            self.leases.len().saturating_sub(self.loaded.finished().keys.len()),
+            self.request.limits.is_serial,
+        );
         // One lane keeps the order across keys, so all keys must be released before the next rows are chosen.
-        let has_unfinished = || self.leases.len() > self.loaded.finished().keys.len();
-        if bytes >= self.capacity.bytes || self.capacity.is_serial && has_unfinished() {
-            return Limits::default();
+        if bytes >= self.max_bytes || is_serial && keys > 0 {
+            return self.no_room();
         }
         Limits {
-            rows: self.capacity.rows.saturating_sub(rows),
-            bytes: self.capacity.bytes - bytes,
-            ..self.capacity
+            rows: self.window.room(rows, keys),
+            rows_per_key: self.window.rows_per_key(),
+            bytes: self.max_bytes - bytes,
+            is_serial,
         }
+    }
+
+    const fn no_room(&self) -> Limits {
+        Limits { rows: 0, ..self.request.limits }
     }
 
     fn collect_finished(&mut self) {

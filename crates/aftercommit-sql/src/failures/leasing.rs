@@ -43,7 +43,10 @@ pub(super) async fn lease(
                 .map(|candidate| candidate.key.id),
         );
         let mut sql = vec![acquire(db.dialect(), request, &has_key(&keys))];
-        sql.extend((!idle.is_empty()).then(|| reschedule(db.dialect(), scope, &has_key(&idle))));
+        sql.extend(
+            (!idle.is_empty())
+                .then(|| reschedule(db.dialect(), scope, request.limits.is_serial, &has_key(&idle))),
+        );
         db.write(CALL, &sql.join("; "), &[]).await?;
         leased.rows = load(db, &chosen).await?;
     }
@@ -64,10 +67,9 @@ fn release_and_renew(dialect: &Dialect, scope: &Scope, request: &LeaseRequest) -
         request.renew.then(|| acquire(dialect, request, &format!("{} AND {is_owned}", has_key(keep)))),
     );
     sql.extend((!handled.is_empty()).then(|| storing::remove(handled)));
-    sql.extend(
-        (!release.is_empty())
-            .then(|| reschedule(dialect, scope, &format!("{} AND {is_owned}", has_key(release)))),
-    );
+    sql.extend((!release.is_empty()).then(|| {
+        reschedule(dialect, scope, request.limits.is_serial, &format!("{} AND {is_owned}", has_key(release)))
+    }));
     sql.join("; ")
 }
 
@@ -89,7 +91,7 @@ fn blocking_dead_letter(scope: &Scope) -> String {
 }
 
 /// Releases locked keys: deletes those without rows, and makes the others due when their next row is.
-fn reschedule(dialect: &Dialect, scope: &Scope, keys: &str) -> String {
+pub(super) fn reschedule(dialect: &Dialect, scope: &Scope, is_serial: bool, keys: &str) -> String {
     let (now, recheck, dead) =
         (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(scope));
     let [due_at, id] = ["due_at", "id"].map(|column| {
@@ -99,6 +101,8 @@ fn reschedule(dialect: &Dialect, scope: &Scope, keys: &str) -> String {
             scope.blocks_keys
         )
     });
+    // A key whose next row is overdue waits behind the other due keys, unless rows keep their order across keys.
+    let due_at = if is_serial { due_at } else { format!("CASE WHEN {due_at} > {now} THEN {due_at} END") };
     let sequence = first_rows("sequence", IN_ORDER, 1);
     format!(
         "DELETE FROM {{failure_keys}} AS k WHERE {keys} AND ({sequence}) IS NULL; \

@@ -8,6 +8,9 @@ use aftercommit_inbox::failures::{KeyId, LeasedKey, Limits};
 /// A serial selection ends with the last known row of any key, so it reads at least this many of each.
 const MIN_SERIAL_ROWS: usize = 16;
 
+/// Several rows of fewer keys need fewer leases, and leave the other keys to other instances. So this multiple of a key's share is read.
+const SHARES_PER_KEY: usize = 4;
+
 /// Which of a key's rows may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
@@ -66,15 +69,25 @@ impl Candidate {
 /// How many rows to read of each of this many keys.
 pub(super) fn rows_per_key(keys: usize, limits: Limits) -> usize {
     let share = limits.rows.div_ceil(keys.max(1));
-    if limits.is_serial { share.max(MIN_SERIAL_ROWS) } else { share.clamp(1, limits.rows_per_key.max(1)) }
+    if limits.is_serial {
+        share.max(MIN_SERIAL_ROWS)
+    } else {
+        (share * SHARES_PER_KEY).clamp(1, limits.rows_per_key.max(1))
+    }
 }
 
-/// Merges the keys' rows, the oldest first, up to the limits.
+/// Merges the rows of as many keys as the limits need, the oldest first.
 pub(super) fn choose(candidates: &[Candidate], limits: Limits) -> Vec<(KeyId, i64)> {
     let entry = |key: usize, index: usize| {
         candidates[key].heads.get(index).map(|head| Reverse((head.id, head.size, key, index)))
     };
-    let mut next: BinaryHeap<_> = (0..candidates.len()).filter_map(|key| entry(key, 0)).collect();
+    let mut available = 0;
+    let needed = (0..candidates.len()).take_while(|key| {
+        let is_needed = limits.is_serial || available < limits.rows;
+        available += candidates[*key].heads.len();
+        is_needed
+    });
+    let mut next: BinaryHeap<_> = needed.filter_map(|key| entry(key, 0)).collect();
     let (mut chosen, mut bytes) = (Vec::new(), 0_usize);
     while chosen.len() < limits.rows
         && bytes < limits.bytes
@@ -124,7 +137,8 @@ mod tests {
         };
         assert_eq!(chosen(9, 99, false), [1, 2, 3, 4, 9]);
         assert_eq!(chosen(9, 99, true), [1, 2, 3, 4], "an unread row may precede 9");
-        assert_eq!(chosen(2, 99, false), [1, 2]);
+        assert_eq!(chosen(2, 99, true), [1, 2]);
+        assert_eq!(chosen(2, 99, false), [2, 9], "the first key has enough");
         assert_eq!(chosen(9, 1, false), [1], "a message larger than the limit still runs");
     }
 }

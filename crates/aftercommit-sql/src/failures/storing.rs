@@ -8,7 +8,7 @@ use aftercommit_core::{MessageId, StoreError, message};
 use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
 use time::format_description::well_known::Rfc3339;
 
-use super::{first_dead, key_ids};
+use super::{first_dead, has_key, key_ids, leasing};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
@@ -209,7 +209,8 @@ pub(crate) async fn append(
             .iter()
             .filter(|record| record.message_id.as_ref().is_none_or(|id| !handled.contains(id.as_str()))),
     );
-    commit_waiting(db, CALL, scope, &new).await.map(|()| true)
+    write_waiting(db, CALL, scope, &new).await?;
+    db.commit(CALL, Durability::Full).await.map(|()| true)
 }
 
 pub(super) async fn enqueue(
@@ -219,15 +220,17 @@ pub(super) async fn enqueue(
 ) -> Result<(), StoreError> {
     const CALL: &str = "storing messages";
     let keys = BTreeSet::from_iter(records.iter().map(|record| record.key_id));
-    let locks = Vec::from_iter(
-        keys.into_iter().map(|key| lock_key(db.dialect(), scope, key, Some(Duration::ZERO), None)),
-    );
+    let locks = Vec::from_iter(keys.iter().map(|key| lock_key(db.dialect(), scope, *key, None, None)));
     db.write(CALL, &locks.join("; "), &[]).await?;
-    commit_waiting(db, CALL, scope, &Vec::from_iter(records)).await
+    write_waiting(db, CALL, scope, &Vec::from_iter(records)).await?;
+    // The keys become due in the order of their rows.
+    let without_owner = format!("{} AND owner IS NULL", has_key(&keys));
+    db.write(CALL, &leasing::reschedule(db.dialect(), scope, true, &without_owner), &[]).await?;
+    db.commit(CALL, Durability::Full).await
 }
 
-/// Inserts rows whose keys are locked, and commits.
-async fn commit_waiting(
+/// Inserts rows whose keys are locked.
+async fn write_waiting(
     db: &mut dyn Executor,
     call: &'static str,
     scope: &Scope,
@@ -238,7 +241,7 @@ async fn commit_waiting(
         let (sql, values) = insert_waiting(db.dialect(), scope, chunk);
         db.write(call, &sql, &values).await?;
     }
-    db.commit(call, Durability::Full).await
+    Ok(())
 }
 
 fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (String, Vec<Value>) {

@@ -7,7 +7,7 @@ use aftercommit_conformance::store::Act;
 use aftercommit_core::{Failure, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription};
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{LeaseRequest, Record, Scope};
-use aftercommit_inbox::{Consumer, Fault, Outcome, Session as _, handler_fn};
+use aftercommit_inbox::{Consumer, Fault, Handled, Outcome, Session as _, handler_fn, lease_fn};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -24,6 +24,8 @@ on_both!(
     a_key_that_another_instance_has_blocked_is_not_remembered_as_free,
     failing_copies_share_one_row_for_each_consumer,
     one_lane_handles_rows_in_their_order_across_keys,
+    keys_with_a_backlog_take_turns,
+    a_busy_instance_leaves_due_keys_to_the_others,
     a_leased_key_is_taken_over_only_after_its_lease_expires,
     a_row_is_removed_only_by_the_commit_of_its_transaction,
     a_missing_table_or_a_contradictory_policy_prevents_the_start,
@@ -226,6 +228,39 @@ async fn one_lane_handles_rows_in_their_order_across_keys<S: Store>(database: &D
     let running = harness.start(harness.consumer(Mode::Single).await.lanes(1)).await;
     harness.expect(70, &[]).await;
     assert_eq!(harness.recorder.order_of("a"), Vec::from_iter(0..70));
+    stop(running).await;
+}
+
+async fn keys_with_a_backlog_take_turns<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly().blocking_keys()).with_prefetch(4).unwrap()).await;
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        enqueue(&harness, (0..12).map(|n| message(key, n))).await;
+    }
+    let running = harness.start(harness.consumer(Mode::Lease).await.lanes(2)).await;
+    harness.expect(72, &[]).await;
+    stop(running).await;
+    let order = harness.recorder.succeeded();
+    let before_any_key_ends = order.iter().take_while(|body| !body.ends_with("-11"));
+    assert_eq!(before_any_key_ends.filter(|body| body.ends_with("-0")).count(), 6, "{order:?}");
+}
+
+async fn a_busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
+    enqueue(&harness, ["a", "b", "c", "d"].map(|key| message(key, 0))).await;
+    let all_lanes = Arc::new(tokio::sync::Barrier::new(4));
+    let start = async || {
+        let all_lanes = Arc::clone(&all_lanes);
+        let handler = lease_fn(move |_, _| {
+            let all_lanes = Arc::clone(&all_lanes);
+            async move {
+                all_lanes.wait().await;
+                Ok(Handled::Applied)
+            }
+        });
+        harness.start(Consumer::leased(harness.store().await, handler).lanes(2)).await
+    };
+    let running = start().await.join(start().await);
+    harness.expect(4, &[]).await;
     stop(running).await;
 }
 

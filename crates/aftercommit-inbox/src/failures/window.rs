@@ -1,0 +1,69 @@
+//! Limits the rows in memory to about a second of work. More would delay the other due keys, and keep work from idle instances.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+pub(super) struct Window {
+    lanes: usize,
+    /// One batch for each lane.
+    min: usize,
+    prefetch: usize,
+    began: Instant,
+    /// The rows that were settled in the previous period, and in this one.
+    settled: [usize; 2],
+}
+
+impl Window {
+    pub(super) fn new(lanes: usize, max_batch: usize, prefetch: usize) -> Self {
+        Self { lanes, min: lanes.saturating_mul(max_batch), prefetch, began: Instant::now(), settled: [0; 2] }
+    }
+
+    pub(super) fn record(&mut self, settled: usize) {
+        self.settled[1] += settled;
+        if self.began.elapsed() >= PERIOD {
+            (self.began, self.settled) = (Instant::now(), [self.settled[1], 0]);
+        }
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.settled.into_iter().fold(self.min, usize::max).min(self.prefetch)
+    }
+
+    pub(super) fn rows_per_key(&self) -> usize {
+        (self.rows() / self.lanes).max(1)
+    }
+
+    /// How many rows to load in addition to `rows` of `keys`.
+    pub(super) fn room(&self, rows: usize, keys: usize) -> usize {
+        // A key that has become slow can have more rows than the whole window.
+        let for_idle_lanes = self.lanes.saturating_sub(keys) * self.rows_per_key();
+        self.rows().saturating_sub(rows).max(for_idle_lanes).min(self.prefetch.saturating_sub(rows))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_follows_the_rate_between_one_batch_per_lane_and_the_prefetch() {
+        let mut window = Window::new(4, 2, 400);
+        assert_eq!(window.rows(), 8);
+        window.record(100);
+        assert_eq!((window.rows(), window.rows_per_key()), (100, 25));
+        for (settled, rows) in [(900, 400), (20, 20), (0, 8)] {
+            tokio::time::advance(PERIOD).await;
+            window.record(settled);
+            assert_eq!(window.rows(), rows);
+        }
+    }
+
+    #[test]
+    fn a_slow_key_leaves_room_for_the_other_lanes_within_the_prefetch() {
+        let window = Window::new(4, 1, 400);
+        assert_eq!([window.room(100, 1), window.room(100, 4), window.room(399, 1)], [3, 0, 1]);
+    }
+}
