@@ -8,6 +8,8 @@ mod lease;
 mod memory;
 mod recovery;
 mod relay;
+mod search;
+mod stored;
 mod throughput;
 
 use crate::error::Result;
@@ -48,6 +50,10 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
             Cell::Config => rows.push(config::against_rust(target, options).await?),
             Cell::Handlers => rows.push(lease::slow_handlers(target, options).await?),
             Cell::Large => rows.extend(large::large_inbox(target, options).await?),
+            Cell::Healthy => rows.push(stored::healthy(target, options).await?),
+            Cell::Waiting => rows.push(stored::waiting(target, options).await?),
+            Cell::Replay => rows.push(stored::replay(target, options).await?),
+            Cell::Search => rows.extend(search::many_dead_letters(target, options).await?),
             Cell::Bodies => rows.extend(memory::bodies(target, options).await?),
             Cell::Partitions => rows.extend(memory::partitions(target, options).await?),
         }

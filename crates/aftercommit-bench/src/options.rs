@@ -20,7 +20,7 @@ AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts 
 
 /// The options that only some benchmarks accept, by field name.
 const SPECIFIC: [(&str, &[Subject]); 8] = [
-    ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention, Subject::Cli]),
+    ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention, Subject::Cli, Subject::Failures]),
     ("keys", &[Subject::Inbox]),
     ("prefetch", &[Subject::Inbox]),
     ("events", &[Subject::Relay]),
@@ -47,6 +47,8 @@ enum Cli {
     /// Compare `aftercommit consume` with the same consumer in Rust
     #[command(name = "cli")]
     Program(Options),
+    /// Compare failures in the database with failures at the broker
+    Failures(Options),
     #[command(name = child::COMMAND, hide = true)]
     Consume { broker: Product, queue: String, work: Work },
 }
@@ -85,7 +87,7 @@ pub struct Options {
     /// Rounds, in which aftercommit and the baseline alternate
     #[arg(long, default_value_t = 5, value_parser = at_least::<usize>(1))]
     pub rounds: usize,
-    /// Messages per unbatched inbox run; other runs scale with it (lease, retention and cli: three times as many)
+    /// Messages per unbatched inbox run; other runs scale with it (other benchmarks: three times as many)
     #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
     pub messages: u32,
     /// Distinct message keys on Kafka; 0 for no keys
@@ -146,6 +148,7 @@ impl Options {
             Cli::Relay(options) => Self { subject: Subject::Relay, keys: 0, ..options },
             Cli::Lease(options) => Self { subject: Subject::Lease, ..options },
             Cli::Retention(options) => Self { subject: Subject::Retention, ..options },
+            Cli::Failures(options) => Self { subject: Subject::Failures, ..options },
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
             Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
             Cli::Consume { broker, queue, work } => return Ok(Call::Consume { broker, queue, work }),

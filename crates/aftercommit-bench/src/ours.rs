@@ -93,8 +93,16 @@ pub(crate) async fn start_metered(
     prefetch: u16,
     meter: &Arc<Meter>,
 ) -> Result<Ours> {
+    subscribe(fixture, consumer, subscription(&fixture.name)?.with_prefetch(prefetch)?, meter).await
+}
+
+pub(crate) async fn subscribe(
+    fixture: &Fixture,
+    consumer: Consumer<PgInbox>,
+    subscription: Subscription,
+    meter: &Arc<Meter>,
+) -> Result<Ours> {
     let inner = broker(&fixture.target, &fixture.name).await?;
-    let subscription = subscription(&fixture.name)?.with_prefetch(prefetch)?;
     let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
     let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
     Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })

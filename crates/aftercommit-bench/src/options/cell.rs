@@ -14,6 +14,8 @@ pub enum Subject {
     Memory,
     /// `aftercommit consume`.
     Cli,
+    /// Retries and dead letters in the database.
+    Failures,
 }
 
 /// One comparison within a benchmark.
@@ -63,12 +65,20 @@ pub enum Cell {
     Bodies,
     /// The same with 100 partitions of 1 kB messages, on Kafka and Pulsar
     Partitions,
+    /// Failures in the database ÷ at the broker, when nothing fails
+    Healthy,
+    /// The same with 100000 messages waiting in the table
+    Waiting,
+    /// Replaying and handling dead letters ÷ consuming
+    Replay,
+    /// Queries among 1000000 dead letters ÷ 1000, with the first broker only
+    Search,
 }
 
 impl Subject {
     /// All benchmarks.
-    pub const ALL: [Self; 6] =
-        [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory, Self::Cli];
+    pub const ALL: [Self; 7] =
+        [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory, Self::Cli, Self::Failures];
 
     /// The name on the command line.
     #[must_use]
@@ -80,6 +90,7 @@ impl Subject {
             Self::Retention => "retention",
             Self::Memory => "memory",
             Self::Cli => "cli",
+            Self::Failures => "failures",
         }
     }
 
@@ -107,6 +118,7 @@ impl Subject {
                 Cell::Stale,
             ],
             Self::Cli => &[Cell::Config],
+            Self::Failures => &[Cell::Healthy, Cell::Waiting, Cell::Replay, Cell::Search],
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],

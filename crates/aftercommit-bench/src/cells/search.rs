@@ -1,0 +1,109 @@
+//! Queries among a million dead letters, against the same among a thousand.
+
+use std::time::{Duration, Instant};
+
+use aftercommit_core::FailureClass;
+use aftercommit_inbox::failures::{Query, StoredFailures};
+use aftercommit_inbox::letters::Filter;
+use aftercommit_sql::PgInbox;
+use sqlx::AssertSqlSafe;
+
+use crate::error::{Error, Result};
+use crate::options::Options;
+use crate::ours;
+use crate::report::{Figure, Row};
+use crate::rounds::in_turn;
+use crate::target::Target;
+
+const SIZES: [i32; 2] = [1_000_000, 1_000];
+const ROWS_PER_INSERT: i32 = 100_000;
+/// A query is repeated for this long in each round.
+const SAMPLE: Duration = Duration::from_millis(200);
+
+/// Inserts rows $1 to $2 of $3, spread over ten days. The newest ten are rare in every column, so that a scan finds them last.
+const FILL: &str = "\
+    INSERT INTO inbox_failures (fingerprint, consumer_name, source, message_id, event_type, key_id, state, size, \
+        last_failed_at, failure_class, cause, last_error, message_key, envelope, body) \
+    SELECT n, 'billing', 'orders', 'evt-' || age, CASE WHEN age < 10 THEN 'rare' ELSE 'type-' || n % 5 END, md5(key), 'dead', 200, \
+        now() - interval '10 days' * age / $3, CASE WHEN age < 10 THEN 'invariant' ELSE 'poison' END, \
+        cause, replace(cause, '#', age::text), key::bytea, '{\"origin\":{\"destination\":\"orders\"}}', repeat('x', 200)::bytea \
+    FROM generate_series($1, $2) AS n, LATERAL (SELECT $3 - n AS age) AS a, LATERAL (SELECT \
+        CASE WHEN age < 10 THEN 'rare' ELSE 'key-' || n END AS key, \
+        CASE WHEN age < 10 THEN 'quota # exceeded' WHEN age % 2 = 0 THEN 'order # not found' ELSE 'timed out after # ms' END AS cause) AS b";
+
+/// Each query's title, its filter, and the number of dead letters that it returns.
+fn queries() -> [(&'static str, Filter, usize); 6] {
+    [
+        ("`show` by id", Filter::new().message_id("evt-3"), 1),
+        (
+            "page by type and age",
+            Filter::new().event_type("type-1").newer_than(Duration::from_hours(7 * 24)),
+            100,
+        ),
+        ("page by rare class", Filter::new().class(FailureClass::Invariant), 10),
+        ("page by key", Filter::new().key("rare"), 10),
+        ("page by error text", Filter::new().error("quota"), 10),
+        ("page by one value in a frequent error", Filter::new().error("order 500 not"), 1),
+    ]
+}
+
+pub(super) async fn many_dead_letters(target: &Target, options: &Options) -> Result<Vec<Row>> {
+    // No broker takes part, so one measurement is enough.
+    if options.products.first() != Some(&target.product) {
+        return Ok(Vec::new());
+    }
+    let [large, small] = SIZES.map(|rows| format!("bench_search_{}_{rows}", std::process::id()));
+    let stores = [ours::store(target, &large, 1).await?, ours::store(target, &small, 1).await?];
+    let rows = measure(&stores, options.rounds).await;
+    sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {large}, {small} CASCADE")))
+        .execute(stores[0].pool())
+        .await?;
+    rows
+}
+
+async fn measure(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
+    for (store, rows) in stores.iter().zip(SIZES) {
+        fill(store, rows).await?;
+    }
+    let mut rows = Vec::new();
+    for (title, filter, expected) in queries() {
+        let (query, mut runs) = (Query::new(filter), Vec::new());
+        for round in 1..=rounds {
+            runs.push(
+                in_turn(round, stores.each_ref(), async |store| time(store, &query, expected).await).await?,
+            );
+        }
+        let [ours, baseline] =
+            [0, 1].map(|side| format!("{:.2} ms", Figure::of(runs.iter().map(|pair| pair[side])).median));
+        let title = format!("{title}, {} dead letters ÷ {}", SIZES[0], SIZES[1]);
+        rows.push(Row { ours, baseline, at_most: true, ..Row::of_rates(&title, &runs, Some(2.0), None) });
+    }
+    Ok(rows)
+}
+
+async fn fill(store: &PgInbox, rows: i32) -> Result<()> {
+    for first in (0..rows).step_by(ROWS_PER_INSERT as usize) {
+        let last = rows.min(first + ROWS_PER_INSERT);
+        sqlx::query(FILL).bind(first + 1).bind(last).bind(rows).execute(store.pool()).await?;
+        eprintln!("{last} of {rows} dead letters");
+    }
+    sqlx::raw_sql("VACUUM ANALYZE inbox_failures").execute(store.pool()).await?;
+    Ok(())
+}
+
+/// The median duration in milliseconds.
+async fn time(store: &PgInbox, query: &Query, expected: usize) -> Result<f64> {
+    let (failures, end, mut samples) = (StoredFailures::new(store)?, Instant::now() + SAMPLE, Vec::new());
+    while Instant::now() < end {
+        let began = Instant::now();
+        let found = match query.message_id {
+            Some(_) => usize::from(failures.show(query).await?.is_some()),
+            None => failures.list(query, None).await?.letters.len(),
+        };
+        samples.push(began.elapsed().as_secs_f64() * 1e3);
+        if found != expected {
+            return Err(Error::new(format!("{query:?} returned {found} dead letters instead of {expected}")));
+        }
+    }
+    Ok(Figure::of(samples).median)
+}

@@ -1,0 +1,140 @@
+//! A consumer with failures in the database: when nothing fails, beside waiting messages, and during a replay.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use aftercommit_core::{Failure, Message, MessageId, Subscription};
+use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
+use aftercommit_inbox::letters::Bulk;
+use aftercommit_inbox::{Consumer, InboxStore as _, handler_fn};
+use aftercommit_sql::PgInbox;
+use tokio::time::timeout;
+
+use super::throughput::{row, shape};
+use crate::error::{Error, Result};
+use crate::fixture::Fixture;
+use crate::meter::Meter;
+use crate::options::Options;
+use crate::process::wait_until_idle;
+use crate::report::Row;
+use crate::rounds::{Run, STALLED, Started, fill_and_drain, in_turn, repeat};
+use crate::target::{Product, Target};
+use crate::{ours, payload};
+
+const LANES: usize = 16;
+const BLOCKED_KEYS: u32 = 100;
+const WAITING_PER_KEY: u32 = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Broker,
+    Database,
+    Waiting,
+    Replay,
+}
+
+pub(super) async fn healthy(target: &Target, options: &Options) -> Result<Row> {
+    compare(target, options, "nothing fails ÷ broker storage", [Side::Database, Side::Broker], 0.95).await
+}
+
+pub(super) async fn waiting(target: &Target, options: &Options) -> Result<Row> {
+    let title = format!("{} messages waiting ÷ broker storage, none", BLOCKED_KEYS * WAITING_PER_KEY);
+    compare(target, options, &title, [Side::Waiting, Side::Broker], 0.8).await
+}
+
+pub(super) async fn replay(target: &Target, options: &Options) -> Result<Row> {
+    compare(target, options, "replaying and handling ÷ consuming", [Side::Replay, Side::Database], 0.5).await
+}
+
+async fn compare(
+    target: &Target,
+    options: &Options,
+    title: &str,
+    sides: [Side; 2],
+    required: f64,
+) -> Result<Row> {
+    let round = async |round| in_turn(round, sides, async |side| run(target, options, side).await).await;
+    Ok(row(title, &repeat(options.rounds, title, round).await?, Some(required), None))
+}
+
+async fn run(target: &Target, options: &Options, side: Side) -> Result<Run> {
+    let (messages, prefetch) = (options.messages * 3, shape(options, LANES, 1)?.prefetch);
+    let mut fixture = Fixture::open(target).await?;
+    ours::declare(&fixture).await?;
+    let mut subscription = ours::subscription(&fixture.name)?.with_prefetch(prefetch)?;
+    if side != Side::Broker {
+        subscription = subscription.failures_in_database();
+        // Only there do messages have keys.
+        if target.product == Product::Kafka {
+            subscription.retry = subscription.retry.blocking_keys();
+        }
+    }
+    let store = ours::store(target, &fixture.name, LANES).await?;
+    if side == Side::Waiting {
+        fill_waiting(&store, &Scope::of(&subscription)).await?;
+    }
+    let (run, dead_letters) = if side == Side::Replay {
+        fail_and_replay(&mut fixture, store, subscription, messages).await?
+    } else {
+        let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
+            let consumer = ours::inserting(store).lanes(LANES);
+            Ok(Started::Ours(Box::new(ours::subscribe(fixture, consumer, subscription, meter).await?)))
+        };
+        fill_and_drain(&mut fixture, messages, prefetch, start).await?
+    };
+    fixture.close(dead_letters).await?;
+    Ok(run)
+}
+
+async fn fill_waiting(store: &PgInbox, scope: &Scope) -> Result<()> {
+    let table = store.failure_store().ok_or_else(|| Error::new("the store has no failure table"))?;
+    for key in 0..BLOCKED_KEYS {
+        let record = |number| {
+            let id = payload::id(u32::MAX - key * WAITING_PER_KEY - number);
+            let message =
+                Message::new(payload::body()).with_id(id.clone()).with_key(format!("blocked-{key}"));
+            Record::new(scope, Arc::new(message), MessageId::new(id).ok())
+        };
+        table.enqueue(scope, &Vec::from_iter((0..WAITING_PER_KEY).map(record))).await?;
+    }
+    sqlx::raw_sql("UPDATE inbox_failure_keys SET due_at = now() + interval '1 hour'")
+        .execute(store.pool())
+        .await?;
+    Ok(())
+}
+
+/// Dead-letters every message, and measures from the start of the replay until the last handler has written its row.
+async fn fail_and_replay(
+    fixture: &mut Fixture,
+    store: PgInbox,
+    subscription: Subscription,
+    messages: u32,
+) -> Result<(Run, Option<String>)> {
+    let [failed, replayed] = [(); 2].map(|()| Arc::new(Meter::new(messages as usize)));
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let shared = (Arc::clone(&is_fixed), Arc::clone(&replayed));
+    let handler = handler_fn(move |db, message| {
+        let (is_fixed, replayed) = shared.clone();
+        Box::pin(async move {
+            if !is_fixed.load(Ordering::Acquire) {
+                return Err(Failure::poison("planned failure"));
+            }
+            ours::apply(db, message).await.inspect(|_| replayed.confirmed(0))
+        })
+    });
+    fixture.fill(messages).await?;
+    fixture.settle().await?;
+    let (failures, prefetch) = (StoredFailures::new(&store)?, subscription.prefetch.unwrap_or_default());
+    let consumer =
+        ours::subscribe(fixture, Consumer::new(store, handler).lanes(LANES), subscription, &failed).await?;
+    timeout(STALLED, failed.done().cancelled())
+        .await
+        .map_err(|_| Error::new("stalled while dead-lettering"))?;
+    fixture.settle_database().await?;
+    wait_until_idle().await?;
+    is_fixed.store(true, Ordering::Release);
+    replayed.received();
+    failures.run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await?;
+    let dead_letters = Started::Ours(Box::new(consumer)).finish(fixture, &replayed).await?;
+    Ok((Run::of(&replayed, messages, fixture.verify(messages, prefetch).await?)?, dead_letters))
+}
