@@ -94,7 +94,15 @@ impl Queues {
             return;
         };
         if let Some(queue) = self.by_key.get_mut(key) {
-            queue.push_back(queued);
+            // A stored row is older than its key's deliveries from the broker, so it does not wait for their turns.
+            let is_stored = |queued: &Queued| StoredRow::of(&queued.delivery).is_some();
+            let is_overtaken =
+                |other: &&Queued| is_stored(&queued) && !is_stored(other) && queued.rank < other.rank;
+            let index = queue.len() - queue.iter().rev().take_while(is_overtaken).count();
+            if let Some(ready) = queue.get(index).and_then(|next| self.ready.remove(&next.rank)) {
+                self.ready.insert(queued.rank, ready);
+            }
+            queue.insert(index, queued);
         } else {
             self.insert(key.into(), [queued].into());
         }
@@ -138,7 +146,40 @@ impl Queues {
             queue.drain(..).partition(|queued| select(&queued.delivery));
         *queue = others;
         self.len -= selected.len();
+        if !selected.is_empty() {
+            self.reuse_turns(&selected);
+        }
         selected.into_iter().map(|queued| queued.delivery).collect()
+    }
+
+    /// Gives the turns of removed deliveries to the later ones of their partitions.
+    fn reuse_turns(&mut self, removed: &VecDeque<Queued>) {
+        let mut turns = Vec::from_iter(
+            removed.iter().map(|queued| (queued.delivery.partition_hash(), queued.rank.round)),
+        );
+        turns.sort_unstable();
+        let advance = |partition, round: &mut u64| {
+            // Those in round 0 were queued again, and have had their turn.
+            let [from, to] =
+                [0, *round].map(|round| turns.partition_point(|turn| *turn <= (partition, round)));
+            *round = round.saturating_sub((to - from) as u64 * ROUND);
+        };
+        self.last_rounds.iter_mut().for_each(|(partition, round)| advance(*partition, round));
+        for queued in self.by_key.values_mut().flatten() {
+            advance(queued.delivery.partition_hash(), &mut queued.rank.round);
+        }
+        for (rank, mut ready) in std::mem::take(&mut self.ready) {
+            let rank = match &mut ready {
+                Ready::Keyless(queued) => {
+                    advance(queued.delivery.partition_hash(), &mut queued.rank.round);
+                    queued.rank
+                }
+                Ready::Key(key) => {
+                    self.by_key.get(key).and_then(VecDeque::front).map_or(rank, |first| first.rank)
+                }
+            };
+            self.ready.insert(rank, ready);
+        }
     }
 
     fn insert(&mut self, key: Key, queue: VecDeque<Queued>) {

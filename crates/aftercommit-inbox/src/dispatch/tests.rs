@@ -225,3 +225,16 @@ async fn partitions_take_turns_and_each_keeps_its_order() {
     push("b", 3);
     assert_eq!(next(8), ["a3", "b0", "a4", "b1", "a5", "b2", "a6", "a7"]);
 }
+
+#[tokio::test]
+async fn deliveries_that_are_stored_together_use_one_turn_of_their_partition() {
+    let dispatch = Dispatch::new(1);
+    dispatch.push((0..20).map(|_| delivery("blocked", Some("k")).with_partition("a")));
+    dispatch.push([delivery("a1", None), delivery("a2", Some("free"))].map(|new| new.with_partition("a")));
+    dispatch.push((0..20).map(|_| delivery("b", None).with_partition("b")));
+    assert_eq!(take(&dispatch, 0).unwrap(), "blocked");
+    assert_eq!(dispatch.take_queued(b"k", |_| true).len(), 19);
+    dispatch.push([delivery("a3", None).with_partition("a")]);
+    let next = Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0)).take(7));
+    assert_eq!(next, ["b", "a1", "b", "a2", "b", "b", "a3"]);
+}

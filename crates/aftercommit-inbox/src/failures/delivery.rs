@@ -146,6 +146,16 @@ mod tests {
     use crate::testing::delivery;
 
     #[tokio::test]
+    async fn rows_do_not_wait_for_the_turn_of_a_newer_message_of_their_key() {
+        let (dispatch, key) = (Dispatch::new(1), KeyId::parse("1").unwrap());
+        dispatch.push((0..9).map(|n| delivery("new", (n == 8).then_some("k"))));
+        let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
+        dispatch.push([1, 2].map(|id| lease.deliver(DueRow::new(id, key, Message::default().with_key("k")))));
+        let first = dispatch.take(0, 4, Duration::ZERO).await.unwrap();
+        assert_eq!(Vec::from_iter(stored_rows(&first).map(|row| row.id)), [1, 2]);
+    }
+
+    #[tokio::test]
     async fn rows_get_half_of_the_turns_with_any_number_of_partitions() {
         for partitions in [1, 4, 16] {
             let (dispatch, key) = (Dispatch::new(1), KeyId::parse("1").unwrap());

@@ -152,10 +152,11 @@ pub(super) fn record(
     ids: Option<(MessageId, Option<MessageId>)>,
 ) -> Record {
     let message = Arc::clone(&delivery.message);
-    match ids {
+    let record = match ids {
         Some((id, None)) => Record::new(scope, message, Some(id)),
         // Different messages can share a generated key, so it must not decide which row they get.
         Some((_, counter_key)) => Record { message_id: counter_key, ..Record::new(scope, message, None) },
         None => Record::new(scope, message, None),
-    }
+    };
+    Record { partition: delivery.partition_hash().map_or(0, u64::cast_signed), ..record }
 }

@@ -161,7 +161,7 @@ impl Poller {
                 _ = next.changed() => {}
                 () = self.loaded.changed.notified() => {
                     // Leasing many keys costs little more than leasing one.
-                    if self.room().rows * 2 >= self.window.rows() {
+                    if self.room().rows > 0 && self.window.is_low(self.loaded.rows.load(Ordering::Acquire), self.unfinished_keys()) {
                         return;
                     }
                     self.storage.schedule.poll_within(MAX_LINGER);
@@ -207,24 +207,28 @@ impl Poller {
     fn room(&self) -> Limits {
         let (rows, bytes) =
             (self.loaded.rows.load(Ordering::Acquire), self.loaded.bytes.load(Ordering::Acquire));
-        let (keys, is_serial) = (
-            self.leases.len().saturating_sub(self.loaded.finished().keys.len()),
-            self.request.limits.is_serial,
-        );
+        let (keys, is_serial) = (self.unfinished_keys(), self.request.limits.is_serial);
         // One lane keeps the order across keys, so all keys must be released before the next rows are chosen.
-        if bytes >= self.max_bytes || is_serial && keys > 0 {
+        if bytes >= self.max_bytes || keys >= self.window.keys() || is_serial && keys > 0 {
             return self.no_room();
         }
+        let rows = self.window.room(rows, keys);
         Limits {
-            rows: self.window.room(rows, keys),
+            // One lane's rows may all belong to different keys, which must be known to order them.
+            keys: if is_serial { rows } else { rows.min(self.window.keys() - keys) },
+            rows,
             rows_per_key: self.window.rows_per_key(),
             bytes: self.max_bytes - bytes,
             is_serial,
         }
     }
 
+    fn unfinished_keys(&self) -> usize {
+        self.leases.len().saturating_sub(self.loaded.finished().keys.len())
+    }
+
     const fn no_room(&self) -> Limits {
-        Limits { rows: 0, ..self.request.limits }
+        Limits { keys: 0, rows: 0, ..self.request.limits }
     }
 
     fn collect_finished(&mut self) {
@@ -245,6 +249,9 @@ impl Poller {
         }
         self.request.release.clear();
         self.request.handled.clear();
+        if let Some(last) = leased.keys.last() {
+            self.request.last_partition = last.partition;
+        }
         leased
             .lost
             .iter()

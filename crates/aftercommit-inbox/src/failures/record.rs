@@ -126,6 +126,8 @@ pub struct Record {
     pub fingerprint: String,
     /// The id of its key. A message without a key has an id of its own.
     pub key_id: KeyId,
+    /// A value that the messages of one partition share; 0 if unknown.
+    pub partition: i64,
     /// The id under which its attempts are counted.
     pub message_id: Option<MessageId>,
     /// The event type that the handler saw.
@@ -146,6 +148,7 @@ impl Record {
         Self {
             fingerprint: own.to_string(),
             key_id: key.map_or(own, |key| scope.key_id(key)),
+            partition: 0,
             message_id: id,
             event_type: message.event_type.clone(),
             message,

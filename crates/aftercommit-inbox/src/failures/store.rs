@@ -120,12 +120,16 @@ pub struct LeaseRequest {
     pub handled: Vec<i64>,
     /// How much to load.
     pub limits: Limits,
+    /// The partition of the last key that the instance acquired. The others have their turn first.
+    pub last_partition: i64,
 }
 
 /// How much one [`FailureStore::lease`] loads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
+    /// The maximum number of keys.
+    pub keys: usize,
     /// The maximum number of rows.
     pub rows: usize,
     /// The maximum number of rows of one key.
@@ -142,7 +146,7 @@ pub struct Limits {
 pub struct Leased {
     /// The keys to keep that another instance has taken over.
     pub lost: Vec<KeyId>,
-    /// The acquired keys.
+    /// The acquired keys, in the order of their turns.
     pub keys: Vec<LeasedKey>,
     /// Their rows, in the order of handling.
     pub rows: Vec<DueRow>,
@@ -156,13 +160,15 @@ pub struct LeasedKey {
     pub id: KeyId,
     /// Whether its previous lease expired, so that one of its messages may have crashed a process.
     pub is_takeover: bool,
+    /// See [`Record::partition`].
+    pub partition: i64,
 }
 
 impl LeasedKey {
     /// Creates a leased key.
     #[must_use]
     pub const fn new(id: KeyId, is_takeover: bool) -> Self {
-        Self { id, is_takeover }
+        Self { id, is_takeover, partition: 0 }
     }
 }
 

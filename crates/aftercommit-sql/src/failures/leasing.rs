@@ -16,6 +16,9 @@ const CALL: &str = "leasing stored messages";
 /// makes the key due at once.
 const DEAD_RECHECK: Duration = Duration::from_secs(300);
 
+/// Partitions take turns among at least this many of the longest-due keys.
+const MIN_DUE_KEYS: usize = 64;
+
 const IN_ORDER: &str = "sequence, id";
 const BY_DUE: &str = "due_at, id";
 
@@ -118,22 +121,30 @@ async fn candidates(
     scope: &Scope,
     request: &LeaseRequest,
 ) -> Result<Vec<Candidate>, StoreError> {
+    if request.limits.keys == 0 {
+        return Ok(Vec::new());
+    }
     let dialect = db.dialect();
     let not_kept =
         if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
     let sql = format!(
-        "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {} \
+        "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id \
          FROM {{failure_keys}} AS k WHERE {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {} {}",
         blocking_dead_letter(scope),
         in_scope(dialect, scope),
         dialect.clock.now,
-        request.limits.rows,
+        request.limits.keys.max(MIN_DUE_KEYS),
         dialect.for_update_skip_locked,
     );
-    let keys = Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
+    let mut keys =
+        Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
     if keys.is_empty() {
         return Ok(Vec::new());
     }
+    if !request.limits.is_serial {
+        keys = selection::in_turn(keys, request.last_partition);
+    }
+    keys.truncate(request.limits.keys);
     let per_key = selection::rows_per_key(keys.len(), request.limits);
     let mut heads = HashMap::<_, Vec<_>>::new();
     for (key, head) in db.write(CALL, &heads_of(dialect, &keys, per_key), &[]).await?.iter().filter_map(head)
@@ -152,7 +163,9 @@ fn due_key(scope: &Scope, row: &Row) -> Option<(LeasedKey, Rule)> {
         (_, None) if scope.blocks_keys => Rule::InOrder { dead_letter: row.int(4) },
         _ => Rule::Due,
     };
-    Some((LeasedKey::new(KeyId::parse(row.text(0)?)?, row.is_true(1)), rule))
+    let mut key = LeasedKey::new(KeyId::parse(row.text(0)?)?, row.is_true(1));
+    key.partition = row.int(5)?;
+    Some((key, rule))
 }
 
 fn heads_of(dialect: &Dialect, keys: &[(LeasedKey, Rule)], per_key: usize) -> String {

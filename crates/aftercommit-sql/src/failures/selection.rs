@@ -1,7 +1,7 @@
 //! Chooses which rows of the due keys to load.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap, HashMap};
 
 use aftercommit_inbox::failures::{KeyId, LeasedKey, Limits};
 
@@ -66,6 +66,17 @@ impl Candidate {
     }
 }
 
+/// Orders due keys so that partitions take turns, beginning after `last`. Otherwise a partition with few keys would fall behind.
+pub(super) fn in_turn(keys: Vec<(LeasedKey, Rule)>, last: i64) -> Vec<(LeasedKey, Rule)> {
+    let mut rounds = HashMap::<_, usize>::new();
+    let turns = keys.into_iter().map(|(key, rule)| {
+        let round = rounds.entry(key.partition).or_default();
+        *round += 1;
+        ((*round, key.partition <= last, key.partition), (key, rule))
+    });
+    BTreeMap::from_iter(turns).into_values().collect()
+}
+
 /// How many rows to read of each of this many keys.
 pub(super) fn rows_per_key(keys: usize, limits: Limits) -> usize {
     let share = limits.rows.div_ceil(keys.max(1));
@@ -125,6 +136,16 @@ mod tests {
         let consecutive = Rule::Consecutive { last_applied: 1 };
         assert_eq!(runnable(consecutive, &[Head { is_due: false, ..due(2) }, due(3), due(5)]), 2);
         assert_eq!(runnable(consecutive, &[Head { has_key: false, ..due(2) }, due(3)]), 1);
+    }
+
+    #[test]
+    fn partitions_take_turns_and_each_keeps_the_order_of_its_keys() {
+        let keys = [("a", 1), ("b", 1), ("c", 2), ("d", 1), ("e", 3)].map(|(id, partition)| {
+            let mut key = LeasedKey::new(KeyId::parse(id).unwrap(), false);
+            key.partition = partition;
+            (key, Rule::Due)
+        });
+        assert_eq!(in_turn(keys.to_vec(), 2), [4, 0, 2, 1, 3].map(|index| keys[index]));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The SQL of `FailureSession`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
@@ -98,7 +98,7 @@ pub(crate) async fn store(
     let (dialect, gap) = (db.dialect(), transition.gap.as_ref());
     let key = gap.map_or(record.key_id, |gap| scope.aggregate_key_id(&gap.aggregate));
     if let Some(delay) = transition.delay {
-        db.write(CALL, &lock_key(dialect, scope, key, Some(delay), gap), &[]).await?;
+        db.write(CALL, &lock_key(dialect, scope, key, record.partition, Some(delay), gap), &[]).await?;
     } else if let Some(id) = &record.message_id {
         let [consumer, id] = [scope.consumer.as_str(), id.as_str()].map(dialect.text);
         db.write(
@@ -136,6 +136,7 @@ fn lock_key(
     dialect: &Dialect,
     scope: &Scope,
     key: KeyId,
+    partition: i64,
     delay: Option<Duration>,
     gap: Option<&Gap>,
 ) -> String {
@@ -146,8 +147,8 @@ fn lock_key(
         |gap| format!("{}, {}", (dialect.text)(&gap.aggregate), gap.sequence),
     );
     format!(
-        "INSERT INTO {{failure_keys}} AS k (key_id, consumer_name, source, due_at, aggregate_id, next_sequence) \
-         VALUES ('{key}', {consumer}, {source}, {due}, {gap}) ON CONFLICT (key_id) DO UPDATE SET \
+        "INSERT INTO {{failure_keys}} AS k (key_id, consumer_name, source, partition_id, due_at, aggregate_id, next_sequence) \
+         VALUES ('{key}', {consumer}, {source}, {partition}, {due}, {gap}) ON CONFLICT (key_id) DO UPDATE SET \
          due_at = CASE WHEN {is_scheduled} AND k.owner IS NULL AND excluded.due_at < k.due_at THEN excluded.due_at ELSE k.due_at END, \
          next_sequence = CASE WHEN k.next_sequence < excluded.next_sequence THEN k.next_sequence ELSE excluded.next_sequence END"
     )
@@ -187,14 +188,14 @@ pub(crate) async fn append(
     records: &[Record],
 ) -> Result<bool, StoreError> {
     const CALL: &str = "storing messages of a blocked key";
-    let (dialect, Some(key)) = (db.dialect(), records.first().map(|first| first.key_id)) else {
+    let (dialect, Some(&Record { key_id: key, partition, .. })) = (db.dialect(), records.first()) else {
         return Ok(true);
     };
     let ids = records.iter().filter_map(|record| record.message_id.as_ref());
     // A duplicate could otherwise wait until its inbox record is pruned.
     let sql = format!(
         "{}; SELECT {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({})",
-        lock_key(dialect, scope, key, None, None),
+        lock_key(dialect, scope, key, partition, None, None),
         is_blocked(scope, &format!("'{key}'")),
         (dialect.text)(scope.consumer.as_str()),
         list(ids.map(|id| (dialect.text)(id.as_str()))),
@@ -219,12 +220,14 @@ pub(super) async fn enqueue(
     records: &[Record],
 ) -> Result<(), StoreError> {
     const CALL: &str = "storing messages";
-    let keys = BTreeSet::from_iter(records.iter().map(|record| record.key_id));
-    let locks = Vec::from_iter(keys.iter().map(|key| lock_key(db.dialect(), scope, *key, None, None)));
+    let keys = BTreeMap::from_iter(records.iter().map(|record| (record.key_id, record.partition)));
+    let locks = Vec::from_iter(
+        keys.iter().map(|(key, partition)| lock_key(db.dialect(), scope, *key, *partition, None, None)),
+    );
     db.write(CALL, &locks.join("; "), &[]).await?;
     write_waiting(db, CALL, scope, &Vec::from_iter(records)).await?;
     // The keys become due in the order of their rows.
-    let without_owner = format!("{} AND owner IS NULL", has_key(&keys));
+    let without_owner = format!("{} AND owner IS NULL", has_key(keys.keys()));
     db.write(CALL, &leasing::reschedule(db.dialect(), scope, true, &without_owner), &[]).await?;
     db.commit(CALL, Durability::Full).await
 }

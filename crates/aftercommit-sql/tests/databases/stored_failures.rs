@@ -56,6 +56,7 @@ fn request(owner: &str) -> LeaseRequest {
     let mut request = LeaseRequest::default();
     (request.owner, request.duration) = (owner.to_owned(), HOUR);
     (request.limits.rows, request.limits.rows_per_key, request.limits.bytes) = (10, 10, usize::MAX);
+    request.limits.keys = 10;
     request
 }
 

@@ -6,6 +6,8 @@ CREATE TABLE {failure_keys} (
     -- When to inspect its rows or, if it has an owner, when the lease expires. Too early a time is harmless.
     due_at        timestamptz NOT NULL,
     first_id      bigint NOT NULL DEFAULT 0,
+    -- A hash of the partition that delivered its first row. It only decides whose turn it is.
+    partition_id  bigint NOT NULL DEFAULT 0,
     owner         text COLLATE "C",
     -- For the early events of an aggregate: its id, and their lowest number.
     aggregate_id  text COLLATE "C",

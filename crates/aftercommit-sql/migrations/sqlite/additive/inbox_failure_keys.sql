@@ -6,6 +6,8 @@ CREATE TABLE {failure_keys} (
     -- When to inspect its rows or, if it has an owner, when the lease expires. Too early a time is harmless.
     due_at        TEXT NOT NULL,
     first_id      INTEGER NOT NULL DEFAULT 0,
+    -- A hash of the partition that delivered its first row. It only decides whose turn it is.
+    partition_id  INTEGER NOT NULL DEFAULT 0,
     owner         TEXT,
     -- For the early events of an aggregate: its id, and their lowest number.
     aggregate_id  TEXT,
