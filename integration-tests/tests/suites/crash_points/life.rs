@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{FaultyBroker, FaultyHandler, FaultyStore, Script};
+use aftercommit_conformance::faults::{FaultyBroker, FaultyHandler, FaultyStore, Script, Seam};
 use aftercommit_conformance::inbox::{Books, Effect, Ledger};
 use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{BoxError, Broker, Failure, Message};
@@ -37,7 +37,13 @@ pub(crate) async fn exec<B: Books>(world: &World<B>, script: &Script, batch: usi
     });
     let broker: Arc<dyn Broker> = Arc::new(FaultyBroker::new(broker.await??, script.clone()));
     let store = FaultyStore::new(world.ledger.store().await?, script.clone());
-    let handler = Recorder { ledger: Arc::clone(&world.ledger), seen: Mutex::default(), store: PhantomData };
+    let until_stored = (batch > 1 && !world.subscription.has_failures_at_broker()).then(|| script.clone());
+    let handler = Recorder {
+        ledger: Arc::clone(&world.ledger),
+        seen: Mutex::default(),
+        until_stored,
+        store: PhantomData,
+    };
     let consumer = Consumer::new(store, FaultyHandler::new(handler, script.clone()))
         .max_batch(batch)
         // The restart waits this long for the stored keys of a crashed run.
@@ -100,6 +106,8 @@ async fn done<B: Books>(
 struct Recorder<S: InboxStore> {
     ledger: Arc<dyn Ledger<S>>,
     seen: Mutex<HashSet<String>>,
+    /// A message that fails in a batch is rerun at once, so it must keep failing to reach the table.
+    until_stored: Option<Script>,
     store: PhantomData<fn(S)>,
 }
 
@@ -118,9 +126,13 @@ impl<S: InboxStore> Handler<FaultyStore<S>> for Recorder<S> {
         let effect = Effect { consumer: CONSUMER.into(), id, note: String::new() };
         self.ledger.record(db, &effect).await?;
         let first = self.seen.lock().unwrap().insert(name.clone());
+        let is_not_stored =
+            |script: &Script| script.trace_of(FLAKY).iter().all(|point| point.seam != Seam::StoreFailure);
         match name.as_str() {
             BAD => Err(Failure::transient("it always fails")),
-            FLAKY if first => Err(Failure::transient("it fails first")),
+            FLAKY if first || self.until_stored.as_ref().is_some_and(is_not_stored) => {
+                Err(Failure::transient("it fails first"))
+            }
             _ => Ok(Handled::Applied),
         }
     }
