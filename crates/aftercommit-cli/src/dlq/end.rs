@@ -28,12 +28,12 @@ impl Scan {
 
     /// Also names the storage, because the other one may have the dead letters.
     pub(super) fn note(self, target: &Target<'_>) -> String {
-        const DATABASE: &str = "read the database, not the broker's queue (--failures)";
+        const DATABASE: &str = "used the database, not the broker's queue (--failures)";
         match (target.is_database, self.complete) {
             (true, true) => DATABASE.to_owned(),
             (true, false) => format!("{}; {DATABASE}", self.reason(target.args)),
             (false, _) => format!(
-                "{}; read the broker's queue, not the database (--failures)",
+                "{}; used the broker's queue, not the database (--failures)",
                 self.reason(target.args)
             ),
         }

@@ -93,7 +93,7 @@ fn switch_and_replay(ledger: &Ledger) {
     };
     ledger.consume("blocking_keys = true", &["a1", "a2", "b1"], ("inbox_attempts WHERE failures = 0", 3));
     ledger.prints("inbox show a1 --database DB", 0, "it was dead-lettered");
-    ledger.prints("dlq list --database DB", 0, "no dead letters; read the database, not the broker");
+    ledger.prints("dlq list --database DB", 0, "no dead letters; used the database, not the broker");
     ledger.prints("dlq import --config c.toml", 2, "set failures = \"database\"");
     let at_broker = results();
 
