@@ -268,6 +268,6 @@ fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (Str
 const IS_NOT_DEAD: &str = "state || '' <> 'dead'";
 
 /// Deletes handled rows.
-pub(crate) fn remove(rows: &[i64]) -> String {
+pub(crate) fn remove(rows: &[impl std::fmt::Display]) -> String {
     format!("DELETE FROM {{failures}} WHERE id IN ({}) AND {IS_NOT_DEAD}", list(rows))
 }

@@ -7,7 +7,9 @@ use aftercommit_conformance::store::Act;
 use aftercommit_core::{Failure, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription};
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{LeaseRequest, Record, Scope};
-use aftercommit_inbox::{Consumer, Fault, Handled, Outcome, Session as _, handler_fn, lease_fn};
+use aftercommit_inbox::{
+    Consumer, Fault, Handled, InboxStore as _, Outcome, Session as _, handler_fn, lease_fn,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -300,10 +302,18 @@ async fn a_row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(databa
         session.begin_and_claim(&billing(), &[&id]).await.unwrap();
         session
     };
-    let mut ended = begin().await;
-    database.stage.act(ended.connection(), Act::Rollback).await.unwrap();
-    assert_eq!(ended.failures().unwrap().remove(&row).await.unwrap_err().fault(), Fault::Aborted);
-    ended.discard();
+    // PostgreSQL prepares the removal for the second use, and caches its plan after five more.
+    for earlier_removals in [0, 1, 8] {
+        let mut ended = begin().await;
+        for _ in 0..earlier_removals {
+            assert_eq!(ended.failures().unwrap().remove(&row).await.unwrap(), row);
+            ended.rollback().await.unwrap();
+            ended.begin_and_claim(&billing(), &[&id]).await.unwrap();
+        }
+        database.stage.act(ended.connection(), Act::Rollback).await.unwrap();
+        assert_eq!(ended.failures().unwrap().remove(&row).await.unwrap_err().fault(), Fault::Aborted);
+        ended.discard();
+    }
 
     let mut crashed = begin().await;
     assert_eq!(crashed.failures().unwrap().remove(&row).await.unwrap(), row);
@@ -354,5 +364,30 @@ async fn a_row_that_is_dead_lettered_during_its_handler_is_not_committed() {
     harness.expect(1, &[(Dead, 1)]).await;
     assert_eq!(database.stage.claims().await.unwrap()[0].1, "a-1");
     stop(running).await;
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn a_removal_uses_the_index_of_a_small_table_and_restores_the_settings_of_the_handler() {
+    const STATE: &str = "SELECT current_setting('role'), current_setting('enable_seqscan'), \
+        (SELECT sum(seq_scan)::bigint FROM pg_stat_xact_user_tables WHERE relname = 'inbox_failures')";
+    let database = Database::postgres().await;
+    let harness = Harness::new(&database, orders(hourly())).await;
+    let scope = enqueue(&harness, (0..10).map(|n| message("a", n))).await;
+    database.store.execute("ANALYZE {s}.inbox_failures").await;
+    let leased = database.store.failure_store().unwrap().lease(&scope, &request("owner")).await.unwrap();
+    let mut session = database.store.open().await.unwrap();
+    for row in leased.rows {
+        let id = row.message_id.unwrap();
+        session.begin_and_claim(&billing(), &[&id]).await.unwrap();
+        sqlx::query("SET LOCAL ROLE pg_monitor").execute(session.connection()).await.unwrap();
+        let before: (String, String, i64) =
+            sqlx::query_as(STATE).fetch_one(session.connection()).await.unwrap();
+        assert_eq!(session.failures().unwrap().remove(&[row.id]).await.unwrap(), [row.id]);
+        assert_eq!(before, sqlx::query_as(STATE).fetch_one(session.connection()).await.unwrap());
+        session.prove_and_commit(&billing(), &[&id]).await.unwrap();
+    }
+    drop(session);
+    harness.expect(10, &[]).await;
     database.remove().await;
 }

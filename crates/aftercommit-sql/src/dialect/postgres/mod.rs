@@ -15,6 +15,7 @@ mod pooler;
 mod prepared;
 mod proof;
 mod protocol;
+mod removal;
 mod retention;
 mod sequences;
 mod servers;

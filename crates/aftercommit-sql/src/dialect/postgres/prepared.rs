@@ -1,4 +1,4 @@
-//! Statements that share a round trip with BEGIN or COMMIT.
+//! Statements that share a round trip with others, such as BEGIN or COMMIT.
 //!
 //! sqlx sends each statement that has bound parameters in a round trip of its own. These statements use SQL's PREPARE and
 //! EXECUTE instead, which can be part of a longer query. Behind a transaction pooler they are sent in full.
@@ -68,6 +68,10 @@ impl Literal {
     pub(super) fn rows<const N: usize>(rows: impl Iterator<Item = (usize, [Self; N])>) -> Self {
         let rows = rows.map(|(number, row)| format!("({number}, {})", row.map(|value| value.0).join(", ")));
         Self(rows.collect::<Vec<_>>().join(", "))
+    }
+
+    pub(super) fn integer(number: i64) -> Self {
+        Self(number.to_string())
     }
 
     pub(super) fn seconds(duration: std::time::Duration) -> Self {

@@ -33,7 +33,7 @@ pub(super) const WRITES: &str = "(pg_stat_get_xact_tuples_inserted({messages_reg
     pg_stat_get_xact_tuples_updated({messages_regclass}) + pg_stat_get_xact_tuples_deleted({messages_regclass}))";
 
 /// Fails with 22P02 when [`BEGUN`] has been reset, and with 42704 when this server process never had it.
-const MARKER: &str = "current_setting('aftercommit.begun')::bigint";
+pub(super) const MARKER: &str = "current_setting('aftercommit.begun')::bigint";
 
 /// Is 1 when a commit is durable, else 2.
 const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' THEN 2 \

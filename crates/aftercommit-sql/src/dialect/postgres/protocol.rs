@@ -13,6 +13,7 @@ use super::fault;
 use super::options::PgInboxOptions;
 use super::prepared::Prepared;
 use super::proof::{self, BEGUN, COMMITTED, SAVEPOINT, WRITES};
+use super::removal::Removal;
 use super::statements::{Setting, set_local, timeouts};
 use crate::names::{Tables, shared_sql};
 
@@ -57,6 +58,7 @@ pub(super) struct Protocol {
     pub(super) claim_one: Prepared,
     pub(super) begin_batch: SqlStr,
     pub(super) claim_batch: SqlStr,
+    pub(super) removal: Removal,
     /// The quick proof and COMMIT.
     pub(super) finish_one: SqlStr,
     pub(super) finish_batch: SqlStr,
@@ -117,6 +119,7 @@ impl Protocol {
                     set_config(&[short_lock_timeout])
                 ),
             ),
+            removal: Removal::new(),
             finish_one: shared_sql(format!("{quick}; COMMIT")),
             finish_batch: shared_sql(format!("{quick}; {commit_batch}")),
             check: shared_sql(proof::without_claims(options.allow_unsafe_commit)),

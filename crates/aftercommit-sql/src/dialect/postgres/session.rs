@@ -20,9 +20,11 @@ use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
+use super::removal::Preparation;
 use super::store::Shared;
 use super::{fault, standalone};
 use crate::counters::{self, Counters as _, Update};
+use crate::names::shared_sql;
 use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 
 /// A [`Session`] on one PostgreSQL connection.
@@ -47,6 +49,7 @@ pub struct PgSession {
     may_be_stale: bool,
     /// Whether the protocol's setup has run on this connection.
     is_prepared: bool,
+    removal: Preparation,
     expires_at: Option<Instant>,
 }
 
@@ -73,6 +76,7 @@ impl PgSession {
             is_batch: false,
             may_be_stale: true,
             is_prepared: false,
+            removal: Preparation::Unused,
             expires_at,
         }
     }
@@ -102,16 +106,24 @@ impl PgSession {
     /// Readies the connection for handlers, outside their transaction.
     async fn prepare(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
-        let Some(setup) = self.protocol.setup.clone().filter(|_| !self.is_prepared) else {
-            return Ok(());
-        };
+        if let Some(setup) = self.protocol.setup.clone().filter(|_| !self.is_prepared) {
+            self.run_setup("preparing the claim", setup).await?;
+            self.is_prepared = true;
+        }
+        if self.is_prepared && self.removal == Preparation::Wanted {
+            let setup = shared_sql(self.protocol.removal.prepare(&self.installed.tables));
+            self.run_setup("preparing the removal of handled messages", setup).await?;
+            self.removal = Preparation::Done;
+        }
+        Ok(())
+    }
+
+    async fn run_setup(&mut self, call: &'static str, setup: SqlStr) -> Result<(), StoreError> {
         self.close_on_drop();
         let response = with_timeout(self.start_call(), sqlx::raw_sql(setup).execute(self.conn())).await;
-        let prepared = self.finish_call("preparing the claim", response, fault::of_statement, Phase::Idle);
+        let prepared = self.finish_call(call, response, fault::of_statement, Phase::Idle);
         // No rollback undoes a PREPARE, so a setup that failed half-way cannot be repeated.
-        prepared.inspect_err(|_| self.phase = Phase::Dead)?;
-        self.is_prepared = true;
-        Ok(())
+        prepared.map(drop).inspect_err(|_| self.phase = Phase::Dead)
     }
 
     /// Clears the state of the previous transaction.

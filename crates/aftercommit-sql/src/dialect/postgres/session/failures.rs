@@ -7,15 +7,10 @@ use sqlx::{AssertSqlSafe, Row as _};
 
 use super::PgSession;
 use crate::dialect::postgres::driver::with_timeout;
-use crate::dialect::postgres::prepared::{Literal, inline};
 use crate::dialect::postgres::proof;
+use crate::dialect::postgres::removal::Preparation;
 use crate::failures::storing;
 use crate::session::{NestingChecks as _, Phase};
-
-/// Switch to the store's [role](super::role) and back without a round trip. They return no row.
-const OWN_ROLE: &str = "SELECT WHERE num_nulls(set_config('aftercommit.role', current_setting('role'), true), set_config('role', $1, true)) < 0";
-const HANDLER_ROLE: &str =
-    "SELECT WHERE set_config('role', current_setting('aftercommit.role'), true) IS NULL";
 
 #[async_trait]
 impl FailureSession for PgSession {
@@ -41,15 +36,14 @@ impl FailureSession for PgSession {
         const CALL: &str = "removing handled messages from the failure table";
         self.phase.expect(&[Phase::Open], CALL)?;
         self.expect_top_level(CALL)?;
-        // The check comes first: outside the transaction, the deletion would commit by itself and lose the message.
-        let sql = format!(
-            "{}; {OWN_ROLE}; {} RETURNING id; {HANDLER_ROLE}",
-            proof::same_transaction(),
-            storing::remove(rows)
-        );
-        let sql = AssertSqlSafe(inline(&sql, &self.installed.tables, &[Literal::text(&self.role)]));
+        if self.removal == Preparation::Unused {
+            self.removal = Preparation::Wanted;
+        }
+        let is_prepared = self.removal == Preparation::Done;
+        let sql =
+            AssertSqlSafe(self.protocol.removal.call(is_prepared, &self.installed.tables, &self.role, rows));
         let response = with_timeout(self.start_call(), sqlx::raw_sql(sql).fetch_all(self.conn())).await;
-        let removed = response.and_then(|rows| rows.iter().skip(1).map(|row| row.try_get(0)).collect());
+        let removed = response.and_then(|rows| rows.iter().map(|row| row.try_get(0)).collect());
         // A missing privilege affects every row, so it must not spend attempts.
         let classify = |error: &sqlx::Error| match proof::fault(error) {
             Fault::Refused => Fault::Schema,
