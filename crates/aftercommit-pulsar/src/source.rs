@@ -9,6 +9,7 @@ pub(crate) mod entries;
 mod generation;
 mod health;
 mod nulls;
+mod order;
 mod partitions;
 mod permits;
 mod session;

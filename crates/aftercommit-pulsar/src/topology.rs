@@ -1,5 +1,6 @@
 //! Declares and checks topics and subscriptions.
 
+mod acknowledged;
 mod admin;
 mod check;
 mod declare;
@@ -13,6 +14,7 @@ use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
 
 use crate::config::Config;
 
+pub(crate) use acknowledged::{Acknowledged, acknowledged};
 pub(crate) use check::{check, undrained};
 pub(crate) use declare::declare;
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};

@@ -38,10 +38,9 @@ impl Item {
 
     fn into_delivery(mut self, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
         let (message, redelivered) = (self.message.load()?, self.redelivered);
-        // Each partition has its own generation.
-        let partition = self.generation.number();
+        let generation = Arc::clone(&self.generation);
         let acker = Box::new(PulsarAcker::new(self, Arc::clone(buffer)));
-        Ok(Delivery::new(message, redelivered, acker).with_partition(partition))
+        Ok(Delivery::new(message, redelivered, acker).with_partition(&generation.partition))
     }
 }
 
@@ -119,11 +118,11 @@ impl DeliveryBuffer {
     }
 
     /// Starts a generation.
-    pub(super) fn begin(&self) -> Arc<Generation> {
+    pub(super) fn begin(&self, partition: &str) -> Arc<Generation> {
         let mut state = self.lock();
         let number = state.next_number;
         state.next_number += 1;
-        let generation = Arc::new(Generation::new(number));
+        let generation = Arc::new(Generation::new(number, partition));
         state.generations.insert(number, GenerationState::new(Arc::clone(&generation)));
         generation
     }

@@ -6,14 +6,21 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(crate) struct Generation {
     number: u64,
+    /// The partition's name. The failure table stores its hash, so it must be the same in all instances.
+    pub(super) partition: String,
     ended: AtomicBool,
     /// Wakes the session when the buffer has room or there are settlements to flush.
     wake_up: Notify,
 }
 
 impl Generation {
-    pub(super) const fn new(number: u64) -> Self {
-        Self { number, ended: AtomicBool::new(false), wake_up: Notify::const_new() }
+    pub(super) fn new(number: u64, partition: &str) -> Self {
+        Self {
+            number,
+            partition: partition.to_owned(),
+            ended: AtomicBool::new(false),
+            wake_up: Notify::const_new(),
+        }
     }
 
     pub(super) const fn number(&self) -> u64 {

@@ -18,6 +18,7 @@ use super::buffer::DeliveryBuffer;
 use super::chunks::Chunks;
 use super::generation::Generation;
 use super::nulls::Nulls;
+use super::order::Order;
 use super::permits::Permits;
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
@@ -26,7 +27,7 @@ use crate::client::{self, ReconnectGuard};
 use crate::config::{Config, SubscriptionType};
 use crate::error::{self, PRODUCT};
 use crate::message::{Origins, unreadable};
-use crate::source::entries::EntryId;
+use crate::source::entries::{EntryId, Member};
 use crate::topology::{self, Topic};
 
 /// How long to wait for a consumer to close. After that, the broker notices the dropped connection.
@@ -79,11 +80,12 @@ pub(super) struct Session {
     pub(super) errors: Vec<String>,
     /// Why the last unreadable entry was unreadable, until it is reported to health.
     unreadable: Option<String>,
-    /// A member of a batch that may be a null value, and the messages behind it, in order.
+    /// A message that may be a null value or out of order, and the messages behind it, in order.
     undecided: VecDeque<Message<Vec<u8>>>,
     pub(super) chunks: Arc<Chunks>,
     origins: Origins,
     nulls: Nulls,
+    order: Order,
     permits: Permits,
     window: Window,
     partition: Option<i32>,
@@ -130,7 +132,7 @@ impl Session {
             schedule: FlushSchedule::new(config.probe, buffer.prefetch(), spec.permits as usize),
             spec: spec.clone(),
             consumer,
-            generation: buffer.begin(),
+            generation: buffer.begin(&spec.topic.to_string()),
             identity: None,
             arrived: 0,
             entries: 0,
@@ -140,6 +142,7 @@ impl Session {
             chunks: Arc::default(),
             origins: Origins::new(&spec.source, &spec.topic),
             nulls: Nulls::default(),
+            order: Order::new(spec),
             permits: Permits::new(spec.permits),
             window: Window::new(spec.permits, buffer.prefetch(), spec.partitions, buffer.budget().half()),
             partition: None,
@@ -180,10 +183,15 @@ impl Session {
             if let Some(cause) = self.unreadable.take() {
                 unreadable.report(cause);
             }
-            match stop.run_until_cancelled(self.resolve_nulls(buffer)).await {
+            match stop.run_until_cancelled(self.resolve_undecided(buffer)).await {
                 Some(Ok(())) => {}
                 Some(Err(reason)) => return End::Lost(reason),
                 None => return End::Stopped,
+            }
+            if self.order.is_rewind_overdue() {
+                return End::Lost(
+                    "the broker skipped unacknowledged messages and has not redelivered them".to_owned(),
+                );
             }
             // Without a flush, which would first receive all that the permits allow.
             if let Some(permits) = self.window.resize() {
@@ -237,6 +245,7 @@ impl Session {
             Some(Ok(message)) => message,
             Some(Err(error)) => {
                 self.permits.spend(None);
+                self.order.record_unreadable();
                 return Ok(Err(error));
             }
             None => return Err("the connection or the subscription was closed".to_owned()),
@@ -255,7 +264,11 @@ impl Session {
             let position = crate::message::position(message.message_id());
             tracing::error!(topic = %self.spec.topic, position, why, "a message cannot be read; it is left at the broker");
             self.unreadable = Some(format!("{why} (at {position})"));
-        } else if may_be_null(&message) && self.spec.topic.is_persistent() || !self.undecided.is_empty() {
+            self.order.record_unreadable();
+        } else if may_be_null(&message) && self.spec.topic.is_persistent()
+            || !self.undecided.is_empty()
+            || !self.order.accept_known(member(&message).entry)
+        {
             self.undecided.push_back(message);
         } else {
             self.enqueue(message, false, buffer)?;
@@ -264,9 +277,14 @@ impl Session {
     }
 
     /// Buffers the messages that wait for the REST API. If this is cancelled, the session must end.
-    async fn resolve_nulls(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
+    async fn resolve_undecided(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
         let failed = |error| format!("failed to fetch a batch with empty values: {error}");
         while let Some(message) = self.undecided.pop_front() {
+            let Member { entry, index } = member(&message);
+            if !self.order.accept(&self.spec, entry, index).await {
+                tracing::debug!(topic = %self.spec.topic, ?entry, "ignoring a message that precedes the broker's rewind");
+                continue;
+            }
             let is_null = may_be_null(&message)
                 && self.nulls.is_null(&self.spec, member(&message)).await.map_err(failed)?;
             self.enqueue(message, is_null, buffer)?;

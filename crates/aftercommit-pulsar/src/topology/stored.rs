@@ -24,8 +24,8 @@ impl Cursor {
         let name: String = byte_serialize(subscription.as_bytes()).collect();
         Some(Self {
             read: read_position(stats, subscription)?,
-            acknowledged: after(&stats["cursors"][name]["markDeletePosition"])?,
-            stored: after(&stats["lastConfirmedEntry"])?,
+            acknowledged: after(stats["cursors"][name]["markDeletePosition"].as_str()?)?,
+            stored: after(stats["lastConfirmedEntry"].as_str()?)?,
         })
     }
 
@@ -35,8 +35,8 @@ impl Cursor {
     }
 }
 
-fn after(position: &Value) -> Option<EntryId> {
-    let (ledger, entry) = position.as_str()?.split_once(':')?;
+pub(super) fn after(position: &str) -> Option<EntryId> {
+    let (ledger, entry) = position.split_once(':')?;
     let entry = u64::try_from(entry.parse::<i64>().ok()?.checked_add(1)?).ok()?;
     Some(EntryId { ledger: ledger.parse().ok()?, entry })
 }
@@ -47,9 +47,13 @@ pub(crate) async fn cursor(
     topic: &Topic,
     subscription: &str,
 ) -> Result<Option<Cursor>, BrokerError> {
+    Ok(internal_stats(config, topic).await?.and_then(|stats| Cursor::of(&stats, subscription)))
+}
+
+pub(super) async fn internal_stats(config: &Config, topic: &Topic) -> Result<Option<Value>, BrokerError> {
     let path = format!("{}/internalStats", topic.path());
     match with_api(config, move |api| api.get(&path)).await? {
-        ApiResponse::Done(stats) => Ok(Cursor::of(&stats, subscription)),
+        ApiResponse::Done(stats) => Ok(Some(stats)),
         _ => Ok(None),
     }
 }

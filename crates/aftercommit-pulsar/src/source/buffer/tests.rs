@@ -21,7 +21,7 @@ fn arrival(member: Member, size: u32, body: &str, due: Option<Instant>) -> Arriv
 
 fn buffer(prefetch: usize) -> (Arc<DeliveryBuffer>, Arc<Generation>) {
     let buffer = Arc::new(DeliveryBuffer::new(prefetch, Duration::from_secs(60), None));
-    let generation = buffer.begin();
+    let generation = buffer.begin("orders-partition-0");
     (buffer, generation)
 }
 
@@ -94,7 +94,7 @@ async fn what_is_in_hand_is_not_laid_down_again() {
 #[tokio::test(start_paused = true)]
 async fn a_line_that_ends_takes_only_its_own_along() {
     let (buffer, generation) = buffer(4);
-    let other = buffer.begin();
+    let other = buffer.begin("orders-partition-1");
     fill(&buffer, &generation, 0..3);
     let mut out = now(&buffer, 2).unwrap();
     fill(&buffer, &other, 10..12);
@@ -175,7 +175,7 @@ async fn a_stalled_partition_leaves_slots_and_room_for_the_others() {
     fill(&buffer, &stalled, 0..1000);
     let mut held = now(&buffer, 1000).unwrap();
     assert_eq!(held.len(), 170);
-    let other = buffer.begin();
+    let other = buffer.begin("orders-partition-1");
     assert!(!buffer.load(&stalled).has_room && buffer.load(&other).has_room);
     assert_eq!(buffer.load(&other).ready, 0, "its flushes are not postponed");
     fill(&buffer, &other, 2000..2040);
@@ -189,7 +189,7 @@ async fn a_stalled_partition_leaves_slots_and_room_for_the_others() {
 async fn a_stalled_partition_leaves_memory_for_the_others() {
     let buffer = Arc::new(DeliveryBuffer::new(200, Duration::ZERO, Some(400_000)));
     buffer.set_partitions(4);
-    let (stalled, other) = (buffer.begin(), buffer.begin());
+    let (stalled, other) = (buffer.begin("orders-partition-1"), buffer.begin("orders-partition-2"));
     for entry in 0..30 {
         buffer.put(&stalled, arrival(member(entry, 0), 1, &"x".repeat(10_000), None));
     }
@@ -202,7 +202,9 @@ async fn a_stalled_partition_leaves_memory_for_the_others() {
 async fn a_single_slot_serves_the_partitions_in_order_of_arrival() {
     let (buffer, first) = buffer(1);
     buffer.set_partitions(3);
-    for (number, generation) in (0..9).zip([first, buffer.begin(), buffer.begin()].iter().cycle()) {
+    for (number, generation) in (0..9)
+        .zip([first, buffer.begin("orders-partition-1"), buffer.begin("orders-partition-2")].iter().cycle())
+    {
         fill(&buffer, generation, number..number + 1);
     }
     for number in 0..9 {

@@ -74,3 +74,41 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     }
     assert!(all_within(&mut survivor.source, QUIET).await.is_empty(), "unexpected redelivery");
 }
+
+#[tokio::test]
+async fn a_successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
+    let topic = Topic::new("rewind", None).await;
+    // A throttled read is retried within the delay of the rewind, so the broker's race always occurs.
+    let rate = serde_json::json!({
+        "dispatchThrottlingRateInMsg": 5, "dispatchThrottlingRateInByte": -1, "ratePeriodInSecond": 1, "relativeToPublishRate": false,
+    });
+    topic.operate(move |operator, name| operator.set_on_topic(name, "subscriptionDispatchRate", &rate)).await;
+    let (mut first, mut successor) = (Member::new(&topic).await, Member::new(&topic).await);
+    // Until the rewind that follows the second subscription, either member could receive messages.
+    assert!(all_within(&mut first.source, QUIET).await.is_empty());
+    topic.publish(0..200).await;
+    let (mut held, is_first_active) = tokio::select! {
+        held = many(&mut first.source, 20) => (held, true),
+        held = many(&mut successor.source, 20) => (held, false),
+    };
+    if !is_first_active {
+        std::mem::swap(&mut first, &mut successor);
+    }
+    for result in ack_all(held.drain(2..6).collect()).await {
+        assert_eq!(result.unwrap(), Settled::Confirmed);
+    }
+    first.kill();
+    let received = many(&mut successor.source, 26).await;
+    assert_eq!(Vec::from_iter(received.iter().map(number)), Vec::from_iter((0..2).chain(6..30)));
+    assert!(!received[0].is_lost(), "it resubscribed");
+}
+
+#[tokio::test]
+async fn a_partition_keeps_its_hash_in_a_new_session() {
+    let topic = Topic::new("hash", None).await;
+    let mut source = topic.source(10).await;
+    topic.publish(0..1).await;
+    let before = many(&mut source, 1).await;
+    topic.operate(|operator, name| operator.unload(name)).await;
+    assert_eq!(many(&mut source, 1).await[0].partition_hash(), before[0].partition_hash());
+}

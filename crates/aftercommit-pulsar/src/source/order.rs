@@ -1,0 +1,116 @@
+//! Keeps a Failover subscription in order when its active consumer changes.
+//!
+//! The broker rewinds to the first unacknowledged entry only after a delay. A read that it starts meanwhile continues from the previous
+//! consumer's position. The client library hides the notification of the rewind, so an entry is accepted only if each earlier one
+//! was received in this session or is acknowledged. The rewind delivers the others again.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::entries::EntryId;
+use super::session::SubscriptionSpec;
+use crate::config::SubscriptionType;
+use crate::topology::{self, Acknowledged};
+
+/// Ten times the broker's default `activeConsumerFailoverDelayTimeMillis`.
+const REWIND_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Order {
+    is_checked: bool,
+    /// Each entry before this one was received or is acknowledged.
+    next: EntryId,
+    acknowledged: Acknowledged,
+    /// The unreadable entries, each of which explains one gap.
+    unreadable: usize,
+    /// The last entry that was rejected since one was accepted, and when the first was.
+    rejected: Option<(EntryId, Instant)>,
+}
+
+impl Order {
+    pub(super) fn new(spec: &SubscriptionSpec) -> Self {
+        Self {
+            is_checked: spec.kind == SubscriptionType::Failover && spec.topic.is_persistent(),
+            ..Self::default()
+        }
+    }
+
+    /// Accepts an entry if that needs no request.
+    pub(super) fn accept_known(&mut self, entry: EntryId) -> bool {
+        let is_in_order = !self.is_checked || self.acknowledged.covers(self.next..entry);
+        if is_in_order {
+            self.advance(entry);
+        }
+        is_in_order
+    }
+
+    /// Returns `false` if the message must be dropped. `index` is its place in a batch, whose first member decides for all.
+    pub(super) async fn accept(&mut self, spec: &SubscriptionSpec, entry: EntryId, index: u32) -> bool {
+        if index > 0 && self.rejected.is_some_and(|(rejected, _)| rejected == entry) {
+            return false;
+        }
+        if self.accept_known(entry) {
+            return true;
+        }
+        match topology::acknowledged(&spec.config, &spec.topic, &spec.subscription).await {
+            Ok(Some(acknowledged)) => self.accept_with(acknowledged, entry),
+            // Most gaps are the end of a ledger, at which an unavailable REST API must not stop consumption.
+            unknown => {
+                let error = unknown.err().map(tracing::field::display);
+                tracing::warn!(topic = %spec.topic, error, "failed to read the subscription's acknowledgements; relying on the broker's order");
+                self.advance(entry);
+                true
+            }
+        }
+    }
+
+    fn accept_with(&mut self, acknowledged: Acknowledged, entry: EntryId) -> bool {
+        self.acknowledged = acknowledged;
+        if self.accept_known(entry) {
+            return true;
+        }
+        let Some(unreadable) = self.unreadable.checked_sub(1) else {
+            self.rejected = Some((entry, self.rejected.map_or_else(Instant::now, |(_, since)| since)));
+            return false;
+        };
+        self.unreadable = unreadable;
+        self.advance(entry);
+        true
+    }
+
+    fn advance(&mut self, entry: EntryId) {
+        self.next = self.next.max(EntryId { entry: entry.entry.saturating_add(1), ..entry });
+        self.rejected = None;
+    }
+
+    pub(super) const fn record_unreadable(&mut self) {
+        self.unreadable += 1;
+    }
+
+    /// Whether only resubscribing may bring the dropped messages back.
+    pub(super) fn is_rewind_overdue(&self) -> bool {
+        self.rejected.is_some_and(|(_, since)| since.elapsed() >= REWIND_TIMEOUT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gap_needs_a_rewind_or_an_unreadable_entry() {
+        let accept = |order: &mut Order, entry| {
+            order.accept_with(Acknowledged::default(), EntryId { ledger: 0, entry })
+        };
+        let mut order = Order { is_checked: true, ..Order::default() };
+        assert_eq!([0, 2, 3].map(|entry| accept(&mut order, entry)), [true, false, false]);
+        assert!(!order.is_rewind_overdue());
+        tokio::time::advance(REWIND_TIMEOUT).await;
+        assert!(order.is_rewind_overdue());
+        assert_eq!([0, 1, 2].map(|entry| accept(&mut order, entry)), [true; 3]);
+        assert!(!order.is_rewind_overdue());
+        order.record_unreadable();
+        assert_eq!([4, 5, 7].map(|entry| accept(&mut order, entry)), [true, true, false]);
+    }
+}
