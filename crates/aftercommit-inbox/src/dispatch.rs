@@ -127,6 +127,11 @@ impl Dispatch {
         self.lock().queues.take_queued(key, select)
     }
 
+    /// Lets a partition skip duplicates without waiting a whole turn for each. Takes the partition of each duplicate.
+    pub(crate) fn refund_turns(&self, partitions: &[Option<u64>]) {
+        self.lock().queues.refund_turns(partitions);
+    }
+
     /// Queues deliveries again, in this order and ahead of the other queued deliveries of their keys.
     pub(crate) fn put_back(&self, deliveries: Vec<Delivery>) {
         let mut state = self.lock();

@@ -13,6 +13,9 @@ type Key = Arc<[u8]>;
 /// The distance between two rounds. Stored rows take the places in between.
 const ROUND: u64 = 1024;
 
+/// A duplicate's share of a round. It is not zero, so that a partition with only duplicates does not stop the others.
+const DUPLICATE_TURN: u64 = ROUND / 32;
+
 /// Deliveries are taken in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
@@ -158,12 +161,29 @@ impl Queues {
             removed.iter().map(|queued| (queued.delivery.partition_hash(), queued.rank.round)),
         );
         turns.sort_unstable();
-        let advance = |partition, round: &mut u64| {
+        self.advance(|partition, round| {
             // Those in round 0 were queued again, and have had their turn.
             let [from, to] =
                 [0, *round].map(|round| turns.partition_point(|turn| *turn <= (partition, round)));
             *round = round.saturating_sub((to - from) as u64 * ROUND);
-        };
+        });
+    }
+
+    /// Returns most of a turn to a partition, for each time that it is listed.
+    pub(super) fn refund_turns(&mut self, partitions: &[Option<u64>]) {
+        if self.last_rounds.len() > 1 {
+            let mut refunds = HashMap::<_, u64>::new();
+            for partition in partitions {
+                *refunds.entry(*partition).or_default() += ROUND - DUPLICATE_TURN;
+            }
+            self.advance(|partition, round| {
+                *round = round.saturating_sub(refunds.get(&partition).copied().unwrap_or(0));
+            });
+        }
+    }
+
+    /// Changes the rounds of all deliveries. `advance` must keep the order within each partition.
+    fn advance(&mut self, advance: impl Fn(Option<u64>, &mut u64)) {
         self.last_rounds.iter_mut().for_each(|(partition, round)| advance(*partition, round));
         for queued in self.by_key.values_mut().flatten() {
             advance(queued.delivery.partition_hash(), &mut queued.rank.round);

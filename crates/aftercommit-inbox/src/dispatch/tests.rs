@@ -238,3 +238,22 @@ async fn deliveries_that_are_stored_together_use_one_turn_of_their_partition() {
     let next = Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0)).take(7));
     assert_eq!(next, ["b", "a1", "b", "a2", "b", "b", "a3"]);
 }
+
+#[tokio::test]
+async fn a_partition_skips_many_duplicates_in_one_turn() {
+    let dispatch = Dispatch::new(1);
+    dispatch.push((0..100).map(|n| delivery(&n.to_string(), None).with_partition(0)));
+    dispatch.push((0..100).map(|_| delivery("new", None).with_partition(1)));
+    let (mut duplicates, mut new) = (Vec::new(), 0);
+    while duplicates.len() < 100 {
+        let batch = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
+        if ids(&batch) == ["new"] {
+            new += 1;
+        } else {
+            duplicates.extend(ids(&batch));
+            dispatch.refund_turns(&[batch[0].partition_hash()]);
+        }
+    }
+    assert_eq!(duplicates, Vec::from_iter((0..100).map(|n| n.to_string())));
+    assert_eq!(new, 4);
+}

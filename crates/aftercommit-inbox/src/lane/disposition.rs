@@ -28,6 +28,14 @@ impl<S: InboxStore> Lane<S> {
         for (job, verdict) in decided {
             failures.extend(self.act_on(job, verdict, &mut actions));
         }
+        // Stored rows keep every instance busy, so the duplicates from a rebalance would otherwise delay their partition for minutes.
+        let is_duplicate = |(delivery, action): &(Delivery, Action)| {
+            matches!(action, Action::Duplicate) && StoredRow::of(delivery).is_none()
+        };
+        if self.storage.is_some() && !actions.is_empty() && actions.iter().all(is_duplicate) {
+            self.dispatch
+                .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));
+        }
         if matches!(&actions[..], [(delivery, Action::Committed | Action::Duplicate)] if StoredRow::of(delivery).is_none())
             && self.dispatch.has_backlog()
         {
