@@ -87,10 +87,12 @@ pub(super) fn rows_per_key(keys: usize, limits: Limits) -> usize {
     }
 }
 
-/// Merges the rows of as many keys as the limits need, the oldest first.
+/// Merges the rows of as many keys as the limits need, the oldest first. With several lanes, each key first gets one row.
 pub(super) fn choose(candidates: &[Candidate], limits: Limits) -> Vec<(KeyId, i64)> {
     let entry = |key: usize, index: usize| {
-        candidates[key].heads.get(index).map(|head| Reverse((head.id, head.size, key, index)))
+        // Otherwise the older backlog of the next key could use up the limits in each of a key's turns.
+        let turn = if index == 0 && !limits.is_serial { key } else { usize::MAX };
+        candidates[key].heads.get(index).map(|head| Reverse((turn, head.id, head.size, key, index)))
     };
     let mut available = 0;
     let needed = (0..candidates.len()).take_while(|key| {
@@ -100,18 +102,22 @@ pub(super) fn choose(candidates: &[Candidate], limits: Limits) -> Vec<(KeyId, i6
     });
     let mut next: BinaryHeap<_> = needed.filter_map(|key| entry(key, 0)).collect();
     let (mut chosen, mut bytes) = (Vec::new(), 0_usize);
+    // A key's early events are not in the order of their ids, so a row is sorted by the highest id up to it.
+    let mut highest = vec![i64::MIN; candidates.len()];
     while chosen.len() < limits.rows
         && bytes < limits.bytes
-        && let Some(Reverse((id, size, key, index))) = next.pop()
+        && let Some(Reverse((_, id, size, key, index))) = next.pop()
     {
-        chosen.push((candidates[key].key.id, id));
+        highest[key] = highest[key].max(id);
+        chosen.push((highest[key], (candidates[key].key.id, id)));
         bytes = bytes.saturating_add(size);
         match entry(key, index + 1) {
             None if limits.is_serial && candidates[key].is_truncated => break,
             following => next.extend(following),
         }
     }
-    chosen
+    chosen.sort_by_key(|(highest, _)| *highest);
+    chosen.into_iter().map(|(_, row)| row).collect()
 }
 
 #[cfg(test)]
@@ -160,6 +166,16 @@ mod tests {
         assert_eq!(chosen(9, 99, true), [1, 2, 3, 4], "an unread row may precede 9");
         assert_eq!(chosen(2, 99, true), [1, 2]);
         assert_eq!(chosen(2, 99, false), [2, 9], "the first key has enough");
-        assert_eq!(chosen(9, 1, false), [1], "a message larger than the limit still runs");
+        assert_eq!(chosen(9, 1, false), [2], "a message larger than the limit still runs");
+    }
+
+    #[test]
+    fn a_retry_keeps_its_turn_beside_an_older_backlog() {
+        let candidates = [candidate(Rule::Due, &[due(9)]), candidate(Rule::Due, &[due(1), due(2)])];
+        for (rows, bytes, expected) in [(2, 100, vec![1, 9]), (3, 10, vec![9])] {
+            let mut limits = Limits::default();
+            (limits.rows, limits.bytes) = (rows, bytes);
+            assert_eq!(Vec::from_iter(choose(&candidates, limits).iter().map(|(_, id)| *id)), expected);
+        }
     }
 }
