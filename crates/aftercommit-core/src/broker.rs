@@ -6,6 +6,7 @@ use async_trait::async_trait;
 
 use crate::BoxError;
 use crate::message::Message;
+use crate::progress::Progress;
 use crate::publisher::{Destination, Outgoing, Publisher};
 use crate::source::Source;
 use crate::subscription::{ConfigError, Subscription};
@@ -105,6 +106,23 @@ pub trait Broker: Send + Sync {
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         let _ = subscription;
         Ok(None)
+    }
+
+    /// Reports how far all instances together have consumed the source and its retry tiers. By default, it is the
+    /// [`lag`](Self::lag) as a depth. A broker that wraps another should forward this call.
+    ///
+    /// # Errors
+    /// As [`lag`](Self::lag).
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it is read-only.
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        let unknown = || {
+            Progress::Unknown(
+                "the broker does not report the source's depth; check the user's permissions".to_owned(),
+            )
+        };
+        Ok(self.lag(subscription).await?.map_or_else(unknown, Progress::Depth))
     }
 }
 

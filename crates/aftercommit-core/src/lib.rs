@@ -15,7 +15,7 @@
 //! | [`body`], [`cloud_events`] | JSON bodies and CloudEvents, as producers write them |
 //! | [`identity`] | consumer names and message ids |
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
-//! | [`capabilities`], [`health`] | a broker's guarantees and health status |
+//! | [`capabilities`], [`health`], [`progress`] | a broker's guarantees, health status and consumer positions |
 //! | [`trace`] | spans for processing and publishing, and W3C trace context |
 //! | [`backoff`], [`settings`], [`waiting`], [`budget`] | helpers for broker crates: backoff, URL parsing, bounded buffering |
 
@@ -37,6 +37,7 @@ pub mod health;
 pub mod identity;
 pub mod message;
 pub mod origin;
+pub mod progress;
 pub mod publisher;
 pub mod retry;
 mod secret;
@@ -59,6 +60,7 @@ pub use headers::{HeaderValue, Headers};
 pub use health::Signal;
 pub use identity::{ConsumerName, IdError, IdPolicy, IdSource, MessageId, MissingId};
 pub use message::{Message, Origin};
+pub use progress::Progress;
 pub use publisher::{Destination, Outgoing, PublishError, Publisher, Receipt};
 pub use retry::{Next, RetryPolicy};
 pub use secret::Secret;

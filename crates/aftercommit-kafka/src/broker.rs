@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
 use async_trait::async_trait;
 
@@ -111,5 +111,9 @@ impl Broker for Kafka {
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         topology::lag(&self.config, subscription).await.map(Some)
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        topology::positions(&self.config, subscription).await.map(Progress::Acknowledged)
     }
 }

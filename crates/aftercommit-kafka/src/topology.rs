@@ -20,7 +20,7 @@ pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use draining::hidden_tiers;
 pub(crate) use inspect::{exists, require_all};
-pub(crate) use lag::lag;
+pub(crate) use lag::{lag, positions};
 pub(crate) use retries::{Retry, retry};
 
 /// Kafka's limit for topic names.

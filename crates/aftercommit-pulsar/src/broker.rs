@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
 use async_trait::async_trait;
 use pulsar::TokioExecutor;
@@ -147,5 +147,18 @@ impl Broker for Pulsar {
             return Ok(None);
         }
         topology::backlog(&self.config, &source.topic, &source.subscription).await.map(Some)
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        let Names { source, retry, .. } = topology::names(&self.config, subscription)?;
+        let mut positions = topology::positions(&self.config, source).await?;
+        match topology::positions(&self.config, retry).await {
+            Ok(retries) => positions.extend(retries),
+            // The source does not read such a retry topic either.
+            Err(BrokerError::Topology { .. } | BrokerError::Denied { .. })
+                if !subscription.has_failures_at_broker() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(Progress::Acknowledged(positions))
     }
 }

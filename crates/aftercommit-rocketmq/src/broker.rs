@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
 use async_trait::async_trait;
 
@@ -100,5 +100,9 @@ impl Broker for RocketMq {
         let Some(admin) = topology::Admin::new(&self.config) else { return Ok(None) };
         let lag = admin.lag(&topology::Names::new(&self.config, subscription)?.source).await;
         lag.map(Some).map_err(|error| error.into_broker_error("read the group's lag"))
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        topology::progress(&self.config, subscription).await
     }
 }

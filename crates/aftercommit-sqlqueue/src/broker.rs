@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
 use async_trait::async_trait;
 
@@ -160,5 +160,12 @@ impl Broker for SqlQueue {
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         let depth = self.depth(&subscription.source).await?;
         Ok(Some(depth.ready + depth.unsettled))
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        let name = subscription.source.clone();
+        let position =
+            self.file.read(move |conn| Box::pin(async move { table::position(conn, &name).await })).await?;
+        Ok(Progress::Acknowledged(vec![position.ok_or_else(|| missing(&subscription.source))?]))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
 
 use super::publisher::FaultyPublisher;
@@ -73,6 +73,10 @@ impl Broker for FaultyBroker {
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         self.inner.lag(subscription).await
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        self.inner.progress(subscription).await
     }
 }
 

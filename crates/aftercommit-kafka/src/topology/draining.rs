@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::progress::Position;
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::group;
@@ -26,7 +27,9 @@ pub(super) fn undrained_tiers(link: &Link, subscription: &Subscription) -> Resul
     let client = group_client(config, &group(config, subscription))?;
     let findings = Vec::from_iter(tiers.into_iter().filter_map(|tier| {
         let place = place(tier.name());
-        match measure(&client, tier.name(), describe(tier).partitions, config.request_timeout) {
+        let positions =
+            measure(&client, &[(tier.name().to_owned(), describe(tier).partitions)], config.request_timeout);
+        match positions.map(|positions| positions.iter().map(Position::lag).sum::<u64>()) {
             Ok(0) => None,
             Ok(lag) => Some(Finding::warn(
                 place,

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use aftercommit_core::progress::Position;
 use aftercommit_core::{BrokerError, Subscription};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::error::KafkaResult;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::inspect::{place, require};
+use super::inspect::{describe, place, require};
+use super::retries::former;
 use super::{check_names, group};
 use crate::client::context::ClientEvents;
 use crate::client::link::with_link;
@@ -17,14 +19,38 @@ use crate::error::{broker_error, config_error};
 
 /// The offsets between the group's commits and the ends of the partitions. Cancel safe.
 pub(crate) async fn lag(config: &Config, subscription: &Subscription) -> Result<u64, BrokerError> {
+    Ok(read(config, subscription, false).await?.iter().map(Position::lag).sum())
+}
+
+/// The group's commits in the source and in all retry tiers that it reads. Cancel safe.
+pub(crate) async fn positions(
+    config: &Config,
+    subscription: &Subscription,
+) -> Result<Vec<Position>, BrokerError> {
+    read(config, subscription, true).await
+}
+
+async fn read(
+    config: &Config,
+    subscription: &Subscription,
+    with_tiers: bool,
+) -> Result<Vec<Position>, BrokerError> {
     check_names(subscription)?;
-    let (topic, group) = (subscription.source.clone(), group(config, subscription));
+    let subscription = subscription.clone();
     with_link(config, move |link| {
-        let (config, partitions) = (link.config(), require(link, &topic)?.partitions);
-        let client = group_client(config, &group)?;
-        let lag = measure(&client, &topic, partitions, config.request_timeout);
+        let (config, source) = (link.config(), &subscription.source);
+        let mut topics = vec![(source.clone(), require(link, source)?.partitions)];
+        if with_tiers {
+            let metadata = link.metadata(None)?;
+            let tiers =
+                metadata.topics().iter().filter(|topic| former(&subscription, topic.name()).is_some());
+            topics.extend(tiers.map(|tier| (tier.name().to_owned(), describe(tier).partitions)));
+        }
+        let client = group_client(config, &group(config, &subscription))?;
+        let positions = measure(&client, &topics, config.request_timeout);
         drop_in_background("kafka lag close", Some(client));
-        lag.map_err(|error| broker_error(&link.address(), &place(&topic), "read the group's lag", error))
+        positions
+            .map_err(|error| broker_error(&link.address(), &place(source), "read the group's lag", error))
     })
     .await
 }
@@ -43,29 +69,29 @@ pub(super) fn group_client(config: &Config, group: &str) -> Result<BaseConsumer<
 /// Three requests, whatever the number of partitions.
 pub(super) fn measure(
     client: &BaseConsumer<ClientEvents>,
-    topic: &str,
-    partitions: i32,
+    topics: &[(String, i32)],
     timeout: Duration,
-) -> KafkaResult<u64> {
+) -> KafkaResult<Vec<Position>> {
+    let partitions =
+        || topics.iter().flat_map(|(topic, count)| (0..*count).map(move |number| (topic, number)));
     let all_at = |offset| {
         let mut list = TopicPartitionList::new();
-        (0..partitions).try_for_each(|partition| list.add_partition_offset(topic, partition, offset))?;
+        partitions().try_for_each(|(topic, number)| list.add_partition_offset(topic, number, offset))?;
         KafkaResult::Ok(list)
     };
-    let committed = offsets(&client.committed_offsets(all_at(Offset::Invalid)?, timeout)?)?;
-    let first = offsets(&client.offsets_for_times(all_at(Offset::Beginning)?, timeout)?)?;
-    let end = offsets(&client.offsets_for_times(all_at(Offset::End)?, timeout)?)?;
-    let positions = committed.into_iter().zip(first).map(|(committed, first)| committed.max(first));
-    Ok(end.into_iter().zip(positions).map(|(end, position)| end.saturating_sub(position)).sum())
+    let committed = client.committed_offsets(all_at(Offset::Invalid)?, timeout)?;
+    let first = client.offsets_for_times(all_at(Offset::Beginning)?, timeout)?;
+    let end = client.offsets_for_times(all_at(Offset::End)?, timeout)?;
+    let position = |(topic, number): (&String, i32)| {
+        let [committed, first, end] = [&committed, &first, &end].map(|list| offset(list, topic, number));
+        let end = end?.ok_or(KafkaError::OffsetFetch(RDKafkaErrorCode::OffsetNotAvailable))?;
+        Ok(Position::new(format!("{topic}/{number}"), committed?.max(first?).unwrap_or(0), end))
+    };
+    partitions().map(position).collect()
 }
 
-/// In the order of the list; 0 where there is none.
-fn offsets(list: &TopicPartitionList) -> KafkaResult<Vec<u64>> {
-    let entries = list.elements().into_iter();
-    entries
-        .map(|entry| {
-            entry.error()?;
-            Ok(entry.offset().to_raw().and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0))
-        })
-        .collect()
+fn offset(list: &TopicPartitionList, topic: &str, partition: i32) -> KafkaResult<Option<u64>> {
+    let Some(entry) = list.find_partition(topic, partition) else { return Ok(None) };
+    entry.error()?;
+    Ok(entry.offset().to_raw().and_then(|offset| u64::try_from(offset).ok()))
 }

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use aftercommit_core::BrokerError;
 use serde_json::Value;
-use url::form_urlencoded::byte_serialize;
 
+use super::inspect::cursor_stats;
 use super::stored::{after, internal_stats};
 use super::topic::Topic;
 use crate::config::Config;
@@ -17,7 +17,7 @@ pub(crate) struct Acknowledged(Vec<Range<EntryId>>);
 
 impl Acknowledged {
     fn of(stats: &Value, subscription: &str) -> Option<Self> {
-        let cursor = &stats["cursors"][byte_serialize(subscription.as_bytes()).collect::<String>()];
+        let cursor = cursor_stats(stats, subscription);
         let (mut ranges, mut end) = (Vec::new(), EntryId::default());
         ranges.push(end..after(cursor["markDeletePosition"].as_str()?)?);
         for ledger in stats["ledgers"].as_array()? {

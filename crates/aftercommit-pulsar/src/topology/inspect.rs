@@ -56,9 +56,12 @@ pub(crate) async fn read_up_to(
 }
 
 /// Cursors are named after their subscriptions, in form URL encoding.
+pub(super) fn cursor_stats<'a>(stats: &'a Value, subscription: &str) -> &'a Value {
+    &stats["cursors"][byte_serialize(subscription.as_bytes()).collect::<String>()]
+}
+
 pub(super) fn read_position(stats: &Value, subscription: &str) -> Option<EntryId> {
-    let name: String = byte_serialize(subscription.as_bytes()).collect();
-    let (ledger, entry) = stats["cursors"][name]["readPosition"].as_str()?.split_once(':')?;
+    let (ledger, entry) = cursor_stats(stats, subscription)["readPosition"].as_str()?.split_once(':')?;
     // The entry is -1 before the first one is written.
     let entry = entry.parse::<i64>().ok()?;
     Some(EntryId { ledger: ledger.parse().ok()?, entry: u64::try_from(entry).unwrap_or(0) })

@@ -1,11 +1,12 @@
 //! What the broker stores for a subscription, read over the REST API. All functions are cancel safe.
 
 use aftercommit_core::BrokerError;
+use aftercommit_core::progress::Position;
 use serde_json::Value;
-use url::form_urlencoded::byte_serialize;
 
+use super::Location;
 use super::admin::{ApiResponse, with_api};
-use super::inspect::{both_exist, missing, read_position, unexpected};
+use super::inspect::{both_exist, cursor_stats, missing, read_position, unexpected};
 use super::settings::subscription_place;
 use super::topic::{Topic, escaped};
 use crate::config::Config;
@@ -21,12 +22,18 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     fn of(stats: &Value, subscription: &str) -> Option<Self> {
-        let name: String = byte_serialize(subscription.as_bytes()).collect();
         Some(Self {
             read: read_position(stats, subscription)?,
-            acknowledged: after(stats["cursors"][name]["markDeletePosition"].as_str()?)?,
+            acknowledged: after(cursor_stats(stats, subscription)["markDeletePosition"].as_str()?)?,
             stored: after(stats["lastConfirmedEntry"].as_str()?)?,
         })
+    }
+
+    fn position(&self, partition: &Topic) -> Position {
+        let number = |id: EntryId| u128::from(id.ledger) << 64 | u128::from(id.entry);
+        // The last entry is reported in an empty ledger only if no other ledger has one.
+        let end = if self.stored.entry == 0 { 0 } else { number(self.stored) };
+        Position::new(partition.to_string(), number(self.acknowledged), end)
     }
 
     /// Whether every entry before this one is acknowledged. It may lie in a ledger that is still empty.
@@ -56,6 +63,27 @@ pub(super) async fn internal_stats(config: &Config, topic: &Topic) -> Result<Opt
         ApiResponse::Done(stats) => Ok(Some(stats)),
         _ => Ok(None),
     }
+}
+
+/// The first unacknowledged entry of each partition.
+pub(crate) async fn positions(config: &Config, of: Location) -> Result<Vec<Position>, BrokerError> {
+    let Location { topic, subscription, .. } = of;
+    if !topic.is_persistent() {
+        return Ok(Vec::new());
+    }
+    with_api(config, move |api| {
+        let position = |partition: Topic| match api.get(&format!("{}/internalStats", partition.path()))? {
+            ApiResponse::Done(stats) => Cursor::of(&stats, &subscription)
+                .map(|cursor| cursor.position(&partition))
+                .ok_or_else(|| missing(subscription_place(&partition, &subscription))),
+            response => Err(unexpected(&partition, response)),
+        };
+        match both_exist(api, &topic, &subscription)? {
+            0 => Ok(vec![position(topic)?]),
+            count => (0..count).map(|number| position(topic.partition(number))).collect(),
+        }
+    })
+    .await
 }
 
 /// The exact number of unacknowledged entries, over all partitions.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use aftercommit_core::progress;
 use serde_json::{Value, json};
 
 use super::remoting::{Response, request};
@@ -204,23 +205,47 @@ impl Admin {
         }
     }
 
-    /// The number of messages that wait in a group's redelivery topic, which the name server may not know yet.
+    /// The group's progress in each queue of one broker.
+    pub(super) async fn progress(
+        &self,
+        on: &Master,
+        of: &Subscribed,
+    ) -> Result<Vec<progress::Position>, ClientError> {
+        let mut positions = Vec::new();
+        for queue in (0..on.queues).map(|queue| queue.to_string()) {
+            let committed = self.committed(&on.address, &of.topic, &queue, &of.group).await?;
+            positions.push(self.queue_progress(on, &of.topic, &queue, committed.unwrap_or(0)).await?);
+        }
+        Ok(positions)
+    }
+
+    /// The same for a group's redelivery topic, which the name server may not know yet.
     pub(super) async fn redeliveries(
         &self,
         on: &Master,
         topic: &str,
         group: &str,
-    ) -> Result<u64, ClientError> {
-        let mut count = 0;
+    ) -> Result<Vec<progress::Position>, ClientError> {
+        let mut positions = Vec::new();
         // The broker stores a position in each queue when it creates the topic.
         for queue in (0..on.queues).map(|queue| queue.to_string()) {
             let Some(committed) = self.committed(&on.address, topic, &queue, group).await? else { break };
-            let fields = [("topic", topic), ("queueId", &queue)];
-            let first = self.offset(&on.address, op::GET_MIN_OFFSET, &fields).await?;
-            let end = self.offset(&on.address, op::GET_MAX_OFFSET, &fields).await?;
-            count += end.saturating_sub(committed.max(first));
+            positions.push(self.queue_progress(on, topic, &queue, committed).await?);
         }
-        Ok(count)
+        Ok(positions)
+    }
+
+    async fn queue_progress(
+        &self,
+        on: &Master,
+        topic: &str,
+        queue: &str,
+        committed: u64,
+    ) -> Result<progress::Position, ClientError> {
+        let fields = [("topic", topic), ("queueId", queue)];
+        let first = self.offset(&on.address, op::GET_MIN_OFFSET, &fields).await?;
+        let end = self.offset(&on.address, op::GET_MAX_OFFSET, &fields).await?;
+        Ok(progress::Position::new(format!("{}/{topic}/{queue}", on.name), committed.max(first), end))
     }
 
     /// Starts the group at offset 0 of a queue that does not exist yet, unless it has a position there.
@@ -284,11 +309,8 @@ impl Admin {
     /// flight.
     pub async fn lag(&self, of: &Subscribed) -> Result<u64, ClientError> {
         let mut lag = 0;
-        for at in self.positions(of).await? {
-            let end = self
-                .offset(&at.address, op::GET_MAX_OFFSET, &[("topic", &of.topic), ("queueId", &at.queue)])
-                .await?;
-            lag += end.saturating_sub(at.committed.unwrap_or(0).max(at.first));
+        for master in self.masters(&of.topic).await? {
+            lag += self.progress(&master, of).await?.iter().map(progress::Position::lag).sum::<u64>();
         }
         Ok(lag)
     }

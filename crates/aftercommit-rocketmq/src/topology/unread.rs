@@ -1,6 +1,7 @@
 //! Finds messages that the broker holds for a subscription's groups in topics that no poll reads.
 
 use aftercommit_core::Finding;
+use aftercommit_core::progress::Position;
 
 use super::groups::{Group, switch_to_orderly};
 use super::{Admin, Names, Subscribed, group_command, name_server, quoted};
@@ -54,7 +55,8 @@ async fn counted(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Fi
     }
     for master in admin.masters(&source.topic).await? {
         for topic in ['_', '+'].map(|separator| redelivery_topic(source, separator)) {
-            let count = admin.redeliveries(&master, &topic, group).await?;
+            let count: u64 =
+                admin.redeliveries(&master, &topic, group).await?.iter().map(Position::lag).sum();
             if count > 0 && Group::read(&admin.groups(&master).await?[group]).is_some_and(|it| it.is_orderly)
             {
                 let what = format!(
@@ -71,7 +73,7 @@ async fn counted(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Fi
 }
 
 /// The separator is `+` on a broker with `enableRetryTopicV2`.
-fn redelivery_topic(of: &Subscribed, separator: char) -> String {
+pub(super) fn redelivery_topic(of: &Subscribed, separator: char) -> String {
     format!("%RETRY%{}{separator}{}", of.group, of.topic)
 }
 

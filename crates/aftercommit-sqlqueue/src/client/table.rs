@@ -13,7 +13,7 @@ mod settle;
 
 pub(crate) use claim::{Claim, Claimed, Lease, Renew, ResetClock};
 pub(crate) use declare::Declare;
-pub(crate) use inspect::{Inspection, QueueStatus, depth, inspect, starts_in_future, status};
+pub(crate) use inspect::{Inspection, QueueStatus, depth, inspect, position, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
 pub(crate) use publish::{Publish, Routed};
 pub(crate) use settle::{Ack, GiveBack, Release, WriteProbe};

@@ -1,5 +1,6 @@
 //! Read-only queries.
 
+use aftercommit_core::progress::Position;
 use aftercommit_core::{Binding, Subscription};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
@@ -69,6 +70,19 @@ pub(crate) async fn depth(conn: &mut SqliteConnection, queue: &str) -> Result<Op
     let Some(row) = row else { return Ok(None) };
     let count = |column: usize| Ok::<_, sqlx::Error>(row.try_get::<i64, _>(column)?.unsigned_abs());
     Ok(Some(Depth { ready: count(0)?, waiting: count(1)?, unsettled: count(2)? }))
+}
+
+const POSITION: &str = "SELECT coalesce(min(m.position), 0), coalesce(max(m.position) + 1, 0) \
+    FROM aftercommit_queue_queues AS q LEFT JOIN aftercommit_queue_messages AS m ON m.queue = q.id \
+    WHERE q.name = ?1 GROUP BY q.id";
+
+/// The range of the unacknowledged messages. Returns `None` if the queue does not exist.
+pub(crate) async fn position(
+    conn: &mut SqliteConnection,
+    queue: &str,
+) -> Result<Option<Position>, sqlx::Error> {
+    let range: Option<(u64, u64)> = sqlx::query_as(POSITION).bind(queue).fetch_optional(conn).await?;
+    Ok(range.map(|(next, end)| Position::new(queue, next, end)))
 }
 
 /// Which parts of a subscription's topology exist.
