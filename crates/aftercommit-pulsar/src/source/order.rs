@@ -16,14 +16,23 @@ use crate::topology::{self, Acknowledged};
 /// Ten times the broker's default `activeConsumerFailoverDelayTimeMillis`.
 const REWIND_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Whether entries may be missing directly before a message.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Gap {
+    #[default]
+    Unexplained,
+    /// The library does not name the entries that it fails to read.
+    Unreadable,
+}
+
 #[derive(Default)]
 pub(super) struct Order {
     is_checked: bool,
     /// Each entry before this one was received or is acknowledged.
     next: EntryId,
     acknowledged: Acknowledged,
-    /// The unreadable entries, each of which explains one gap.
-    unreadable: usize,
+    /// For the next message that arrives.
+    gap: Gap,
     /// The last entry that was rejected since one was accepted, and when the first was.
     rejected: Option<(EntryId, Instant)>,
 }
@@ -46,7 +55,13 @@ impl Order {
     }
 
     /// Returns `false` if the message must be dropped. `index` is its place in a batch, whose first member decides for all.
-    pub(super) async fn accept(&mut self, spec: &SubscriptionSpec, entry: EntryId, index: u32) -> bool {
+    pub(super) async fn accept(
+        &mut self,
+        spec: &SubscriptionSpec,
+        entry: EntryId,
+        index: u32,
+        gap: Gap,
+    ) -> bool {
         if index > 0 && self.rejected.is_some_and(|(rejected, _)| rejected == entry) {
             return false;
         }
@@ -54,7 +69,7 @@ impl Order {
             return true;
         }
         match topology::acknowledged(&spec.config, &spec.topic, &spec.subscription).await {
-            Ok(Some(acknowledged)) => self.accept_with(acknowledged, entry),
+            Ok(Some(acknowledged)) => self.accept_with(acknowledged, entry, gap),
             // Most gaps are the end of a ledger, at which an unavailable REST API must not stop consumption.
             unknown => {
                 let error = unknown.err().map(tracing::field::display);
@@ -65,16 +80,15 @@ impl Order {
         }
     }
 
-    fn accept_with(&mut self, acknowledged: Acknowledged, entry: EntryId) -> bool {
+    fn accept_with(&mut self, acknowledged: Acknowledged, entry: EntryId, gap: Gap) -> bool {
         self.acknowledged = acknowledged;
         if self.accept_known(entry) {
             return true;
         }
-        let Some(unreadable) = self.unreadable.checked_sub(1) else {
+        if gap == Gap::Unexplained {
             self.rejected = Some((entry, self.rejected.map_or_else(Instant::now, |(_, since)| since)));
             return false;
-        };
-        self.unreadable = unreadable;
+        }
         self.advance(entry);
         true
     }
@@ -85,7 +99,12 @@ impl Order {
     }
 
     pub(super) const fn record_unreadable(&mut self) {
-        self.unreadable += 1;
+        self.gap = Gap::Unreadable;
+    }
+
+    /// Called for each readable message, in the order of arrival.
+    pub(super) fn take_gap(&mut self) -> Gap {
+        std::mem::take(&mut self.gap)
     }
 
     /// Whether only resubscribing may bring the dropped messages back.
@@ -101,7 +120,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_gap_needs_a_rewind_or_an_unreadable_entry() {
         let accept = |order: &mut Order, entry| {
-            order.accept_with(Acknowledged::default(), EntryId { ledger: 0, entry })
+            let gap = order.take_gap();
+            order.accept_with(Acknowledged::default(), EntryId { ledger: 0, entry }, gap)
         };
         let mut order = Order { is_checked: true, ..Order::default() };
         assert_eq!([0, 2, 3].map(|entry| accept(&mut order, entry)), [true, false, false]);
@@ -111,6 +131,7 @@ mod tests {
         assert_eq!([0, 1, 2].map(|entry| accept(&mut order, entry)), [true; 3]);
         assert!(!order.is_rewind_overdue());
         order.record_unreadable();
-        assert_eq!([4, 5, 7].map(|entry| accept(&mut order, entry)), [true, true, false]);
+        order.record_unreadable();
+        assert_eq!([5, 6, 8].map(|entry| accept(&mut order, entry)), [true, true, false]);
     }
 }

@@ -18,7 +18,7 @@ use super::buffer::DeliveryBuffer;
 use super::chunks::Chunks;
 use super::generation::Generation;
 use super::nulls::Nulls;
-use super::order::Order;
+use super::order::{Gap, Order};
 use super::permits::Permits;
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
@@ -81,7 +81,7 @@ pub(super) struct Session {
     /// Why the last unreadable entry was unreadable, until it is reported to health.
     unreadable: Option<String>,
     /// A message that may be a null value or out of order, and the messages behind it, in order.
-    undecided: VecDeque<Message<Vec<u8>>>,
+    undecided: VecDeque<(Message<Vec<u8>>, Gap)>,
     pub(super) chunks: Arc<Chunks>,
     origins: Origins,
     nulls: Nulls,
@@ -265,11 +265,14 @@ impl Session {
             tracing::error!(topic = %self.spec.topic, position, why, "a message cannot be read; it is left at the broker");
             self.unreadable = Some(format!("{why} (at {position})"));
             self.order.record_unreadable();
-        } else if may_be_null(&message) && self.spec.topic.is_persistent()
+            return Ok(Ok(()));
+        }
+        let gap = self.order.take_gap();
+        if may_be_null(&message) && self.spec.topic.is_persistent()
             || !self.undecided.is_empty()
             || !self.order.accept_known(member(&message).entry)
         {
-            self.undecided.push_back(message);
+            self.undecided.push_back((message, gap));
         } else {
             self.enqueue(message, false, buffer)?;
         }
@@ -279,9 +282,9 @@ impl Session {
     /// Buffers the messages that wait for the REST API. If this is cancelled, the session must end.
     async fn resolve_undecided(&mut self, buffer: &DeliveryBuffer) -> Result<(), String> {
         let failed = |error| format!("failed to fetch a batch with empty values: {error}");
-        while let Some(message) = self.undecided.pop_front() {
+        while let Some((message, gap)) = self.undecided.pop_front() {
             let Member { entry, index } = member(&message);
-            if !self.order.accept(&self.spec, entry, index).await {
+            if !self.order.accept(&self.spec, entry, index, gap).await {
                 tracing::debug!(topic = %self.spec.topic, ?entry, "ignoring a message that precedes the broker's rewind");
                 continue;
             }
